@@ -73,13 +73,15 @@ dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters
 # is unpacked and not installed: its package would take port 80.
 OPTIONAL := haproxy chromium chromium-driver
 
-clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the Python client, Kopf, OpenTofu, HAProxy, nginx, Chromium
+clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, Chromium
 	@for p in $(OPTIONAL); do dpkg -s $$p >/dev/null 2>&1 || \
 	  $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $$p || echo "not installed: tests with $$p are skipped"; done
 	@python3 -m pip --version >/dev/null 2>&1 || $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends python3-pip
 	@python3 tests/tools/clients.py $(BARQUE_CLIENTS) || echo "not fetched: tests with these clients are skipped"
 	@[ -x $(BARQUE_CLIENTS)/tofu/bin/tofu ] || micromamba create -q -y -p $(BARQUE_CLIENTS)/tofu -c conda-forge opentofu=1.11.5 terraform-provider-kubernetes=3.1.0 || \
 	  echo "not fetched: the test with Terraform's provider is skipped"
+	@[ -x $(BARQUE_CLIENTS)/argocd/bin/argocd ] || micromamba create -q -y -p $(BARQUE_CLIENTS)/argocd -c conda-forge argocd-cli=3.4.3 || \
+	  echo "not fetched: the test with an operator on controller-runtime is skipped"
 	@[ -d $(BARQUE_CLIENTS)/nginx ] || (rm -rf $(BARQUE_CLIENTS)/nginx.part && mkdir -p $(BARQUE_CLIENTS)/nginx.part && cd $(BARQUE_CLIENTS)/nginx.part && \
 	  apt-get download -q nginx libnginx-mod-stream && for p in *.deb; do dpkg-deb -x $$p . || exit 1; done && usr/sbin/nginx -v && \
 	  mv ../nginx.part ../nginx) || echo "not fetched: tests with nginx are skipped"

@@ -1,6 +1,6 @@
 //! Clients that others wrote, unmodified and at their default settings:
 //! the newest `kubectl`, Helm, Kubernetes' Python client, an operator on Kopf,
-//! Terraform's provider.
+//! one on controller-runtime, Terraform's provider.
 //!
 //! `make clients` fetches them; where they are missing, their tests
 //! say that they were skipped.
@@ -91,6 +91,49 @@ async fn terraforms_provider() {
     }
     tofu("destroy -auto-approve").await;
     assert_eq!(k.ok(&format!("get namespace {namespace} --ignore-not-found")).await, "");
+}
+
+/// Argo CD's controller of `ApplicationSet`s is built on controller-runtime:
+/// informers, a cached client, owner references, status and events.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_on_controller_runtime() {
+    let program = clients().join("argocd/bin/argocd");
+    skip_unless!(program.exists() && barque_tests::kubectl::available(), "kubectl, and Argo CD from `make clients`");
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    let namespace = cluster.namespace("argocd").await;
+    let k = Kubectl::new(&cluster).namespace(&namespace);
+    k.apply(include_str!("../clients/argocd/definitions.yaml")).await;
+    k.ok("wait --for=condition=Established crd --all --timeout=60s").await;
+    k.apply(include_str!("../clients/argocd/objects.yaml")).await;
+    let mut operator = Command::new(program)
+        .args(["--namespace", &namespace, "--loglevel", "warn"])
+        .args(["metrics", "probe", "webhook"].map(|port| format!("--{port}-addr=127.0.0.1:0")))
+        .env("ARGOCD_BINARY_NAME", "argocd-applicationset-controller")
+        .env("KUBECONFIG", cluster.kubeconfig())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let shows = async |what: &str, line: &str, wanted: &str| {
+        barque_tests::eventually(what, || async {
+            let found = k.ok(line).await;
+            if found == wanted { Ok(()) } else { Err(found) }
+        })
+        .await;
+    };
+    let paths = "get applications -o jsonpath={.items[*].spec.source.path}";
+    shows("each harbour has an application", paths, "kiel riga").await;
+    k.ok("wait --for=condition=ResourcesUpToDate applicationset/harbours --timeout=60s").await;
+    let events = "get events --field-selector reason=created -o jsonpath={.items[*].involvedObject.name}";
+    shows("the operator tells what it does", events, "harbours harbours").await;
+    k.ok(r#"patch application kiel --type=merge -p {"spec":{"source":{"path":"elsewhere"}}}"#).await;
+    shows("what others change is put back", paths, "kiel riga").await;
+    let change = r#"[{"op":"replace","path":"/spec/generators/0/list/elements/1/harbour","value":"oslo"}]"#;
+    k.ok(&format!("patch applicationset harbours --type=json -p {change}")).await;
+    shows("applications follow their set", paths, "kiel oslo").await;
+    assert!(operator.try_wait().unwrap().is_none(), "the operator has given up");
+    operator.kill().await.unwrap();
+    k.ok("delete applicationset harbours --timeout=60s").await;
+    shows("applications go with their owner", paths, "").await;
 }
 
 async fn python(cluster: &Cluster) {
