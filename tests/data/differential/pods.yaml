@@ -25,8 +25,6 @@
   why: Upstream gives a writer the times that it has not set, as they are null there.
 - match: '^annotations: .*/a: (localhost/|other|)\}\} .*/warnings \| Barque: \[\] \| Kubernetes: \["[^,]*deprecated since v1.30[^,]*"\]$'
   why: Barque does not warn of a Pod that it refuses.
-- match: '^status: .*observedGeneration: null.*/f:status/f:observedGeneration \| Barque: \{\} \| Kubernetes: "<absent>"$'
-  why: A generation that the server keeps stays with its owner.
 
 # Accidents of Go.
 - match: '^ephemeral containers: .*ports: \[\].*Kubernetes: (\[422, )?\["spec.ephemeralContainers\[0\].ports: Forbidden[^"]*"\]+$'
@@ -35,6 +33,3 @@
   why: Upstream lets a gated Pod have a new affinity to nodes, but not an empty one.
 - match: '^(resize|ephemeral containers): .*activeDeadlineSeconds: 1\}.* \| /body/metadata/managedFields'
   why: Upstream makes the writer the owner of fields that the subresource has not let through.
-
-- match: '^status: .* \| /body/status/containerStatuses/0/allocatedResources/cpu \| Barque: "100u" \| Kubernetes: "1m"$'
-  why: 'Not as upstream yet: amounts in the status of a container are not rounded up to thousandths.'

@@ -169,6 +169,7 @@ fn pod_row() -> Resource {
         validate_create: pod::validate_create,
         validate_update: pod::validate_update,
         warnings: warnings::pod,
+        status_warnings: warnings::pod_status,
         validate_status_update: pod::validate_status_update,
         row: crate::table::pod::row,
         fields: fields::pod,

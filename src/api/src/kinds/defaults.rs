@@ -108,6 +108,15 @@ fn agree(map: &mut Fields, one: &str, many: &str, entry: fn(&str) -> Value, valu
 pub(super) fn pod(object: &mut Object) {
     if let Some(status) = sub(&mut object.0, "status") {
         agree(status, "podIP", "podIPs", |ip| json!({"ip": ip}), |entry| entry.text("ip"));
+        for field in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
+            for container in each(status, field) {
+                canonical_amounts(container, "allocatedResources");
+                if let Some(resources) = sub(container, "resources") {
+                    canonical_amounts(resources, "limits");
+                    canonical_amounts(resources, "requests");
+                }
+            }
+        }
     }
     let Some(spec) = spec(object) else { return };
     pod_spec(spec);

@@ -206,6 +206,17 @@ pub(crate) fn service(service: &Object, _: Option<&Object>) -> Warnings {
     found
 }
 
+/// About the status of a Pod.
+pub(crate) fn pod_status(pod: &Object) -> Warnings {
+    let mut found = Warnings::new();
+    for field in ["podIPs", "hostIPs"] {
+        for (at, entry) in pod.at("status").list(field).iter().enumerate() {
+            found.extend(names::unusual_ip(entry.text("ip")).map(|text| format!("status.{field}[{at}].ip: {text}")));
+        }
+    }
+    found
+}
+
 /// About the status of a Service or an Ingress.
 pub(crate) fn load_balancer(object: &Object) -> Warnings {
     let points = object.at("status").at("loadBalancer").list("ingress").iter().enumerate();

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::pipeline::Measurements;
+use crate::pipeline::{Door, Measurements};
 use crate::testing::{Cluster, parse, pod, request};
 
 const NAMESPACE: &str = "namespaces/default";
@@ -185,4 +185,16 @@ async fn what_is_left_out_is_defaulted_and_shown() {
         "Deployment.apps \"a\" is invalid: [spec.selector: Required value, spec.template.metadata.labels: Invalid value: \
          null: `selector` does not match template `labels`, spec.template.spec.containers: Required value]"
     );
+}
+
+#[tokio::test]
+async fn the_status_of_a_pod_has_amounts_rounded_and_addresses_warned_of() {
+    let cluster = Cluster::start().await;
+    cluster.create("pods", pod("p")).await.expect("created");
+    let container = json!({"name": "main", "allocatedResources": {"cpu": "100u"}});
+    let body = json!({"status": {"podIPs": [{"ip": "2001:db8:0:0::1"}], "containerStatuses": [container]}});
+    let written = cluster.merge("pods", "p", Door::Status, body).await.expect("changed");
+    let containers = written.record.object().get(&["status", "containerStatuses"]).expect("a list");
+    assert_eq!(containers[0]["allocatedResources"]["cpu"], "1m");
+    assert!(written.warnings.iter().any(|text| text.starts_with("status.podIPs[0].ip: ")), "{:?}", written.warnings);
 }
