@@ -115,6 +115,11 @@ pub(crate) fn tidy(row: &Resource, object: &mut Object) -> Result<(), String> {
     findings.and_then(|findings| findings.type_errors.into_iter().next()).map_or(Ok(()), Err)
 }
 
+/// The path of a field that an object of a built-in kind should not have.
+pub(crate) fn unknown_field(object: &Object) -> Option<String> {
+    schema::check(object, builtin_shape(object)?).unknown_fields.into_iter().next()
+}
+
 fn judge(context: &RequestContext, row: &Resource, findings: &Findings) -> Result<Vec<String>, StatusError> {
     let unreadable = |why: &str| {
         let text = format!("{} in version {:?} cannot be handled as a {}: {why}", row.kind, row.version, row.kind);

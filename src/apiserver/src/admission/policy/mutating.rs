@@ -15,7 +15,7 @@ use super::evaluate::{Asker, Budget, Documents, Scope, all_hold};
 use super::model::{Binding, Definition, Mutation, Policies, Policy, PolicyKind};
 use super::select;
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, shape_of};
+use crate::pipeline::{Admission, AdmissionRequest, shape_of, unknown_field};
 
 /// Which policies are to be asked again in a write: as upstream, all that were
 /// asked and say `IfNeeded`, whoever has changed the object.
@@ -159,6 +159,10 @@ fn mutate(
     let same = |path: &[&str]| after.get(path) == current.get(path);
     if !(same(&["apiVersion"]) && same(&["kind"]) && same(&["metadata", "managedFields"])) {
         return Err("apiVersion, kind and metadata.managedFields must not be changed".to_owned());
+    }
+    // A mistake of the policy; custom resources are pruned.
+    if let Some(field) = unknown_field(&after) {
+        return Err(format!("strict decoding error: unknown field {field:?}"));
     }
     Ok(Some(after).filter(|after| *after != current))
 }

@@ -368,3 +368,13 @@ async fn policies_are_invoked_again_when_others_have_changed_the_object() {
     let data = written.record.object().get(&["data"]).cloned().expect("data");
     assert_eq!(data, json!({"key": "value", "a": "a in round 3", "b": "b in round 3"}));
 }
+
+#[tokio::test]
+async fn a_patch_may_not_add_what_the_kind_does_not_have() {
+    let cluster = Cluster::start().await;
+    let patch = json!({"expression": "[JSONPatch{op: 'add', path: '/other', value: 1}]"});
+    let mutations = json!([{"patchType": "JSONPatch", "jsonPatch": patch}]);
+    mutating(&cluster, "typo", json!({"matchConstraints": rules("", &["pods"]), "mutations": mutations})).await;
+    let error = refused(cluster.create("pods", pod("web")).await);
+    assert!(error.message.ends_with("unknown field \"other\""), "{}", error.message);
+}
