@@ -21,7 +21,3 @@
   why: A Secret that the account does not list is the client's fault. Upstream says 500, for want of a Status.
 - match: '^scheduling: scheduling, runtime .. \| /status \| Barque: \[403, .* \| Kubernetes: \[500, "resource name may not be empty"'
   why: Upstream passes on the error of its own client, which cannot ask for a class without a name.
-
-# Left to do.
-- match: '^lifecycle: missing, (bind|evict) \| /body/(details/(kind|name)|message) \|'
-  why: 'Not as upstream yet: who binds or evicts in a missing namespace is told that the Pod is missing, not the namespace. Both say 404.'

@@ -93,7 +93,7 @@ impl NodeRestriction {
             (PODS, "") => return pod(request, node, object),
             ("serviceaccounts", "token") => return self.token(request, node, object),
             (PODS, "status") => pod_status(request, node, object),
-            (PODS, "eviction") => eviction(request, node),
+            (PODS, "eviction") => return eviction(request, node),
             (PODS, other) => {
                 Err(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
             }
@@ -256,13 +256,15 @@ fn pod_status(request: &AdmissionRequest<'_>, node: &str, new: &Object) -> Resul
     Ok(())
 }
 
-fn eviction(request: &AdmissionRequest<'_>, node: &str) -> Result<(), String> {
+fn eviction(request: &AdmissionRequest<'_>, node: &str) -> Result<(), Refusal> {
     let target = request.target;
-    let pod = request.snapshot.find(PODS, &target.namespace, &target.name);
-    if request.operation == Operation::Create && pod.is_some_and(|pod| node_name(pod.object()) == node) {
+    let Some(pod) = request.snapshot.find(PODS, &target.namespace, &target.name) else {
+        return Err(Refusal::Missing("pod", target.name.clone()));
+    };
+    if request.operation == Operation::Create && node_name(pod.object()) == node {
         return Ok(());
     }
-    Err(format!("node {node} can only evict pods with spec.nodeName set to itself"))
+    Err(Refusal::Forbidden(format!("node {node} can only evict pods with spec.nodeName set to itself")))
 }
 
 /// The domain of a label, "" if it has none.

@@ -87,7 +87,7 @@ impl Api {
             object.remove(&["metadata", "namespace"]);
         }
         for field in ["uid", "creationTimestamp"] {
-            object.remove(&["metadata", field]);
+            object.metadata_mut().remove(field);
         }
         let registry = self.pipeline.registry();
         let row = registry.by_path(kind.group, "v1", kind.plural).ok_or_else(super::handle::no_such_resource)?;

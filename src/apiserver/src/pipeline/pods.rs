@@ -62,14 +62,15 @@ impl Pipeline {
         let mut binding = binding;
         name_kind(&mut binding, "v1", "Binding")?;
         meta::check_namespace(target, &binding)?;
+        binding.set(&["metadata", "namespace"], json!(target.namespace));
         check_name(target, &binding, "Binding")?;
         let settle = |binding: &Object| check_binding(target, binding);
         settle(&binding)?;
         let binding = &binding;
         self.execute(context, target, &mut |snapshot, notes| {
-            let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
             let mut binding = binding.clone();
             let admitted = self.admit_part(context, asked, subresource, snapshot, &mut binding, notes, &settle)?;
+            let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
             let mut planned = self.plan_binding(target, record, &binding)?;
             if let Planned::Write(plan) = &mut planned {
                 plan.take_along(admitted);
@@ -176,9 +177,9 @@ impl Pipeline {
         let eviction = complete_eviction(target, eviction, &mut context)?;
         let (context, settle) = (&context, |eviction: &Object| wanted_deletion(eviction).map(drop));
         self.execute(context, target, &mut |snapshot, notes| {
-            let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
             let mut eviction = eviction.clone();
             let admitted = self.admit_part(context, target, "eviction", snapshot, &mut eviction, notes, &settle)?;
+            let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
             let (options, _) = wanted_deletion(&eviction)?;
             let disrupted = self.disrupted(record);
             // The eviction has been admitted; its deletion is not asked about again.

@@ -91,6 +91,7 @@ impl Pipeline {
         let mut request = request;
         name_kind(&mut request, "authentication.k8s.io/v1", "TokenRequest")?;
         meta::check_namespace(target, &request)?;
+        request.set(&["metadata", "namespace"], json!(target.namespace));
         default_request(&mut request);
         self.catch_up(context).await?;
         let (namespace, name) = (&target.namespace, &target.name);

@@ -54,7 +54,7 @@ impl Api {
         };
         let beyond = beyond_proxy(parts.uri.path(), &path.plural).to_owned();
         let options = Object::from_value(json!({
-            "apiVersion": "v1", "kind": format!("{singular}ProxyOptions"), "path": beyond.trim_start_matches('/'),
+            "apiVersion": "v1", "kind": format!("{singular}ProxyOptions"), "path": beyond,
         }))
         .unwrap_or_default();
         let heard = self.pipeline.admit_connection(&context, &target, super::PROXY, &options).await?;

@@ -649,3 +649,15 @@ async fn nodes_touch_only_their_own() {
     let error = cluster.pipeline.create(&context, &pods, parse(pod("p"))).await.expect_err("no mirror");
     assert!(error.message.contains("node \"n1\" can only create mirror pods"), "{error}");
 }
+
+#[tokio::test]
+async fn a_missing_namespace_is_told_before_a_missing_pod() {
+    let cluster = Cluster::start().await;
+    let (context, target) = (Cluster::context(), cluster.target("pods", "lost", "p"));
+    let binding = parse(json!({"metadata": {"name": "p"}, "target": {"name": "n"}}));
+    let bound = cluster.pipeline.bind(&context, &target, binding).await;
+    let evicted = cluster.pipeline.evict(&context, &target, parse(json!({"metadata": {"name": "p"}}))).await;
+    for answer in [bound, evicted] {
+        assert_eq!(answer.expect_err("missing").message, "namespaces \"lost\" not found");
+    }
+}
