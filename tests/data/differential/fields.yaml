@@ -15,8 +15,6 @@
   why: Upstream tells null from an empty list where Go always writes one, and has somebody own it.
 - match: '^v1/persistentvolumeclaims: .*/f:dataSourceRef/f:apiGroup \| Barque: "<absent>"'
   why: Go writes null for a group that is not set, and has somebody own it.
-- match: '^v1/(nodes|persistentvolumeclaims|persistentvolumes|services): (update|status).*/fieldsV1/.*/f:(configSource|config|dataSource|dataSourceRef|lastPhaseTransitionTime|nodePort) \|'
-  why: "Not as upstream yet: who owns what follows from a change with what the server keeps, drops and stamps. Upstream goes by what was sent."
 - match: '^v1/serviceaccounts: (create|update) secrets.* \| /body/metadata/managedFields \| Barque: \[.* \| Kubernetes: "<absent>"$'
   why: Upstream forgets all managers of an account that lists a Secret without a name.
 - match: '^v1/persistentvolumes: create spec.capacity = .\{\}. \| /body/details/causes \| Barque: \["spec.capacity: Unsupported value: null'
@@ -91,8 +89,6 @@
   why: A status that leaves out the number of the template does not change it. Upstream makes it the writer's all the same.
 - match: '^v1/pods: delete \| /body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds) '
   why: A Pod without a node goes in one write. Upstream first marks it as deleted.
-- match: '^v1/pods: (table )?status.(pod|host)IP.* \| /warnings \| Barque: \[\] \| Kubernetes: .*RFC 5952'
-  why: 'Not as upstream yet: nobody is warned of addresses in a status.'
 
 # What governs a cluster: admission, definitions, aggregation, autoscaling, certificates, leases, flow control, roles, devices.
 - match: '^(apiextensions|apiregistration)\S*: create metadata.* \| Kubernetes: \[(422, \[)?"metadata.generateName: Invalid value: [^|]*must be `?spec'

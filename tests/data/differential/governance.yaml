@@ -1,6 +1,6 @@
 # Known differences of tests/tools/questions/governance.py.
 
-- match: '\| Barque: "<absent>" \| Kubernetes: null$|/f:(lastTransitionTime|conditions) \| Barque: "<absent>" \| Kubernetes: \{\}$'
+- match: '\| Barque: "<absent>" \| Kubernetes: null$|/f:(lastTransitionTime|lastUpdateTime|conditions) \| Barque: "<absent>" \| Kubernetes: \{\}$'
   why: Go writes null for some times and lists that are not set, and gives them to the writer. Barque leaves them out.
 - match: '/causes \| Barque: \[.*(Invalid|Duplicate) value: [{\[].* \| Kubernetes: \[.*(Invalid|Duplicate) value: \{\\"[A-Z]'
   why: Errors show values as the API has them. Upstream shows its internal structs.

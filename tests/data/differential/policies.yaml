@@ -15,10 +15,8 @@
     in another form, so these are compared by the message, which says the same.
 - match: '^mutating policies: (merge a wrong type|patch what is not there) \| /body/message \| .*(expected map, got|JSON Patch: )'
   why: What does not fit is told in words of our own, where upstream has those of Go's libraries.
-- match: '^mutating policies: patch (a wrong type|the kind) \| /status \| Barque: \[403, .* \| Kubernetes: \[500, '
+- match: '^mutating policies: patch (a wrong type|an unknown field|the kind) \| /status \| Barque: \[403, .* \| Kubernetes: \[500, '
   why: A patch that spoils the object is a failure of its policy like any other. Upstream says 500.
-- match: '^mutating policies: patch an unknown field \| /status \| Barque: \[201, '
-  why: "Not as upstream yet: a field that the kind does not have is dropped from what a policy patches, as it is for webhooks."
 
 - match: 'webhooks: (wrong type|other version|no JSON|code 500|no certificates|patch (that is no JSON|what is not there|after a failed test|the kind|the apiVersion)) \| /body/(message|details/causes) \| .*(failed calling webhook|admission webhook)'
   why: What is wrong with a webhook's answer is told in words of our own, where upstream has those of Go's libraries.
@@ -27,15 +25,9 @@
 - match: '^mutating webhooks: (not again without a change|again after an unknown field) \| /heard \|'
   why: A patch that changes nothing is no reason to ask again. Upstream sees a change in the fractions of a second that JSON drops from managedFields.
 
-- match: '^journey: (update[^|]* \| /heard/0/review/request/object/metadata/(uid|creationTimestamp|resourceVersion)|(patch a Deployment|status|scale) \| /heard/0/review/request/object/(spec/paused|status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion))) \|'
-  why: >-
-    Not as upstream yet: mutating admission is shown a change with what the server keeps of the stored object already in it.
-    Upstream shows the body as it was sent.
-- match: '^journey: create a Service \| /heard/1/review/request/object/spec/(clusterIPs?|ipFamilies|ipFamilyPolicy) \| Barque: "<absent>"'
-  why: "Not as upstream yet: addresses are allotted after admission, so validating webhooks and policies do not see them."
-- match: '^journey: (scale|scale it|patch a scale|bind|ask for a token|review [a-z ]+) \| /heard/\d/review/request/(object|oldObject)/(metadata(/managedFields|/namespace)?|status|spec/audiences|spec/boundObjectRef) \| Barque: "<absent>"'
-  why: "Not as upstream yet: in reviews, what is never stored has no managers, no namespace that was not sent, and no empty fields."
+- match: '^journey: scale \| /heard/0/review/request/object/(status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion)) \|'
+  why: A Scale in a review is always made from its object, so it also has what a PUT has left out. Only its replicas count.
+- match: '^journey: (scale|scale it|patch a scale|bind|ask for a token|review [a-z ]+) \| /heard/\d/review/request/(object|oldObject)/(metadata/managedFields|status|spec/audiences|spec/boundObjectRef) \| Barque: "<absent>"'
+  why: What is never stored has no managers, in reviews as in answers; nor the nulls and the empty status that Go writes before there is an answer.
 - match: '^journey: (create with warnings|delete with old options|delete a Namespace) \| /heard/\d/review/request/options/(fieldValidation|orphanDependents|propagationPolicy|preconditions) \|'
   why: Options in reviews say what is meant, not how it was spelt; and deleting a Namespace needs no precondition of the server's own.
-- match: '^journey: proxy \| /heard/\d/review/request/object/path \| Barque: "b" \| Kubernetes: "/b"'
-  why: "Not as upstream yet: the path in the options of a proxy has no slash in front."

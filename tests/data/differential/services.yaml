@@ -4,10 +4,6 @@
   why: Go writes null for some times and lists that are not set. Barque leaves them out, which every client reads as the same.
 - match: '^events: seen \{series.*/f:lastObservedTime \| Barque: "<absent>"|^endpoints: slice \{ports:\[\]\} \| .*/f:ports \| Barque: "<absent>"'
   why: Upstream gives a writer what it has not set, where Go always writes something.
-- match: '^(changed|balancers): .*/fieldsV1/f:spec/(f:ports/.*/f:nodePort|f:(clusterIPs?|ipFamilyPolicy|(in|ex)ternalTrafficPolicy|healthCheckNodePort|loadBalancerClass|allocateLoadBalancerNodePorts)) \|'
-  why: &sent "Not as upstream yet: who owns what follows from a change with what the server keeps, drops and stamps. Upstream goes by what was sent."
-- match: '^(claims|volumes|nodes): .*/fieldsV1/f:(spec|status)/f:(dataSource|lastPhaseTransitionTime|configSource) \|'
-  why: *sent
 
 # Allocation.
 - match: 'Barque: \[422, .*provided port is .* \| Kubernetes: \[500, .*failed to allocate requested HealthCheck NodePort'

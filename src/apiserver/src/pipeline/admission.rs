@@ -44,6 +44,7 @@ pub struct Notes {
     annotations: RefCell<BTreeMap<String, String>>,
     round: Cell<u32>,
     again: Cell<bool>,
+    validating: Cell<bool>,
     pub(crate) webhooks: RefCell<Reinvocation>,
     pub(crate) policies: RefCell<policy::Reinvocation>,
 }
@@ -81,6 +82,11 @@ impl Notes {
     #[must_use]
     pub fn round(&self) -> u32 {
         self.round.get()
+    }
+
+    /// Whether the object is final, and no longer as it was sent.
+    pub(crate) fn is_validating(&self) -> bool {
+        self.validating.get()
     }
 
     fn begin_again(&self) -> bool {
@@ -218,6 +224,7 @@ impl super::Pipeline {
     }
 
     pub(super) fn admit(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {
+        request.notes.validating.set(true);
         self.check_escalation(request, object)?;
         let first = Instant::now();
         let mut began = first;

@@ -143,14 +143,19 @@ impl Pipeline {
             return Err(target.invalid(object.name(), &errors));
         }
         notes.warn_all((row.strategy.warnings)(&object, None));
-        let admitted = self.admit(&AdmissionRequest { target: &target, ..request }, &object)?;
         let key = target.key();
-        if let Some(existing) = snapshot.get(&key) {
-            return Err(taken(&target, existing.object(), generated));
+        let name_taken = snapshot.get(&key).map(|existing| taken(&target, existing.object(), generated));
+        let extra = match self.service_hook(context, &target, snapshot, None, &mut object) {
+            Ok(extra) => extra,
+            // Who creates a Service twice is told that, not that it has its own address.
+            Err(error) => return Err(name_taken.unwrap_or(error)),
+        };
+        let admitted = self.admit(&AdmissionRequest { target: &target, ..request }, &object)?;
+        if let Some(error) = name_taken {
+            return Err(error);
         }
         plan.preconditions.push(Precondition::Absent(key.clone()));
         plan.preconditions.extend(Self::definition_holds(&target, snapshot)?);
-        let extra = self.service_hook(&target, snapshot, None, &mut object)?;
         plan.put(key, &Self::for_storage(context, row, object)?);
         extra.join(&mut plan);
         plan.take_along(admitted);

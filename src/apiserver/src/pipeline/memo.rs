@@ -4,7 +4,7 @@
 //! answer of another server (a webhook) that is not here yet, it leaves the
 //! question and gives up; [`super::Pipeline`] asks, and plans again with the
 //! answer at hand. So that the second plan asks the same questions, what the
-//! first one made up (uids, names, the time) is kept here too.
+//! first one made up (uids, names, addresses, the time) is kept here too.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -122,6 +122,7 @@ struct State {
     salt: Option<[u8; 16]>,
     uid: Option<String>,
     suffixes: Vec<String>,
+    numbers: Vec<u64>,
     notes: HashMap<&'static str, String>,
     now: Option<Timestamp>,
 }
@@ -189,6 +190,17 @@ impl Memo {
             state.suffixes.push(world.random_suffix(length));
         }
         state.suffixes[attempt.saturating_sub(1)].clone()
+    }
+
+    /// The random number that a plan draws after `drawn` others.
+    pub(super) fn number(&self, world: &World, drawn: usize) -> u64 {
+        let mut state = self.0.lock();
+        while state.numbers.len() <= drawn {
+            let mut bytes = [0; 8];
+            world.entropy.fill(&mut bytes);
+            state.numbers.push(u64::from_le_bytes(bytes));
+        }
+        state.numbers[drawn]
     }
 
     /// Random characters that a plugin adds for a purpose, the same whenever

@@ -9,7 +9,7 @@ use barque_api::service_addresses::{
     Block, NODE_PORTS, addresses, family, node_port, node_ports, port_holder, port_record,
 };
 use barque_api::validation::Fields as _;
-use barque_api::world::format_time;
+use barque_api::world::{World, format_time};
 use barque_api::{FieldError, Object, Reason, StatusError, service_addresses};
 use barque_faults::Bug;
 use barque_runtime::WriteKind;
@@ -17,7 +17,7 @@ use barque_store::{Draft, Key, Op, Precondition, Snapshot};
 use serde_json::{Value, json};
 
 use super::execute::{Plan, Planned};
-use super::{Pipeline, RequestContext, Target, Written, families};
+use super::{Memo, Pipeline, RequestContext, Target, Written, families};
 
 /// Storage name of Services.
 pub(super) const SERVICES: &str = "services";
@@ -40,6 +40,26 @@ impl Allocations {
     pub(super) fn join(self, plan: &mut Plan) {
         plan.preconditions.extend(self.preconditions);
         plan.ops.extend(self.ops);
+    }
+}
+
+/// Where the searches for free addresses and ports begin. Every plan of a request
+/// throws the same numbers, and so comes to what validating webhooks were asked
+/// about, unless somebody has taken that since.
+struct Dice<'a> {
+    memo: &'a Memo,
+    world: &'a World,
+    thrown: usize,
+}
+
+impl Dice<'_> {
+    fn below(&mut self, limit: u128) -> u128 {
+        if barque_faults::bug(Bug::AllocatedTwice) {
+            return 0;
+        }
+        let number = self.memo.number(self.world, self.thrown);
+        self.thrown += 1;
+        u128::from(number) % limit.max(1)
     }
 }
 
@@ -176,6 +196,7 @@ impl Pipeline {
     /// longer holds. Nothing for other kinds.
     pub(super) fn service_hook(
         &self,
+        context: &RequestContext,
         target: &Target,
         snapshot: &Snapshot,
         old: Option<&Object>,
@@ -185,14 +206,15 @@ impl Pipeline {
         if &*target.resource.storage != SERVICES {
             return Ok(allocations);
         }
+        let mut dice = Dice { memo: &context.memo, world: &self.world, thrown: 0 };
         let held = old.map(addresses).unwrap_or_default();
         let held_before = old.map(node_ports).unwrap_or_default();
         if needs_address(service) {
             let served: Vec<&str> = self.options().service_blocks().map(|block| block.family()).collect();
             families::settle(target, &served, old, service)?;
-            self.allocate_addresses(target, snapshot, &held, service, &mut allocations)?;
+            self.allocate_addresses(target, snapshot, &held, service, &mut dice, &mut allocations)?;
         }
-        self.allocate_ports(target, snapshot, &held_before, service, &mut allocations)?;
+        self.allocate_ports(target, snapshot, &held_before, service, &mut dice, &mut allocations)?;
         let kept = addresses(service);
         for address in held.into_iter().filter(|address| !kept.contains(address)) {
             allocations.release(snapshot, address, service);
@@ -254,6 +276,7 @@ impl Pipeline {
         snapshot: &Snapshot,
         held: &[IpAddr],
         service: &mut Object,
+        dice: &mut Dice<'_>,
         allocations: &mut Allocations,
     ) -> Result<(), StatusError> {
         let mut given = families::texts(service, families::ADDRESSES);
@@ -273,7 +296,7 @@ impl Pipeline {
                 self.check_address(snapshot, address).map_err(|why| fail(&why))?;
                 address
             } else {
-                let free = self.free_address(snapshot, family);
+                let free = self.free_address(snapshot, family, dice);
                 free.ok_or_else(|| StatusError::internal("failed to allocate a serviceIP: range is full"))?
             };
             if at == given.len() {
@@ -321,17 +344,17 @@ impl Pipeline {
         blocks
     }
 
-    fn free_address(&self, snapshot: &Snapshot, family: &str) -> Option<IpAddr> {
-        self.blocks(snapshot, family).into_iter().find_map(|block| self.free_address_of(block, snapshot))
+    fn free_address(&self, snapshot: &Snapshot, family: &str, dice: &mut Dice<'_>) -> Option<IpAddr> {
+        self.blocks(snapshot, family).into_iter().find_map(|block| Self::free_address_of(block, snapshot, dice))
     }
 
     /// A free address, from the upper part of the block first: the lower one
     /// is kept for addresses that people choose.
-    fn free_address_of(&self, block: Block, snapshot: &Snapshot) -> Option<IpAddr> {
+    fn free_address_of(block: Block, snapshot: &Snapshot, dice: &mut Dice<'_>) -> Option<IpAddr> {
         let size = block.size();
         let reserved = (size / 16).clamp(16.min(size / 4), 256);
         let upper = size - 1 - reserved;
-        let start = self.random(upper);
+        let start = dice.below(upper);
         let candidates = (0..upper).map(|i| reserved + (start + i) % upper).chain(2..reserved);
         candidates
             .map(|offset| block.nth(offset))
@@ -344,6 +367,7 @@ impl Pipeline {
         snapshot: &Snapshot,
         held: &BTreeSet<u16>,
         service: &mut Object,
+        dice: &mut Dice<'_>,
         allocations: &mut Allocations,
     ) -> Result<(), StatusError> {
         let mut taken = node_ports(service);
@@ -375,7 +399,7 @@ impl Pipeline {
                 });
                 let number = match sibling {
                     Some(number) => number,
-                    None => self.free_port(snapshot, &taken).ok_or_else(full)?,
+                    None => self.free_port(snapshot, &taken, dice).ok_or_else(full)?,
                 };
                 taken.insert(number);
                 list[index]["nodePort"] = json!(number);
@@ -383,7 +407,7 @@ impl Pipeline {
             service.set(&["spec", "ports"], Value::Array(list));
         }
         if needs_health_port(service) && health == 0 {
-            let number = self.free_port(snapshot, &taken).ok_or_else(full)?;
+            let number = self.free_port(snapshot, &taken, dice).ok_or_else(full)?;
             service.set(&["spec", "healthCheckNodePort"], json!(number));
         }
         for number in node_ports(service).difference(held) {
@@ -419,25 +443,16 @@ impl Pipeline {
     }
 
     /// A free port, from the upper part of the range first, as with addresses.
-    fn free_port(&self, snapshot: &Snapshot, taken: &BTreeSet<u16>) -> Option<u16> {
+    fn free_port(&self, snapshot: &Snapshot, taken: &BTreeSet<u16>, dice: &mut Dice<'_>) -> Option<u16> {
         let range = &self.options().node_ports;
         let size = u32::from(range.end().checked_sub(*range.start())?) + 1;
         let reserved = if size <= 16 { 0 } else { (size / 32).clamp(16, 128) };
         let upper = size - reserved;
-        let start = self.random(upper.into()) as u32;
+        let start = dice.below(upper.into()) as u32;
         let candidates = (0..upper).map(|i| reserved + (start + i) % upper).chain(0..reserved);
         candidates
             .map(|offset| (u32::from(*range.start()) + offset) as u16)
             .find(|number| !taken.contains(number) && snapshot.get(&port_key(*number)).is_none())
-    }
-
-    fn random(&self, below: u128) -> u128 {
-        if barque_faults::bug(Bug::AllocatedTwice) {
-            return 0;
-        }
-        let mut bytes = [0; 8];
-        self.world().entropy.fill(&mut bytes);
-        u128::from(u64::from_le_bytes(bytes)) % below.max(1)
     }
 }
 

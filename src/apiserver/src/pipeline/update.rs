@@ -1,9 +1,10 @@
 //! Changing objects: replacement, and what all changes have in common.
 
 use barque_api::crd::{self, Part};
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::status::FieldErrorKind;
 use barque_api::validation::{self, metadata};
-use barque_api::{FieldError, Object, StatusError, managed};
+use barque_api::{FieldError, Object, Resource, StatusError, managed};
 use barque_store::{Precondition, Record, Snapshot};
 
 use super::execute::{Plan, Planned};
@@ -144,22 +145,13 @@ impl Pipeline {
         let now = context.memo.now(&self.world);
         let mut new = new;
         model::default(row, &mut new, now);
-        let mut new = meta::through_door(door, row, new, old);
-        if matches!(door, Door::Main | Door::Scale) {
-            (row.strategy.prepare_update)(&mut new, old);
-            if &*row.storage == services::SERVICES {
-                services::inherit(&mut new, old);
-            }
-        }
-        if matches!(door, Door::Status | Door::Part(_)) {
-            (row.strategy.prepare_status)(&mut new, old, now);
-        }
-        meta::keep_system_fields(&mut new, old);
         if ownership == Ownership::Update {
-            // Before admission: what it adds is nobody's.
-            model::own_fields(context, row, Some(old), &mut new, door, now);
+            // By what was sent: what admission and the server add is nobody's.
+            own_change(context, row, door, &mut new, old, now);
         }
         self.mutate(&request, &mut new)?;
+        // After admission, which gets no more through a door than the client.
+        let mut new = prepared(row, door, new, old, now);
         model::default(row, &mut new, now);
         if ownership == Ownership::Settled {
             managed::keep_times(&mut new, old);
@@ -206,23 +198,58 @@ impl Pipeline {
         if door != Door::Status {
             meta::bump_generation(row, &mut new, old);
         }
+        let is_finished = meta::is_finished(&row.storage, &new);
+        // A status changes no allocation, and is welcome even when the cluster no
+        // longer has a family of the Service.
+        let extra = if is_finished || door == Door::Status {
+            services::Allocations::default()
+        } else {
+            self.service_hook(context, target, snapshot, Some(old), &mut new)?
+        };
         let admitted = self.admit(&request, &new)?;
-        if meta::is_finished(&row.storage, &new) {
+        if is_finished {
             delete::plan_end(target, snapshot, record, &Self::for_storage(context, row, new)?, &mut plan);
             plan.take_along(admitted);
             return Ok(Planned::Write(plan));
         }
-        // A status changes no allocation, and is welcome even when the cluster no
-        // longer has a family of the Service.
-        let extra = match door {
-            Door::Status => services::Allocations::default(),
-            _ => self.service_hook(target, snapshot, Some(old), &mut new)?,
-        };
         plan.put(record.key().clone(), &Self::for_storage(context, row, new)?);
         extra.join(&mut plan);
         plan.take_along(admitted);
         Ok(Planned::Write(plan))
     }
+}
+
+/// Gives the writer the fields that it changes.
+fn own_change(context: &RequestContext, row: &Resource, door: Door, new: &mut Object, old: &Object, now: Timestamp) {
+    if !matches!(door, Door::Part(_)) {
+        model::own_fields(context, row, Some(old), new, door, now);
+        return;
+    }
+    // Which fields a part has shows only by taking it.
+    let mut passed = meta::through_door(door, row, new.clone(), old);
+    model::own_fields(context, row, Some(old), &mut passed, door, now);
+    let path = ["metadata", "managedFields"];
+    match passed.remove(&path) {
+        Some(entries) => new.set(&path, entries),
+        None => drop(new.remove(&path)),
+    }
+}
+
+/// What the door lets through of a change, with what the server keeps, drops and
+/// stamps.
+fn prepared(row: &Resource, door: Door, new: Object, old: &Object, now: Timestamp) -> Object {
+    let mut new = meta::through_door(door, row, new, old);
+    match door {
+        Door::Main | Door::Scale => {
+            (row.strategy.prepare_update)(&mut new, old);
+            if &*row.storage == services::SERVICES {
+                services::inherit(&mut new, old);
+            }
+        }
+        Door::Status | Door::Part(_) => (row.strategy.prepare_status)(&mut new, old, now),
+    }
+    meta::keep_system_fields(&mut new, old);
+    new
 }
 
 /// Refuses an unconditional replacement of what must not be replaced blindly.

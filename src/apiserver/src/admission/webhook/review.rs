@@ -116,10 +116,6 @@ pub(in crate::admission) fn take_back(
 ) -> Result<bool, String> {
     let mut made = made;
     tidy(row, &mut made)?;
-    if request.old.is_some() && object.resource_version().is_empty() {
-        // It was only lent for the review.
-        made.remove(&["metadata", "resourceVersion"]);
-    }
     if request.subresource == SCALE && made.kind() == "Scale" {
         let replicas = made.get(&["spec", "replicas"]).cloned().unwrap_or_else(|| json!(0));
         object.set(&replicas_path(&request.target.resource), replicas);
@@ -162,7 +158,8 @@ impl Review {
         put("userInfo", request.context.user.info());
         let mut new = body.map_or(Value::Null, |object| show(row, request.subresource, object));
         // A change gets its version when it is stored; until then it has that of what it changes.
-        if let Some(version) = request.old.and_then(|old| old.get(&["metadata", "resourceVersion"]))
+        if request.notes.is_validating()
+            && let Some(version) = request.old.and_then(|old| old.get(&["metadata", "resourceVersion"]))
             && let Some(metadata) = new.get_mut("metadata").and_then(Value::as_object_mut)
         {
             metadata.insert("resourceVersion".to_owned(), version.clone());

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::PipelineOptions;
 use crate::outbound::{ClientConfig, JsonCaller, OutboundError};
 use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written};
-use crate::testing::{Cluster, config_map, parse};
+use crate::testing::{Cluster, config_map, parse, service};
 
 const MUTATING: &str = "mutatingwebhookconfigurations.admissionregistration.k8s.io";
 const VALIDATING: &str = "validatingwebhookconfigurations.admissionregistration.k8s.io";
@@ -322,4 +322,50 @@ async fn only_webhooks_that_are_concerned_are_asked() {
     let error = world.pipeline.patch(&context, &world.target("a"), Door::Main, &change).await.expect_err("dry run");
     assert_eq!(error.message, "admission webhook \"effects\" does not support dry run");
     assert_eq!(error.code(), 400);
+}
+
+/// Makes a webhook one about Services and their parts.
+fn about_services() -> Value {
+    let resources = ["services", "services/status"];
+    json!({"rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": resources}]})
+}
+
+#[tokio::test]
+async fn a_service_is_validated_once_with_what_it_is_allotted() {
+    let world = World1::start(|_, _| Ok(json!({"allowed": true}))).await;
+    world.register(VALIDATING, "v", &[("look", about_services())]).await;
+    let (context, target) = (Cluster::context(), world.pipeline.target("services", "default", "s").expect("served"));
+    let created = world.pipeline.create(&context, &target.named(""), parse(service("s"))).await.expect("created");
+    let patch = Patch { kind: PatchType::Merge, body: json!({"spec": {"type": "NodePort"}}) };
+    let changed = world.pipeline.patch(&context, &target, Door::Main, &patch).await.expect("changed");
+    assert_eq!(world.asked(), ["look", "look"]);
+    for (index, written) in [created, changed].iter().enumerate() {
+        assert_eq!(written.record.object().get(&["spec"]), Some(&world.review(index)["object"]["spec"]));
+    }
+    assert!(world.review(0)["object"]["spec"]["clusterIP"].is_string());
+    assert!(world.review(1)["object"]["spec"]["ports"][0]["nodePort"].is_number());
+}
+
+#[tokio::test]
+async fn a_change_is_mutated_as_it_was_sent_and_passes_its_door_afterwards() {
+    let world = World1::start(|path, _| {
+        let operations = json!([{"op": "add", "path": "/spec/selector/app", "value": "other"}]);
+        Ok(match path {
+            "change" => {
+                json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(operations.to_string())})
+            }
+            _ => json!({"allowed": true}),
+        })
+    })
+    .await;
+    let (context, target) = (Cluster::context(), world.pipeline.target("services", "default", "s").expect("served"));
+    world.pipeline.create(&context, &target.named(""), parse(service("s"))).await.expect("created");
+    world.register(MUTATING, "m", &[("change", about_services())]).await;
+    world.register(VALIDATING, "v", &[("look", about_services())]).await;
+    let written = world.pipeline.update(&context, &target, Door::Status, parse(service("s"))).await.expect("updated");
+    assert_eq!(written.record.object().text(&["spec", "selector", "app"]), "web");
+    assert_eq!(world.asked(), ["change", "look"]);
+    for kept in ["/object/metadata/uid", "/object/metadata/resourceVersion", "/object/spec/clusterIP"] {
+        assert!(world.review(0).pointer(kept).is_none() && world.review(1).pointer(kept).is_some(), "{kept}");
+    }
 }

@@ -225,3 +225,20 @@ async fn a_small_range_is_used_up_exactly_once_each() {
     assert_eq!((made, addresses.len()), (29, 29));
     assert_eq!(addresses, in_use(&cluster, ADDRESSES));
 }
+
+#[tokio::test]
+async fn an_address_that_the_server_keeps_is_nobodys() {
+    let cluster = Cluster::start().await;
+    let is_owned = |written: &Written| {
+        let entries = written.record.object().get(&["metadata", "managedFields"]).expect("managers");
+        entries.to_string().contains("\"f:clusterIP\"")
+    };
+    assert!(is_owned(&cluster.create("services", with_address("a", "10.96.0.77")).await.expect("created")));
+    let again = cluster.create("services", with_address("a", "10.96.0.77")).await.expect_err("it is there");
+    assert_eq!(again.reason, Reason::AlreadyExists);
+    let mut replaced = service("a");
+    replaced["metadata"]["namespace"] = json!("default");
+    let written = cluster.update("services", Door::Main, replaced).await.expect("updated");
+    assert_eq!(written.record.object().text(&["spec", "clusterIP"]), "10.96.0.77");
+    assert!(!is_owned(&written));
+}
