@@ -25,10 +25,6 @@
   why: Escalation is checked after validation. Both refuse.
 - match: '^roles: .* GET /livez/ping \| /status \| Barque: \[200, null\] \| Kubernetes: \[403'
   why: Single checks of health are open to everybody, like their sum.
-- match: '^nodes: n1/status \{.spec.: \{.(taints|configSource).* \| /status \| Barque: \[200, null\] \| Kubernetes: \[403'
-  why: The spec of what is written to a status is dropped before admission, so there is nothing to refuse. Upstream drops it afterwards.
-- match: '^nodes: n1 \{.spec.: \{.configSource.* \| /status \| Barque: \[200, null\] \| Kubernetes: \[403'
-  why: The same for `configSource`, which no Node keeps any more.
 - match: '^roles: .* GET /metrics \| /form \| .*escaping=underscores"$'
   why: No name of a metric needs escaping.
 - match: '^nodes: among the masters, change a slice \| /status \| Barque: \[403'
@@ -53,8 +49,6 @@
   why: Of a missing role upstream says that a binding is missing, because it takes the resource from the request.
 - match: '^escalation: confused, .* \| /body/message \| Barque: "[^ ]+ (.*resolution errors: \[)clusterrole\..* \| Kubernetes: "[^ ]+ \1(cluster)?role(s|bindings)\.'
   why: The same, among the roles that could not be resolved.
-- match: '^nodes: evict missing \| /body/(details/kind|message) \| Barque: "pods.* \| Kubernetes: "pod\b'
-  why: Upstream's cache calls a missing Pod by the singular.
 - match: '^roles: .* GET /openapi/v3 \| /form \| Barque: "application/json"'
   why: The index of OpenAPI is JSON, which upstream sends as text.
 - match: '^roles: .* \| /body/details \| Barque: "<absent>" \| Kubernetes: \{\}$'

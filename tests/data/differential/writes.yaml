@@ -65,8 +65,8 @@
   why: Who has set the replicas by an update keeps them when a Scale with the same number is written. Upstream forgets that owner.
 - match: '^(apply: configmap, empty things, 4|drawn: configmap 11, 7|drawn: deployment 2, 4)\. .* \| /body/metadata/managedFields'
   why: "Not as upstream yet: when an applier takes the last member out of a map, others who own the map itself lose it; upstream leaves it to them."
-- match: '(ExternalName.*|namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata)(/f:internalTrafficPolicy)? \|'
-  why: Fields change hands by what is stored. Upstream goes by what is sent, also where it then drops or restores a field.
+- match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
+  why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
 - match: '^token: .* post /token.* \| /body/metadata/managedFields \| Barque: "<absent>"'
   why: A TokenRequest is not stored, and has no managers.
 - match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
