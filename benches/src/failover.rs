@@ -99,8 +99,8 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Starts some for each client, and waits until they write.
-    pub async fn start(clients: &[Client], path: &str) -> Result<Self, String> {
+    /// Starts some for each client, and lets them write for a while.
+    pub async fn start(clients: &[Client], path: &str, warm_up: Duration) -> Result<Self, String> {
         let stop = Arc::new(AtomicBool::new(false));
         let failures = Arc::new(Mutex::new(Vec::new()));
         let (sender, acknowledged) = tokio::sync::mpsc::channel::<(Instant, Instant)>(4_096);
@@ -129,7 +129,7 @@ impl Writers {
             });
         }
         let mut writers = Self { stop, acknowledged, failures };
-        if writers.longest_pause(WARM_UP).await.1 == 0 {
+        if writers.longest_pause(warm_up).await.1 == 0 {
             return Err("no write succeeds even before anything happens".into());
         }
         Ok(writers)
@@ -177,7 +177,7 @@ impl Drop for Writers {
 /// Writes all the time, kills, and waits for the first acknowledged write
 /// that was *sent* after the kill: the dead leader cannot have taken it.
 async fn gap(clients: &[Client], path: &str, pid: u32) -> Result<Duration, String> {
-    let mut writers = Writers::start(clients, path).await?;
+    let mut writers = Writers::start(clients, path, WARM_UP).await?;
     let killed = Instant::now();
     if !barque_tests::process::signal(pid, Signal::SIGKILL) {
         return Err(format!("cannot kill process {pid}"));

@@ -2,8 +2,8 @@
 //! needs.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_tests::{Client, Cluster, Options, eventually, process};
@@ -19,6 +19,8 @@ use crate::measure::quantile;
 
 /// How long a hand-over is looked at, and the time before each change.
 const LOOKED_AT: Duration = Duration::from_secs(1);
+/// Writers connect meanwhile, before anything is looked at.
+const WARM_UP: Duration = Duration::from_millis(500);
 /// Nothing waits longer.
 const GIVE_UP: Duration = Duration::from_mins(1);
 /// Failures that are shown.
@@ -116,8 +118,9 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
             .collect();
         let term = term(&others).await?;
         let writing = if way == Way::Transfer { cluster.clients() } else { others.clone() };
-        let mut writers = Writers::start(&writing, &path).await?;
-        let work = tokio::spawn(work(others[round % others.len()].clone(), path.clone()));
+        let mut writers = Writers::start(&writing, &path, WARM_UP).await?;
+        let elected = Arc::new(OnceLock::new());
+        let work = tokio::spawn(work(others[round % others.len()].clone(), path.clone(), Arc::clone(&elected)));
         calm.push(writers.longest_pause(LOOKED_AT).await.0);
         failed.extend(writers.failures().into_iter().map(|failure| format!("before round {round}: {failure}")));
         let mut gone = Instant::now();
@@ -144,8 +147,8 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
         if way != Way::Transfer {
             writes.push(writers.first_after(Instant::now()).await? - gone);
         }
-        let elected = elected_after(&others, term).await?;
-        duties.push(work_after(work, elected).await?);
+        elected.set(elected_after(&others, term).await?).expect("each round has its own");
+        duties.push(work.await.map_err(|error| error.to_string())??);
         drop(writers);
         clear(&others[0], &path).await;
         match way {
@@ -163,6 +166,7 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
             }
             Way::Transfer => {}
         }
+        await_whole(&cluster, &path).await;
         eventually("cluster.json knows the new leader", || async {
             let now = cluster.leader().await;
             if now.name != leader.name { Ok(()) } else { Err(format!("{} still leads", now.name)) }
@@ -172,6 +176,22 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
     let failed = (way == Way::Transfer).then_some(failed);
     let [write, calm, duties] = [writes, calm, duties].map(|durations| Spread::new(&durations));
     Ok(Takeovers { way, rounds, write, calm, duties, failed })
+}
+
+/// Waits until each master is answered by all others, and has caught up. That one
+/// is ready says neither: after a cut its connections wait for TCP's next attempt,
+/// and the next round would measure that.
+async fn await_whole(cluster: &Cluster, path: &str) {
+    for client in cluster.clients() {
+        eventually("all masters answer each other", || async {
+            let answer = client.get("/barque/v1/cluster").await.map_err(|error| error.to_string())?;
+            let status = answer.json();
+            if answer.status == 200 && status["reachable"] == status["voters"] { Ok(()) } else { Err(answer.text()) }
+        })
+        .await;
+        // A read is answered by a master that has everything.
+        await_account(&client, path).await;
+    }
 }
 
 /// Removes the work of a round, or the nodes would be full after some.
@@ -247,9 +267,9 @@ async fn elected_after(clients: &[Client], term: u64) -> Result<Instant, String>
     first.ok_or_else(|| "nobody knows of the election".to_owned())
 }
 
-/// Submits a Pod and a ReplicaSet again and again, and notes when each Pod was
-/// bound, and each ReplicaSet got its Pod.
-async fn work(client: Client, path: String) -> Result<BTreeMap<Instant, &'static str>, String> {
+/// Submits a Pod and a ReplicaSet again and again, until it is told when the
+/// election was and has seen work done since; gives how long that took.
+async fn work(client: Client, path: String, elected: Arc<OnceLock<Instant>>) -> Result<Duration, String> {
     let pods = path.replace("/configmaps", "/pods");
     let sets = path.replace("/api/v1/", "/apis/apps/v1/").replace("/configmaps", "/replicasets");
     let text = |error: barque_tests::ClientError| error.to_string();
@@ -276,8 +296,13 @@ async fn work(client: Client, path: String) -> Result<BTreeMap<Instant, &'static
         }
     });
     let mut done = BTreeMap::new();
-    let end = Instant::now() + WORKED_FOR;
-    while let Ok(event) = tokio::time::timeout_at(end, watch.next()).await {
+    let end = Instant::now() + GIVE_UP;
+    let took = loop {
+        let took = elected.get().map_or_else(|| Err("nobody was elected".to_owned()), |at| work_after(&done, *at));
+        if took.is_ok() {
+            break took;
+        }
+        let Ok(event) = tokio::time::timeout_at(end, watch.next()).await else { break took };
         let event = event.map_err(text)?.ok_or("the server ended the watch")?;
         let metadata = &event.object["metadata"];
         if event.kind == "ADDED" && metadata["ownerReferences"].is_array() {
@@ -288,21 +313,14 @@ async fn work(client: Client, path: String) -> Result<BTreeMap<Instant, &'static
         {
             done.insert(Instant::now(), "bound");
         }
-    }
+    };
     stop.store(true, Ordering::Relaxed);
     submitting.await.map_err(|error| error.to_string())?;
-    Ok(done)
+    took
 }
 
-/// How long work is submitted around a change of leader.
-const WORKED_FOR: Duration = Duration::from_secs(4);
-
-/// From the election until both kinds of work were done again.
-async fn work_after(
-    work: tokio::task::JoinHandle<Result<BTreeMap<Instant, &'static str>, String>>,
-    elected: Instant,
-) -> Result<Duration, String> {
-    let done = work.await.map_err(|error| error.to_string())??;
+/// From the election until a Pod was bound, and a ReplicaSet got its Pod.
+fn work_after(done: &BTreeMap<Instant, &'static str>, elected: Instant) -> Result<Duration, String> {
     let first = |kind: &str| {
         let found = done.range(elected..).find(|(_, what)| **what == kind);
         found.map(|(at, _)| *at - elected).ok_or_else(|| format!("no Pod was {kind} after the election"))
@@ -338,7 +356,7 @@ pub async fn calm(time: Duration, burners: Option<usize>) -> Result<Calm, String
     let cluster = Cluster::start(Options::default()).await;
     let path = namespace(&Targets::of(&cluster)).await?;
     let clients = cluster.clients();
-    let mut writers = Writers::start(&clients, &path).await?;
+    let mut writers = Writers::start(&clients, &path, WARM_UP).await?;
     let burners = burners.unwrap_or_else(|| 2 * std::thread::available_parallelism().map_or(1, usize::from));
     let stop = Arc::new(AtomicBool::new(false));
     let before = term(&clients).await?;
@@ -420,14 +438,13 @@ mod tests {
         assert_eq!((spread.median, spread.longest, spread.each), (20.0, 30.0, vec![30, 10, 20]));
     }
 
-    #[tokio::test]
-    async fn work_counts_from_the_election_on() {
+    #[test]
+    fn work_counts_from_the_election_on() {
         let now = Instant::now();
         let at = |millis: u64| now + Duration::from_millis(millis);
         let done = BTreeMap::from([(at(1), "made"), (at(2), "bound"), (at(15), "bound"), (at(40), "made")]);
-        let again = done.clone();
-        assert_eq!(work_after(tokio::spawn(async { Ok(done) }), at(10)).await, Ok(Duration::from_millis(30)));
-        let never = work_after(tokio::spawn(async { Ok(again) }), at(20)).await;
+        assert_eq!(work_after(&done, at(10)), Ok(Duration::from_millis(30)));
+        let never = work_after(&done, at(20));
         assert_eq!(never, Err("no Pod was bound after the election".to_owned()));
     }
 }
