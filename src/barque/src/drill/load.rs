@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::DrillError;
-use super::faults::Cluster;
 use crate::remote::{Attempt, Remote};
 
 /// How long a call may take; then its outcome is unknown.
@@ -24,6 +23,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const WATCH_SILENCE: Duration = Duration::from_secs(2);
 /// For watchers to see a write, once everything works again.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// For asking a master who leads.
+const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Calls on one object before the next one is used.
 const CALLS_PER_KEY: u64 = 200;
 /// Objects in use at the same time.
@@ -136,13 +137,15 @@ impl Load {
 
     /// Whether some master knows a leader of a later term.
     pub async fn leader_after(&self, term: u64) -> bool {
-        let looks = self.masters.iter().map(|master| timeout(Duration::from_millis(200), Cluster::look(master)));
+        // This page is told at once; that of the cluster waits for silent members.
+        let path = "/barque/v1/leadership";
+        let looks = self.masters.iter().map(|master| master.attempt(Method::GET, path, None, LOOK_TIMEOUT));
         // The first that knows is enough: others may be silent.
         let mut looks: FuturesUnordered<_> = looks.collect();
         while let Some(look) = looks.next().await {
-            if let Ok(Ok(cluster)) = look
-                && cluster.term > term
-                && cluster.leader.is_some()
+            if let Attempt::Answered(200, page) = look
+                && page["term"].as_u64() > Some(term)
+                && page["leader"].is_string()
             {
                 return true;
             }
@@ -180,17 +183,26 @@ fn first_write(operations: &[Operation], moment: u64) -> Option<u64> {
     revisions.min().map(|(_, revision)| revision)
 }
 
-/// A client: creates, updates, deletes and reads, on a master chosen at random
-/// each time, until told to end.
-pub async fn client(load: Arc<Load>) {
+/// Which master a client asks next: its own, or any after a call that failed. If
+/// each asked all, one that is silent would soon keep all clients waiting, and the
+/// gaps would be those of their time-outs.
+pub fn whom(own: usize, has_failed: bool, masters: usize) -> usize {
+    let turn = if has_failed { rand::random::<u32>() as usize } else { own };
+    turn % masters
+}
+
+/// The client with a number: creates, updates, deletes and reads objects that it
+/// shares with the clients of other masters, until told to end.
+pub async fn client(load: Arc<Load>, own: usize) {
     let mut process = load.process();
+    let mut has_failed = false;
     while !load.stop.load(Ordering::Relaxed) {
         let slot = rand::random::<u64>() % SLOTS;
         let number = load.calls[slot as usize].fetch_add(1, Ordering::Relaxed);
         let key = format!("d{slot}-{}", number / CALLS_PER_KEY);
         let path = format!("{}/{key}", load.path);
         let value = load.values.fetch_add(1, Ordering::Relaxed) + 1;
-        let master = &load.masters[rand::random::<u32>() as usize % load.masters.len()];
+        let master = &load.masters[whom(own, has_failed, load.masters.len())];
         let call = load.now();
         let (action, attempt) = match rand::random::<u32>() % 10 {
             0..=2 => {
@@ -207,6 +219,7 @@ pub async fn client(load: Arc<Load>) {
         };
         let outcome = outcome(&action, attempt);
         let refused = outcome == Outcome::Refused;
+        has_failed = refused || outcome == Outcome::Unknown;
         if outcome == Outcome::Unknown {
             process = load.process();
         }

@@ -92,7 +92,8 @@ pub struct DrillArgs {
     /// How often each.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub rounds: u16,
-    /// Clients that write and read.
+    /// Clients that write and read, spread over the masters: best at least one
+    /// for each.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub clients: u16,
     /// How long faults last that end by themselves: all but kills (ms).
@@ -196,8 +197,8 @@ async fn rounds(
     let pods_before = pods(entry).await?;
     let load = Load::new(masters, namespace);
     let mut tasks = JoinSet::new();
-    for _ in 0..args.clients {
-        tasks.spawn(load::client(Arc::clone(&load)));
+    for own in 0..usize::from(args.clients) {
+        tasks.spawn(load::client(Arc::clone(&load), own));
     }
     let watchers: Vec<_> =
         (0..load.masters.len()).map(|first| tokio::spawn(load::watch(Arc::clone(&load), first, from))).collect();

@@ -111,3 +111,11 @@ fn the_report_counts_what_failed() {
     let error = bad.verdict().unwrap_err().to_string();
     assert_eq!(error, "1 violations; 1 Pods disturbed; 1 rounds without recovery");
 }
+
+/// Keeps out gaps that are the time-outs of clients who all wait for one master.
+#[test]
+fn clients_keep_to_their_masters_until_a_call_fails() {
+    let asked: Vec<usize> = (0..5).map(|own| load::whom(own, false, 3)).collect();
+    assert_eq!(asked, [0, 1, 2, 0, 1]);
+    assert!((0..1_000).any(|_| load::whom(0, true, 3) != 0));
+}
