@@ -40,7 +40,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help deps build install clients dev test check fix bench bench-kubernetes conformance commands kubernetes differential interoperability drill previous fuzz jepsen simulate clean
+.PHONY: help deps build install clients dev test check fix bench bench-kubernetes conformance commands kubernetes differential interoperability drill drill-dev previous fuzz jepsen simulate clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -136,15 +136,20 @@ jepsen: deps ## Put a cluster under faults and check its promises (ARGS="--secon
 	@mkdir -p $(CARGO_TARGET_DIR)/faults && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
 	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque $(CARGO_TARGET_DIR)/debug/barque-jepsen $(ARGS)
 
-drill: build ## Drill five masters in three zones with real partitions (ARGS="--faults cut-zone --rounds 10"), as root
+drill: build ## Drill five masters in three zones on Docker, with real partitions (ARGS="--faults cut-zone --rounds 10"), as root
+	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
+
+drill-dev: build ## The same in network namespaces, without Docker: a zone is cut off as a whole, and its nodes fall with it
 	$(SUDO) $(BARQUE) dev --dir $(DRILL) --fresh --masters 5 --zones zone-a,zone-b,zone-c --isolated --agents 0 --simulated-nodes 6 \
 	  --base-port 26443 --run '$(BARQUE) drill --dir $$BARQUE_DEV_DIR --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))'
 
+# It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
+# workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
 previous: deps ## Build the version that upgrades are tried from (REV=tag or commit; by default the last tag, or without any the commit before)
 	@rev=$(or $(REV),$$(git describe --tags --abbrev=0 2>/dev/null || git rev-parse --short HEAD~1)) && rm -rf $(PREVIOUS)/source && mkdir -p $(PREVIOUS)/source && \
-	git archive $$rev | tar -x -C $(PREVIOUS)/source && \
+	git archive $$rev | tar -x -m -C $(PREVIOUS)/source && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
-	cargo build --locked --manifest-path $(PREVIOUS)/source/Cargo.toml -p barque && \
+	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build --locked --manifest-path $(PREVIOUS)/source/Cargo.toml --workspace --bin barque && \
 	mv $(BARQUE) $(PREVIOUS)/barque && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $$rev"
 
 simulate: deps ## Run a cluster in one process under many seeds (SEEDS=1000, or 100..200; ARGS="--workloads")
