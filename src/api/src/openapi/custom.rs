@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::descriptions;
-use super::schemas::{OBJECT_META, Style};
+use super::schemas::{LIST_META, OBJECT_META, Style};
 use crate::resource::Resource;
 
 /// Deepest level that is shown.
@@ -19,6 +19,9 @@ const NOT_IN_V2: &[&str] = &["allOf", "anyOf", "oneOf", "not", "nullable", "defa
 /// Keywords that no document shows.
 const NOT_SHOWN: &[&str] = &["example", "externalDocs"];
 
+/// Where descriptions send their readers.
+const CONVENTIONS: &str = "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md";
+
 /// The schema of a custom resource's kind.
 pub(super) fn schema(row: &Resource, source: &Value, style: Style, needs: &mut BTreeSet<String>) -> Value {
     let open = source.get("x-kubernetes-preserve-unknown-fields") == Some(&json!(true));
@@ -27,7 +30,7 @@ pub(super) fn schema(row: &Resource, source: &Value, style: Style, needs: &mut B
         Value::Object(_) if open && style == Style::V2 => json!({"type": "object"}),
         Value::Object(mut map) => {
             map.entry("type").or_insert_with(|| json!("object"));
-            add_meta(&mut map, style, needs);
+            add_meta(&mut map, about, style, needs);
             Value::Object(map)
         }
         _ => json!({"type": "object"}),
@@ -37,8 +40,38 @@ pub(super) fn schema(row: &Resource, source: &Value, style: Style, needs: &mut B
     schema
 }
 
+/// The schema of the lists of a kind whose definition is named `item`.
+pub(super) fn list(row: &Resource, item: &str, style: Style, needs: &mut BTreeSet<String>) -> Value {
+    needs.extend([item.to_owned(), LIST_META.to_owned()]);
+    let kind = row.list_kind();
+    let items = format!("List of {}. More info: {CONVENTIONS}", row.plural);
+    let metadata = format!("Standard list metadata. More info: {CONVENTIONS}#types-kinds");
+    let mut schema = json!({
+        "type": "object",
+        "description": format!("{kind} is a list of {}", row.kind),
+        "required": ["items"],
+        "properties": {
+            "apiVersion": {"type": "string", "description": about("apiVersion")},
+            "kind": {"type": "string", "description": about("kind")},
+            "metadata": described(LIST_META, &metadata, style),
+            "items": {"type": "array", "items": style.reference(item), "description": items},
+        },
+        "x-kubernetes-group-version-kind": [{"group": row.group, "version": row.version, "kind": kind}],
+    });
+    add_selectable(row, &mut schema);
+    schema
+}
+
+/// A reference with a description, which OpenAPI 3.0 would ignore beside it.
+fn described(name: &str, about: &str, style: Style) -> Value {
+    let reference = style.reference(name);
+    let mut schema = if style == Style::V3 { json!({"allOf": [reference]}) } else { reference };
+    schema["description"] = json!(about);
+    schema
+}
+
 /// Says of a custom kind, or of its lists, which fields selectors may name.
-pub(super) fn add_selectable(row: &Resource, schema: &mut Value) {
+fn add_selectable(row: &Resource, schema: &mut Value) {
     let fields = row.custom().map(|custom| custom.version().selectable.as_slice()).unwrap_or_default();
     if !fields.is_empty() {
         schema["x-kubernetes-selectable-fields"] = fields.iter().map(|(path, _)| json!({"fieldPath": path})).collect();
@@ -57,8 +90,18 @@ fn about(field: &str) -> String {
     texts.and_then(|texts| texts.fields.get(field)).map_or_else(|| own.to_owned(), Clone::clone)
 }
 
+/// As [`about`], of an object within another one.
+fn about_embedded(field: &str) -> String {
+    let (text, section) = match field {
+        "apiVersion" => ("defines the versioned schema of this representation of an object", "resources"),
+        "kind" => ("is a string value representing the type of this object. In CamelCase", "types-kinds"),
+        _ => return about(field),
+    };
+    format!("{field} {text}. More info: {CONVENTIONS}#{section}")
+}
+
 /// Adds what every API object has.
-fn add_meta(schema: &mut Map<String, Value>, style: Style, needs: &mut BTreeSet<String>) {
+fn add_meta(schema: &mut Map<String, Value>, about: fn(&str) -> String, style: Style, needs: &mut BTreeSet<String>) {
     if schema.get("properties").is_none_or(|properties| !properties.is_object()) {
         schema.insert("properties".to_owned(), json!({}));
     }
@@ -67,10 +110,7 @@ fn add_meta(schema: &mut Map<String, Value>, style: Style, needs: &mut BTreeSet<
     for field in ["apiVersion", "kind"] {
         properties.insert(field.to_owned(), json!({"type": "string", "description": about(field)}));
     }
-    let reference = style.reference(OBJECT_META);
-    let mut metadata = if style == Style::V3 { json!({"allOf": [reference]}) } else { reference };
-    metadata["description"] = json!(about("metadata"));
-    properties.insert("metadata".to_owned(), metadata);
+    properties.insert("metadata".to_owned(), described(OBJECT_META, &about("metadata"), style));
 }
 
 fn node(source: &Value, style: Style, needs: &mut BTreeSet<String>, depth: usize) -> Value {
@@ -103,7 +143,7 @@ fn node(source: &Value, style: Style, needs: &mut BTreeSet<String>, depth: usize
         out.insert("anyOf".to_owned(), json!([{"type": "integer"}, {"type": "string"}]));
     }
     if is_true("x-kubernetes-embedded-resource") && !(v2 && is_true("x-kubernetes-preserve-unknown-fields")) {
-        add_meta(&mut out, style, needs);
+        add_meta(&mut out, about_embedded, style, needs);
         let required = out.entry("required").or_insert_with(|| json!([]));
         if let Value::Array(required) = required {
             for field in ["kind", "apiVersion"] {
@@ -172,7 +212,7 @@ mod tests {
         .expect("an object");
         let definition = Arc::new(Definition::parse(&crd).expect("a definition"));
         let registry = crate::Registry::new(definition.rows());
-        let document = v3_document(&registry, "example.com", "v1").expect("served");
+        let document = v3_document(&registry, "apis/example.com/v1").expect("served");
         let schemas = &document["components"]["schemas"];
         let thing = &schemas["com.example.v1.Thing"];
         assert_eq!(thing["description"], "A thing.");
@@ -184,6 +224,9 @@ mod tests {
         );
         assert!(schemas["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"].is_object());
         assert_eq!(schemas["com.example.v1.ThingList"]["properties"]["items"]["type"], "array");
+        assert_eq!(schemas["com.example.v1.ThingList"]["description"], "ThingList is a list of Thing");
+        assert!(schemas["com.example.v1.ThingList"]["properties"]["metadata"]["allOf"].is_array());
+        assert!(v3_document(&registry, "apis/example.com").is_none());
         for kind in ["Thing", "ThingList"] {
             let fields = &schemas[format!("com.example.v1.{kind}")]["x-kubernetes-selectable-fields"];
             assert_eq!(*fields, json!([{"fieldPath": "spec.a"}]));
@@ -229,5 +272,6 @@ mod tests {
         let inner = json!({"type": "object", "properties": {"pod": {"type": "object", "x-kubernetes-embedded-resource": true}}});
         let shown = schema(&row, &inner, Style::V3, &mut needs);
         assert_eq!(shown["properties"]["pod"]["required"], json!(["kind", "apiVersion"]));
+        assert_eq!(shown["properties"]["pod"]["properties"]["kind"]["description"], about_embedded("kind"));
     }
 }

@@ -83,6 +83,7 @@ mod collected {
             apiextensions_apiserver::pkg::apis::apiextensions::v1: CustomResourceDefinition;
             apimachinery::pkg::apis::meta::v1:
                 APIGroup, APIGroupList, APIResourceList, APIVersions, DeleteOptions, MicroTime, Patch, Status, Time;
+            apimachinery::pkg::version: Info;
             kube_aggregator::pkg::apis::apiregistration::v1: APIService;
         );
         generator.definitions().iter().map(|(name, schema)| (name.clone(), texts(schema))).collect()

@@ -7,6 +7,7 @@
 
 mod custom;
 mod descriptions;
+mod documents;
 mod enums;
 pub mod gnostic;
 mod paths;
@@ -19,6 +20,7 @@ use sha2::{Digest, Sha256};
 
 use crate::hex;
 use crate::resource::{Registry, Resource};
+use documents::Document;
 use schemas::Style;
 
 /// Every group and version that has resources, in the registry's order.
@@ -44,10 +46,12 @@ pub fn document_path(group: &str, version: &str) -> String {
 /// that clients may keep it.
 #[must_use]
 pub fn v3_index(registry: &Registry) -> Value {
+    let documents = documents::all(registry);
+    let of_rows = registry.rows().iter().map(|row| document_path(&row.group, &row.version));
+    let places: BTreeSet<String> = of_rows.chain(documents.iter().map(|document| document.path.clone())).collect();
     let mut paths = Map::new();
-    for (group, version) in group_versions(registry) {
-        let Some(document) = v3_document(registry, &group, &version) else { continue };
-        let path = document_path(&group, &version);
+    for path in places {
+        let Some(document) = v3_of(registry, &documents, &path) else { continue };
         let url = format!("/openapi/v3/{path}?hash={}", hash(&document));
         paths.insert(path, json!({"serverRelativeURL": url}));
     }
@@ -60,16 +64,27 @@ pub fn hash(document: &Value) -> String {
     hex::encode(&Sha256::digest(document.to_string())).to_ascii_uppercase()
 }
 
-/// `/openapi/v3/<path>`: the document of one group and version.
+/// `/openapi/v3/<path>`: the document of one group and version, or of a path of
+/// discovery or the like.
 #[must_use]
-pub fn v3_document(registry: &Registry, group: &str, version: &str) -> Option<Value> {
-    let rows: Vec<&Resource> =
-        registry.rows().iter().filter(|row| row.group == group && row.version == version).map(|row| &**row).collect();
-    if rows.is_empty() {
+pub fn v3_document(registry: &Registry, path: &str) -> Option<Value> {
+    v3_of(registry, &documents::all(registry), path)
+}
+
+fn v3_of(registry: &Registry, documents: &[Document], path: &str) -> Option<Value> {
+    let rows: Vec<&Resource> = registry
+        .rows()
+        .iter()
+        .filter(|row| document_path(&row.group, &row.version) == path)
+        .map(|row| &**row)
+        .collect();
+    let mut roots = BTreeSet::new();
+    let mut paths = paths::build(&rows, Style::V3, &mut roots);
+    let document = documents.iter().find(|document| document.path == path);
+    paths.extend(document.map(|document| document.entry(Style::V3, &mut roots)));
+    if paths.is_empty() {
         return None;
     }
-    let mut roots = BTreeSet::new();
-    let paths = paths::build(&rows, Style::V3, &mut roots);
     Some(json!({
         "openapi": "3.0.0",
         "info": info(),
@@ -87,7 +102,8 @@ pub fn v3_document(registry: &Registry, group: &str, version: &str) -> Option<Va
 pub fn v2(registry: &Registry) -> Value {
     let rows: Vec<&Resource> = registry.rows().iter().map(|row| &**row).collect();
     let mut roots = BTreeSet::new();
-    let paths = paths::build(&rows, Style::V2, &mut roots);
+    let mut paths = paths::build(&rows, Style::V2, &mut roots);
+    paths.extend(documents::all(registry).iter().map(|document| document.entry(Style::V2, &mut roots)));
     json!({
         "swagger": "2.0",
         "info": info(),

@@ -6,10 +6,17 @@ use serde_json::{Map, Value, json};
 
 use super::schemas::{PATCH, Style, WATCH_EVENT, definition_name};
 use crate::patch::PatchType;
-use crate::resource::{Resource, Verb};
+use crate::resource::{Resource, Subresource, Verb};
 
 const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
+
+/// The media types of built-in kinds.
+pub(super) const FORMS: &[&str] = &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
+/// Those of custom ones.
+const TEXT_FORMS: &[&str] = &["application/json", "application/yaml"];
+const WATCH_FORMS: &[&str] = &["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
+const ANY_FORM: &[&str] = &["*/*"];
 
 const TEXT: &str = "string";
 const NUMBER: &str = "integer";
@@ -47,6 +54,9 @@ pub(super) fn build(rows: &[&Resource], style: Style, roots: &mut BTreeSet<Strin
     let mut out = Map::new();
     for row in rows {
         resource(row, style, roots, &mut out);
+        for subresource in row.subresources.iter().filter(|subresource| connects(subresource)) {
+            connections(row, subresource, style, &mut out);
+        }
     }
     out
 }
@@ -61,8 +71,17 @@ struct Subject<'a> {
     suffix: String,
     namespaced: bool,
     style: Style,
-    /// Whether the answer is text and no object.
-    stream: bool,
+}
+
+/// Whether it is a connection to what is behind the object, whatever the verb.
+/// The kinds of these are the options they take.
+fn connects(subresource: &Subresource) -> bool {
+    matches!(&*subresource.name, "exec" | "attach" | "portforward" | "proxy")
+}
+
+/// What stands between the version and the resource in the path of an object.
+fn place(row: &Resource) -> &'static str {
+    if row.namespaced { "namespaces/{namespace}/" } else { "" }
 }
 
 fn resource(row: &Resource, style: Style, roots: &mut BTreeSet<String>, out: &mut Map<String, Value>) {
@@ -73,9 +92,8 @@ fn resource(row: &Resource, style: Style, roots: &mut BTreeSet<String>, out: &mu
         suffix: String::new(),
         namespaced: row.namespaced,
         style,
-        stream: false,
     };
-    let place = if row.namespaced { "namespaces/{namespace}/" } else { "" };
+    let place = place(row);
     let collection = format!("{prefix}/{place}{}", row.plural);
     let item = format!("{collection}/{{name}}");
     let mut verbs = |path: String, subject: &Subject<'_>, named: bool, list: &[(Verb, &str)], have: &[Verb]| {
@@ -88,7 +106,7 @@ fn resource(row: &Resource, style: Style, roots: &mut BTreeSet<String>, out: &mu
         if methods.is_empty() {
             return;
         }
-        methods.insert("parameters".to_owned(), subject.path_parameters(named));
+        methods.insert("parameters".to_owned(), subject.path_parameters(named, false));
         out.insert(path, Value::Object(methods));
     };
     let on_collection = [(Verb::List, "get"), (Verb::Create, "post"), (Verb::DeleteCollection, "delete")];
@@ -110,61 +128,68 @@ fn resource(row: &Resource, style: Style, roots: &mut BTreeSet<String>, out: &mu
             verbs(format!("{prefix}/watch/{}", row.plural), &everywhere, false, &watch, row.verbs);
         }
     }
-    for subresource in &row.subresources {
-        let subject = Subject {
-            row,
-            kind: (&subresource.group, &subresource.version, &subresource.kind),
-            suffix: capitalized(&subresource.name),
-            namespaced: row.namespaced,
-            style,
-            stream: matches!(&*subresource.name, "log" | "exec" | "attach" | "portforward" | "proxy"),
-        };
+    for subresource in row.subresources.iter().filter(|subresource| !connects(subresource)) {
+        let subject = Subject::below(row, subresource, style);
         let methods = [(Verb::Create, "post"), on_item[0], on_item[1], on_item[2], on_item[3]];
         verbs(format!("{item}/{}", subresource.name), &subject, true, &methods, subresource.verbs);
     }
 }
 
-impl Subject<'_> {
-    /// A connection to what is behind the object, whatever the verb: `exec`,
-    /// `proxy` and the like. Their kinds are the options they take.
-    fn connection(&self, verb: Verb) -> Option<Value> {
+fn connections(row: &Resource, subresource: &Subresource, style: Style, out: &mut Map<String, Value>) {
+    let subject = Subject::below(row, subresource, style);
+    let prefix = super::document_path(&row.group, &row.version);
+    let path = format!("/{prefix}/{}{}/{{name}}/{}", place(row), row.plural, subresource.name);
+    if subresource.name == "proxy" {
+        let methods = ["delete", "get", "head", "options", "patch", "post", "put"];
+        out.insert(format!("{path}/{{path}}"), subject.connections(&methods, true));
+        out.insert(path, subject.connections(&methods, false));
+    } else {
+        out.insert(path, subject.connections(&["get", "post"], false));
+    }
+}
+
+impl<'a> Subject<'a> {
+    fn below(row: &'a Resource, subresource: &'a Subresource, style: Style) -> Self {
+        Self {
+            row,
+            kind: (&subresource.group, &subresource.version, &subresource.kind),
+            suffix: capitalized(&subresource.name),
+            namespaced: row.namespaced,
+            style,
+        }
+    }
+
+    /// All that is at the path of a connection; `onward` if a path beyond a
+    /// proxy follows it.
+    fn connections(&self, methods: &[&str], onward: bool) -> Value {
         let (group, version, kind) = self.kind;
-        let method = match verb {
-            Verb::Create => "Post",
-            Verb::Delete => "Delete",
-            Verb::Get => "Get",
-            Verb::Patch => "Patch",
-            Verb::Update => "Put",
-            Verb::DeleteCollection | Verb::List | Verb::Watch => return None,
-        };
-        if !self.stream || !kind.ends_with("Options") {
-            return None;
-        }
+        let start = format!("connect{}{}", group_word(&self.row.group), capitalized(&self.row.version));
         let scope = if self.namespaced { "Namespaced" } else { "" };
-        let version_word = capitalized(&self.row.version);
-        let id = format!("connect{}{version_word}{method}{scope}{}{}", self.group_word(), self.row.kind, self.suffix);
-        let mut operation = json!({
-            "operationId": id,
-            "tags": [self.tag()],
-            "x-kubernetes-action": "connect",
-            "x-kubernetes-group-version-kind": {"group": group, "version": version, "kind": kind},
-            "responses": {
-                "200": self.response("200", json!({"type": "string"})),
-                "401": {"description": "Unauthorized"},
-            },
-        });
-        if self.style == Style::V2 {
-            operation["schemes"] = json!(["https"]);
-            operation["consumes"] = json!(["*/*"]);
-            operation["produces"] = json!(self.produces());
+        let end = if onward { "WithPath" } else { "" };
+        let mut item = json!({"parameters": self.path_parameters(true, onward)});
+        for method in methods {
+            let id = format!("{start}{}{scope}{}{}{end}", capitalized(method), self.row.kind, self.suffix);
+            let mut operation = json!({
+                "operationId": id,
+                "tags": [self.tag()],
+                "x-kubernetes-action": "connect",
+                "x-kubernetes-group-version-kind": {"group": group, "version": version, "kind": kind},
+                "responses": {
+                    "200": response(self.style, "200", &json!({"type": "string"}), ANY_FORM),
+                    "401": {"description": "Unauthorized"},
+                },
+            });
+            if self.style == Style::V2 {
+                operation["schemes"] = json!(["https"]);
+                operation["consumes"] = json!(ANY_FORM);
+                operation["produces"] = json!(ANY_FORM);
+            }
+            item[*method] = operation;
         }
-        Some(operation)
+        item
     }
 
     fn operation(&self, verb: Verb, roots: &mut BTreeSet<String>) -> Value {
-        if let Some(connection) = self.connection(verb) {
-            return connection;
-        }
         let (group, version, kind) = self.kind;
         let name = definition_name(group, version, kind);
         let list_name = definition_name(group, version, &format!("{kind}List"));
@@ -183,7 +208,7 @@ impl Subject<'_> {
         let scope = if self.namespaced { "Namespaced" } else { "" };
         let id = format!(
             "{word}{}{}{collection}{scope}{}{}",
-            self.group_word(),
+            group_word(&self.row.group),
             capitalized(&self.row.version),
             self.row.kind,
             self.suffix
@@ -230,73 +255,62 @@ impl Subject<'_> {
         if !parameters.is_empty() {
             operation["parameters"] = Value::Array(parameters);
         }
+        let produces = self.produces(verb);
         let mut responses = Map::new();
         for code in codes {
-            let schema = if self.stream {
+            let schema = if self.is_log() {
                 json!({"type": "string"})
             } else {
                 roots.insert(answer.to_owned());
                 self.style.reference(answer)
             };
-            responses.insert((*code).to_owned(), self.response(code, schema));
+            responses.insert((*code).to_owned(), response(self.style, code, &schema, &produces));
         }
         responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
         operation["responses"] = Value::Object(responses);
         if self.style == Style::V2 {
             operation["schemes"] = json!(["https"]);
-            operation["produces"] = json!(self.produces());
+            operation["consumes"] = json!(self.consumes(verb));
+            operation["produces"] = json!(produces);
         }
         operation
     }
 
-    fn produces(&self) -> &'static [&'static str] {
-        if self.stream && self.kind.2.ends_with("Options") {
-            &["*/*"]
-        } else if self.stream {
-            &["text/plain"]
+    /// Whether the answer is text and no object.
+    fn is_log(&self) -> bool {
+        self.suffix == "Log"
+    }
+
+    fn produces(&self, verb: Verb) -> Vec<&'static str> {
+        if crate::schema::builtin().kind(&self.row.group, &self.row.version, &self.row.kind).is_none() {
+            TEXT_FORMS.to_vec()
+        } else if matches!(verb, Verb::List | Verb::Watch) {
+            [FORMS, WATCH_FORMS].concat()
         } else {
-            &["application/json", "application/yaml"]
+            self.is_log().then_some("text/plain").into_iter().chain(FORMS.iter().copied()).collect()
         }
     }
 
-    fn response(&self, code: &str, schema: Value) -> Value {
-        let description = match code {
-            "201" => "Created",
-            "202" => "Accepted",
-            _ => "OK",
-        };
-        if self.style == Style::V2 {
-            return json!({"description": description, "schema": schema});
+    fn consumes(&self, verb: Verb) -> Vec<&'static str> {
+        if verb != Verb::Patch {
+            return if self.row.custom().is_some() { TEXT_FORMS.to_vec() } else { ANY_FORM.to_vec() };
         }
-        let content: Map<String, Value> =
-            self.produces().iter().map(|kind| ((*kind).to_owned(), json!({"schema": schema}))).collect();
-        json!({"description": description, "content": content})
+        // Strategic merge patches need a built-in shape.
+        let builtin = crate::schema::builtin().kind(self.kind.0, self.kind.1, self.kind.2).is_some();
+        PatchType::CONTENT_TYPES.iter().copied().filter(|kind| builtin || !kind.contains("strategic")).collect()
     }
 
     fn body(&self, name: &str, verb: Verb, operation: &mut Value, parameters: &mut Vec<Value>) {
         let schema = self.style.reference(name);
         let required = matches!(verb, Verb::Create | Verb::Update | Verb::Patch);
-        let builtin =
-            crate::schema::builtin().by_name(&definition_name(self.kind.0, self.kind.1, self.kind.2)).is_some();
-        let types: Vec<&str> = match verb {
-            // Strategic merge patches need a built-in shape.
-            Verb::Patch => {
-                let list = PatchType::CONTENT_TYPES.iter().copied();
-                list.filter(|kind| builtin || !kind.contains("strategic")).collect()
-            }
-            _ => vec!["*/*"],
-        };
         if self.style == Style::V2 {
             let mut parameter = json!({"in": "body", "name": "body", "schema": schema});
             if required {
                 parameter["required"] = json!(true);
             }
             parameters.insert(0, parameter);
-            operation["consumes"] = json!(types);
         } else {
-            let content: Map<String, Value> =
-                types.iter().map(|kind| ((*kind).to_owned(), json!({"schema": schema}))).collect();
-            operation["requestBody"] = json!({"content": content});
+            operation["requestBody"] = json!({"content": content(&schema, &self.consumes(verb))});
             if required {
                 operation["requestBody"]["required"] = json!(true);
             }
@@ -320,7 +334,7 @@ impl Subject<'_> {
         parameter
     }
 
-    fn path_parameters(&self, named: bool) -> Value {
+    fn path_parameters(&self, named: bool, onward: bool) -> Value {
         let mut list = Vec::new();
         if named {
             list.push(self.parameter("name", "path", TEXT));
@@ -328,28 +342,55 @@ impl Subject<'_> {
         if self.namespaced {
             list.push(self.parameter("namespace", "path", TEXT));
         }
+        if onward {
+            list.push(self.parameter("path", "path", TEXT));
+        }
         // Of a stream, all methods take the same.
         let query: [&[Parameter]; 2] = match self.suffix.as_str() {
             "Log" => [LOG, &[("pretty", TEXT)]],
             "Exec" => [&[("command", TEXT)], ATTACH],
             "Attach" => [ATTACH, &[]],
             "Portforward" => [&[("ports", NUMBER)], &[]],
-            "Proxy" => [&[], &[]],
+            // As upstream, which lets the path itself overrule it: clients have it in their calls.
+            "Proxy" => [&[("path", TEXT)], &[]],
             _ => [&[("pretty", TEXT)], &[]],
         };
         list.extend(query.into_iter().flatten().map(|(name, kind)| self.parameter(name, "query", kind)));
         Value::Array(list)
     }
 
-    fn group_word(&self) -> String {
-        let group = self.row.group.strip_suffix(".k8s.io").unwrap_or(&self.row.group);
-        if group.is_empty() { "Core".to_owned() } else { group.split('.').map(capitalized).collect() }
-    }
-
     fn tag(&self) -> String {
-        let group = self.group_word();
-        format!("{}{}_{}", group[..1].to_ascii_lowercase(), &group[1..], self.row.version)
+        format!("{}_{}", group_tag(&self.row.group), self.row.version)
     }
+}
+
+/// An answer that is good, in each of some media types.
+pub(super) fn response(style: Style, code: &str, schema: &Value, types: &[&str]) -> Value {
+    let description = match code {
+        "201" => "Created",
+        "202" => "Accepted",
+        _ => "OK",
+    };
+    match style {
+        Style::V2 => json!({"description": description, "schema": schema}),
+        Style::V3 => json!({"description": description, "content": content(schema, types)}),
+    }
+}
+
+fn content(schema: &Value, types: &[&str]) -> Map<String, Value> {
+    types.iter().map(|kind| ((*kind).to_owned(), json!({"schema": schema}))).collect()
+}
+
+/// A group as the names of operations have it.
+pub(super) fn group_word(group: &str) -> String {
+    let group = group.strip_suffix(".k8s.io").unwrap_or(group);
+    if group.is_empty() { "Core".to_owned() } else { group.split('.').map(capitalized).collect() }
+}
+
+/// A group as tags have it.
+pub(super) fn group_tag(group: &str) -> String {
+    let word = group_word(group);
+    format!("{}{}", word[..1].to_ascii_lowercase(), &word[1..])
 }
 
 /// What is said about a parameter whose name does not say it.
@@ -362,7 +403,7 @@ fn about(name: &str) -> Option<&'static str> {
     }
 }
 
-fn capitalized(word: &str) -> String {
+pub(super) fn capitalized(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map(|first| first.to_ascii_uppercase().to_string() + chars.as_str()).unwrap_or_default()
 }

@@ -25,7 +25,7 @@ const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 pub(super) const WATCH_EVENT: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.WatchEvent";
 pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
-const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
+pub(super) const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 impl Style {
     /// A reference to a named schema.
@@ -115,31 +115,23 @@ fn custom(name: &str, rows: &[&Resource], style: Style, needs: &mut BTreeSet<Str
     let Some((row, list, item)) = row else {
         return json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     };
-    if let Some(custom) = row.custom().filter(|_| !list) {
+    if list {
+        return super::custom::list(row, &item, style, needs);
+    }
+    if let Some(custom) = row.custom() {
         return super::custom::schema(row, &custom.version().source, style, needs);
     }
-    let meta = if list { LIST_META } else { OBJECT_META };
-    needs.insert(meta.to_owned());
-    let mut properties = json!({
-        "apiVersion": {"type": "string"},
-        "kind": {"type": "string"},
-        "metadata": style.reference(meta),
-    });
-    let kind = if list { row.list_kind() } else { row.kind.to_string() };
-    let mut schema = json!({
+    needs.insert(OBJECT_META.to_owned());
+    json!({
         "type": "object",
-        "x-kubernetes-group-version-kind": [{"group": row.group, "version": row.version, "kind": kind}],
-    });
-    if list {
-        needs.insert(item.clone());
-        properties["items"] = json!({"type": "array", "items": style.reference(&item)});
-        schema["required"] = json!(["items"]);
-    } else {
-        schema["x-kubernetes-preserve-unknown-fields"] = json!(true);
-    }
-    schema["properties"] = properties;
-    super::custom::add_selectable(row, &mut schema);
-    schema
+        "properties": {
+            "apiVersion": {"type": "string"},
+            "kind": {"type": "string"},
+            "metadata": style.reference(OBJECT_META),
+        },
+        "x-kubernetes-group-version-kind": [{"group": row.group, "version": row.version, "kind": row.kind}],
+        "x-kubernetes-preserve-unknown-fields": true,
+    })
 }
 
 fn definition(def: &TypeDef, rows: &[&Resource], style: Style, needs: &mut BTreeSet<String>) -> Value {

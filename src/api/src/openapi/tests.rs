@@ -75,19 +75,35 @@ fn index_lists_every_document_by_hash() {
     let registry = registry();
     let index = v3_index(&registry);
     let paths: Vec<&String> = index["paths"].as_object().expect("a map").keys().collect();
-    assert_eq!(paths, ["api/v1", "apis/apiextensions.k8s.io/v1", "apis/apps/v1", "apis/things.example.com/v1"]);
-    let document = v3_document(&registry, "apps", "v1").expect("known");
+    assert_eq!(
+        paths,
+        [
+            ".well-known/openid-configuration",
+            "api",
+            "api/v1",
+            "apis",
+            "apis/apiextensions.k8s.io",
+            "apis/apiextensions.k8s.io/v1",
+            "apis/apps",
+            "apis/apps/v1",
+            "apis/things.example.com",
+            "apis/things.example.com/v1",
+            "openid/v1/jwks",
+            "version"
+        ]
+    );
+    let document = v3_document(&registry, "apis/apps/v1").expect("known");
     assert_eq!(
         index["paths"]["apis/apps/v1"]["serverRelativeURL"],
         json!(format!("/openapi/v3/apis/apps/v1?hash={}", hash(&document)))
     );
-    assert!(v3_document(&registry, "apps", "v2").is_none());
+    assert!(v3_document(&registry, "apis/apps/v2").is_none());
 }
 
 #[test]
 fn v3_has_what_kubectl_looks_for() {
     let registry = registry();
-    let document = v3_document(&registry, "apps", "v1").expect("known");
+    let document = v3_document(&registry, "apis/apps/v1").expect("known");
     let patch = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     assert_eq!(
         patch["x-kubernetes-group-version-kind"],
@@ -128,9 +144,9 @@ fn v3_has_what_kubectl_looks_for() {
 
 #[test]
 fn streams_answer_text() {
-    let document = v3_document(&registry(), "", "v1").expect("known");
+    let document = v3_document(&registry(), "api/v1").expect("known");
     let log = &document["paths"]["/api/v1/namespaces/{namespace}/pods/{name}/log"]["get"];
-    assert_eq!(log["responses"]["200"]["content"], json!({"text/plain": {"schema": {"type": "string"}}}));
+    assert_eq!(log["responses"]["200"]["content"]["text/plain"], json!({"schema": {"type": "string"}}));
     let parameters = &document["paths"]["/api/v1/namespaces/{namespace}/pods/{name}/log"]["parameters"];
     assert!(parameters.as_array().expect("a list").iter().any(|parameter| parameter["name"] == "tailLines"));
     let node = &document["paths"]["/api/v1/nodes/{name}"]["delete"];
@@ -156,8 +172,26 @@ fn the_older_paths_for_watches_are_there() {
 }
 
 #[test]
+fn discovery_proxies_and_media_types_are_described() {
+    let document = v2(&crate::kinds::builtin());
+    let paths = &document["paths"];
+    for (path, method, id) in [
+        ("/version/", "get", "getCodeVersion"),
+        ("/api/v1/", "get", "getCoreV1APIResources"),
+        ("/apis/rbac.authorization.k8s.io/", "get", "getRbacAuthorizationAPIGroup"),
+        ("/api/v1/nodes/{name}/proxy", "options", "connectCoreV1OptionsNodeProxy"),
+        ("/api/v1/nodes/{name}/proxy/{path}", "head", "connectCoreV1HeadNodeProxyWithPath"),
+    ] {
+        assert_eq!(paths[path][method]["operationId"], id);
+    }
+    let list = &paths["/api/v1/nodes"]["get"];
+    assert_eq!(list["consumes"], json!(["*/*"]));
+    assert_eq!(list["produces"][4], "application/vnd.kubernetes.protobuf;stream=watch");
+}
+
+#[test]
 fn kinds_without_shape_are_open() {
-    let document = v3_document(&registry(), "things.example.com", "v1").expect("known");
+    let document = v3_document(&registry(), "apis/things.example.com/v1").expect("known");
     let schemas = &document["components"]["schemas"];
     assert_eq!(schemas["com.example.things.v1.Thing"]["x-kubernetes-preserve-unknown-fields"], json!(true));
     assert_eq!(
@@ -175,8 +209,8 @@ fn references_lead_somewhere() {
 }
 
 fn references_of(registry: &Registry) {
-    for (group, version) in group_versions(registry) {
-        let document = v3_document(registry, &group, &version).expect("known");
+    for path in v3_index(registry)["paths"].as_object().expect("a map").keys() {
+        let document = v3_document(registry, path).expect("known");
         check_references(&document, "#/components/schemas/", &document["components"]["schemas"]);
     }
     let document = v2(registry);

@@ -153,6 +153,7 @@ impl Documents {
 impl Api {
     pub(super) fn root_paths(&self) -> Value {
         let mut paths: Vec<String> = OTHER_PATHS.iter().map(|path| (*path).to_owned()).collect();
+        paths.extend(["/apis/", "/openapi/v3/"].map(str::to_owned));
         if self.service_accounts.is_some() {
             paths.extend(["/.well-known/openid-configuration", "/openid/v1/jwks"].map(str::to_owned));
         }
@@ -275,16 +276,14 @@ impl Api {
         let Some(path) = path else {
             return self.tagged(call, self.openapi_v3_index().await?, None);
         };
-        let (group, version) = match path.split('/').collect::<Vec<_>>().as_slice() {
-            ["api", version] => (String::new(), (*version).to_owned()),
-            ["apis", group, version] => ((*group).to_owned(), (*version).to_owned()),
-            _ => return Err(no_such_resource()),
+        let key = format!("openapi v3 {path}");
+        let remote = match path.split('/').collect::<Vec<_>>().as_slice() {
+            ["apis", group, version] => aggregate::find(&self.pipeline.store().view().snapshot(), group, version),
+            _ => None,
         };
-        let key = format!("openapi v3 {group}/{version}");
-        let remote = aggregate::find(&self.pipeline.store().view().snapshot(), &group, &version);
         let document = match remote {
             Some(remote) => self.openapi_v3_of(&remote).await?,
-            None => self.documents.get(&key, |r| openapi::v3_document(r, &group, &version))?,
+            None => self.documents.get(&key, |r| openapi::v3_document(r, path))?,
         };
         let asked_by_hash = call
             .query

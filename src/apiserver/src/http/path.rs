@@ -61,7 +61,7 @@ pub(super) enum Route {
     Fairness(Dump),
     /// `/openapi/v2`
     OpenApiV2,
-    /// `/openapi/v3` and, with a path, the document of one group version.
+    /// `/openapi/v3` and, with a path, one of its documents.
     OpenApiV3(Option<String>),
     /// `/.well-known/openid-configuration` and, if set, `/openid/v1/jwks`.
     Issuer(bool),
