@@ -308,6 +308,13 @@ impl StatusError {
         Self::about(Reason::NotFound, format!("{} \"{name}\" not found", qualified(group, plural)), group, plural, name)
     }
 
+    /// 405: `watch is not supported on resources of kind "componentstatuses"`.
+    #[must_use]
+    pub fn not_supported(group: &str, plural: &str, verb: &str) -> Self {
+        let message = format!("{verb} is not supported on resources of kind \"{}\"", qualified(group, plural));
+        Self::about(Reason::MethodNotAllowed, message, group, plural, "")
+    }
+
     /// 409: `pods "x" already exists`.
     #[must_use]
     pub fn already_exists(group: &str, plural: &str, name: &str) -> Self {

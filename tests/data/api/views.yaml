@@ -22,6 +22,11 @@
   headers: {accept: "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"}
   status: 200
   expect: {kind: PartialObjectMetadataList, items: [{metadata: {name: view}, data: <absent>}]}
+- do: POST /apis/authentication.k8s.io/v1/selfsubjectreviews
+  headers: {accept: "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io"}
+  body: {apiVersion: authentication.k8s.io/v1, kind: SelfSubjectReview}
+  status: 201
+  expect: {kind: PartialObjectMetadata, metadata: {creationTimestamp: <any>}, status: <absent>}
 - do: GET /api
   status: 200
   expect: {kind: APIVersions, versions: [v1]}
@@ -55,6 +60,9 @@
   status: 200
   expect: {openapi: "<contains:3.0>"}
   contains: [io.k8s.api.apps.v1.Deployment, x-kubernetes-group-version-kind]
+- do: GET /openapi/v3/apis/apps
+  status: 200
+  contains: [getAppsAPIGroup]
 - do: GET /version
   status: 200
   expect: {major: "1", minor: "<contains:36>", gitVersion: "<contains:v1.36>", buildDate: "1970-01-01T00:00:00Z"}

@@ -93,8 +93,6 @@
   why: 'Not as upstream yet: bounds are compared with 53 bits.'
 - match: '^values: \{type: string, anyOf: \[\{format: ipv4\}.* = 1 \| /body/details/causes \| Barque: \[\]'
   why: 'Not as upstream yet: a format in `anyOf` says nothing more about a value that is no text.'
-- match: '^documents: v[23] \| \S+(List/(\S+/)?description|List/properties/metadata/(allOf|\$ref)|/properties/(inner|raw)/properties/(apiVersion|kind)/description) '
-  why: 'Not as upstream yet: the descriptions of lists, and of the fields that embedded objects get.'
 - match: '^lives: Plain POST \[\{metadata: (1|\{name: b, labels: \{a: 1\}\})\}\] \| /body/message '
   why: 'Not as upstream yet: the words for a value of a wrong type in metadata.'
 - match: '^lives: Scaled GET /a/scale \[\] \| /body/details \| Barque: "<absent>"'

@@ -124,26 +124,14 @@
 - match: '^strictness: Warn PATCH \S+strategic\S+ "é.* \| /warnings \| Barque: \["299'
   why: Upstream does not quote the name here, and drops the warning for the line break in it.
 
-# Open
-- match: '^(paths: GET /openapi/v3/(api|apis/apps|version) \| /status|openapi: index \| /body/\S+ \| Barque: "<absent>"|discovery: / \| /body//(apis|openapi/v3)/ \|)'
-  why: 'Not as upstream yet: only groups with a version have a document of OpenAPI.'
-- match: '^openapi: \S+ \| /body/(names|paths)/\S+(/|/proxy/(head|options|\{path\})) \| Barque: "<absent>"'
-  why: 'Not as upstream yet: OpenAPI has neither the paths of discovery nor all the ways through a proxy.'
-- match: '^openapi: \S+ \| /body/paths/\S+/(produces|consumes|content/application/\S+) \|'
-  why: 'Not as upstream yet: OpenAPI names JSON and YAML only, and says what is consumed only where there is a body.'
-- match: '^openapi: \S+ \| /body/paths/\S+/parameters/(ignoreStoreReadError\w+|insecureSkipTLSVerifyBackend|stream|path) \| Barque: "<absent>"'
+# Smaller things
+- match: '^openapi: \S+ \| /body/paths/\S+/parameters/(ignoreStoreReadError\w+|insecureSkipTLSVerifyBackend|stream) \| Barque: "<absent>"'
   why: Parameters that Barque does not look at are not described.
 - match: '^openapi: \S+ \| /body/schemas/\S+/properties/fieldsV1/(type|\$ref) \|'
   why: What has no shape is described in place, not under a name.
-- match: '^(paths: GET|watches:) /api/v1/(componentstatuses(/none)? \| /body/(message|details)|watch/componentstatuses \| /status)'
-  why: 'Not as upstream yet: this kind has no words of its own for what is not found, and for not being watched.'
-- match: '^forms: POST \S+/selfsubjectreviews as \S+PartialObjectMetadata\S+ \| /status'
-  why: 'Not as upstream yet: a review cannot be answered with its metadata alone.'
-- match: '^bodies: protobuf .*new'' \| /status \| Barque: \[400'
-  why: 'Not as upstream yet: a body in protobuf must name its kind.'
+- match: '^paths: GET /api/v1/componentstatuses/none \| /body/(message|details/kind) \|'
+  why: What is not found is named by its resource. Upstream uses the singular for this kind alone.
 - match: '^bodies: (micro)?time "0001-01-01\S+ \| /body/\S+ \| Barque: "<absent>" \| Kubernetes: null$'
   why: A time that is not set is left out, where Go writes null.
 - match: '^bodies: (micro)?time "9999-12-31\S+ \| /status'
-  why: 'Not as upstream yet: the last day of the year 9999 is refused.'
-- match: '^headers: \S+/none\?pretty=\w+ .*/body/indented \| Barque: false'
-  why: 'Not as upstream yet: errors are never indented.'
+  why: The times of `k8s-openapi` end a day earlier. Neither Barque's controllers nor other clients in Rust could read a list that holds such an object.

@@ -58,7 +58,7 @@ pub fn media_types(text: &[u8]) -> bool {
     headers.insert(CONTENT_TYPE, value);
     let _ = negotiate::accepts_aggregated(&headers);
     let _ = negotiate::accepts_gnostic(&headers);
-    let _ = negotiate::error_format(headers.get(ACCEPT));
+    let _ = negotiate::ErrorForm::of(&headers, &Uri::default()).choose();
     let offers = [Offer::Objects, Offer::Custom, Offer::Watch, Offer::CustomList, Offer::Documents];
     let accepted = offers.map(|offer| negotiate::accepted(&headers, &Query::default(), offer).is_ok());
     negotiate::body_format(&headers).is_ok() | accepted.contains(&true)

@@ -12,7 +12,7 @@ use barque_store::RequestId;
 use barque_store::trace::{self, SpanContext, SpanKind};
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::{ACCEPT, CONTENT_LENGTH, EXPECT, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
+use http::header::{CONTENT_LENGTH, EXPECT, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
@@ -23,7 +23,7 @@ use tracing::error;
 use super::body::BodyError;
 use super::info::{self, method_verb};
 use super::metrics::{self, Subject};
-use super::negotiate::{Accepted, BodyFormat, Format, Offer, accepted, body_format, error_format};
+use super::negotiate::{Accepted, BodyFormat, ErrorForm, Format, Offer, accepted, body_format};
 use super::path::{Route, parse};
 use super::present::encode;
 use super::query::{Query, WriteOptions};
@@ -58,7 +58,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     let http1 = parts.version < Version::HTTP_2;
     let sends_at_once = http1 && !parts.headers.contains_key(EXPECT);
     let only_head = parts.method == Method::HEAD;
-    let accept = parts.headers.get(ACCEPT).cloned();
+    let error_form = ErrorForm::of(&parts.headers, &parts.uri);
     let audit_id = record::audit_id(&api, &parts.headers);
     let mut trail = None;
     let mut span = begin_span(&parts, &audit_id);
@@ -71,14 +71,14 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     let panicked = answer.is_err();
     let mut response = match answer {
         Ok(Ok(response)) => response,
-        Ok(Err(Failure::Status(error))) => error_response(&error, error_format(accept.as_ref())),
+        Ok(Err(Failure::Status(error))) => error_response(&error, error_form.choose()),
         Ok(Err(Failure::TimedOut)) => closing(late(), http1),
         Err(_) => {
             // The panic itself was reported by the hook.
             api.metrics.panics.inc();
             error!(verb = subject.verb, resource = subject.resource, "a request ended in a panic");
             let text = "this request caused apiserver to panic. Look in the logs for details";
-            error_response(&StatusError::internal(text), error_format(accept.as_ref()))
+            error_response(&StatusError::internal(text), error_form.choose())
         }
     };
     // Whoever is refused before the body is looked at may still be sending it.
@@ -151,7 +151,7 @@ fn late() -> Response<Body> {
     let error = StatusError::new(Reason::Timeout, "the body of the request did not arrive before the deadline");
     let mut status = error.to_value();
     status["code"] = json!(StatusCode::REQUEST_TIMEOUT.as_u16());
-    let mut response = error_response(&error, Format::Json);
+    let mut response = error_response(&error, (Format::Json, false));
     *response.status_mut() = StatusCode::REQUEST_TIMEOUT;
     *response.body_mut() = Body::from(status.to_string());
     response
@@ -349,14 +349,21 @@ impl Call {
         accepted(&self.headers, &self.query, Offer::of(row, false))
     }
 
-    /// The body as an object, and the fields that occur twice in it. `kind` is
-    /// the one that is expected, for who sends something else altogether.
-    pub(super) async fn read_object(&self, api: &Api, kind: &str) -> Result<(Object, Faults), StatusError> {
+    /// The body as an object, and the fields that occur twice in it. Version and
+    /// kind are those that are expected, for who names none or sends something
+    /// else altogether.
+    pub(super) async fn read_object(
+        &self,
+        api: &Api,
+        api_version: &str,
+        kind: &str,
+    ) -> Result<(Object, Faults), StatusError> {
         let format = body_format(&self.headers)?;
         let unrecognized = |why: &str| {
             StatusError::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {why}"))
         };
-        let Decoded { value, duplicates } = self.decode(format, api).map_err(|error| match error.reason {
+        let decoded = self.decode_as(format, api, api_version, kind);
+        let Decoded { value, duplicates } = decoded.map_err(|error| match error.reason {
             Reason::BadRequest => unrecognized(&error.message),
             _ => error,
         })?;
@@ -380,7 +387,8 @@ impl Call {
         group: &str,
         kind: &str,
     ) -> Result<(Object, Vec<String>), StatusError> {
-        let (mut object, faults) = self.read_object(api, kind).await?;
+        let api_version = if group.is_empty() { "v1".to_owned() } else { format!("{group}/v1") };
+        let (mut object, faults) = self.read_object(api, &api_version, kind).await?;
         // Who sends another kind is told that, later.
         let is_meant = object.kind().is_empty() || object.kind() == kind;
         let Some(shape) = schema::builtin().kind(group, "v1", kind).filter(|_| is_meant) else {
@@ -399,8 +407,20 @@ impl Call {
     }
 
     pub(super) fn decode(&self, format: BodyFormat, api: &Api) -> Result<Decoded, StatusError> {
+        self.decode_as(format, api, "", "")
+    }
+
+    /// As [`Call::decode`], with the version and kind that protobuf is read as
+    /// if it names none.
+    pub(super) fn decode_as(
+        &self,
+        format: BodyFormat,
+        api: &Api,
+        api_version: &str,
+        kind: &str,
+    ) -> Result<Decoded, StatusError> {
         if format == BodyFormat::Protobuf {
-            return protobuf::decode(&self.body);
+            return protobuf::decode_as(&self.body, api_version, kind);
         }
         if self.body.iter().all(u8::is_ascii_whitespace) {
             return Err(StatusError::bad_request("the body of the request is empty"));

@@ -3,7 +3,7 @@
 
 use barque_api::{Reason, Resource, StatusError};
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Uri};
 
 use super::protobuf;
 use super::query::Query;
@@ -120,6 +120,8 @@ pub(super) enum Offer {
     Watch,
     /// As `Watch`, of what has no protobuf form.
     CustomWatch,
+    /// As `Objects`, of an answer that has no rows for a table.
+    Review,
     /// Documents in any form, no other shapes.
     Documents,
     /// JSON, whatever else the client would like: settled before.
@@ -176,16 +178,20 @@ pub(super) fn accepted(headers: &HeaderMap, query: &Query, offer: Offer) -> Resu
         let ranges = ranges(header);
         choose(&ranges, offer).ok_or_else(|| not_acceptable(&ranges, offer))?
     };
-    let agent = headers.get(USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let for_people = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix));
-    let pretty = match query.text("pretty") {
-        "" => for_people || indented,
-        asked => matches!(asked, "1" | "t" | "T" | "true" | "True" | "TRUE"),
-    };
+    let pretty = wants_pretty(headers, query).unwrap_or(indented);
     let gzip = headers.get(ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).is_some_and(|encodings| {
         ranges(encodings).iter().any(|r| r.quality > 0.0 && (r.media == "gzip" || r.media == "*"))
     });
     Ok(Accepted { format, shape, pretty, gzip })
+}
+
+/// Whether answers are to be indented, if the query or the sort of client says.
+fn wants_pretty(headers: &HeaderMap, query: &Query) -> Option<bool> {
+    let agent = headers.get(USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
+    match query.text("pretty") {
+        "" => ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix)).then_some(true),
+        asked => Some(matches!(asked, "1" | "t" | "T" | "true" | "True" | "TRUE")),
+    }
 }
 
 /// The version of the aggregated discovery document that the client would
@@ -262,11 +268,26 @@ fn choose(ranges: &[Range<'_>], offer: Offer) -> Option<(Format, Shape, bool)> {
     Some((if cheaper { Format::Json } else { format }, shape, indented))
 }
 
-/// The form of an error, which every client is told, whatever it accepts. An
-/// error has no other shapes.
-pub(super) fn error_format(accept: Option<&HeaderValue>) -> Format {
-    let header = accept.and_then(|value| value.to_str().ok()).unwrap_or_default();
-    choose(&ranges(header), Offer::Documents).map_or(Format::Json, |(format, ..)| format)
+/// What a request says about the form of an error, which every client is told,
+/// whatever it accepts. Every request keeps one, so it is cheap to make.
+pub(super) struct ErrorForm {
+    accept: Option<HeaderValue>,
+    pretty: Option<bool>,
+}
+
+impl ErrorForm {
+    pub(super) fn of(headers: &HeaderMap, uri: &Uri) -> Self {
+        let query = uri.query().filter(|text| text.contains("pretty")).and_then(|_| Query::of(uri).ok());
+        Self { accept: headers.get(ACCEPT).cloned(), pretty: wants_pretty(headers, &query.unwrap_or_default()) }
+    }
+
+    /// The format, and whether it is indented. An error has no other shapes.
+    pub(super) fn choose(&self) -> (Format, bool) {
+        let header = self.accept.as_ref().and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let (format, _, indented) =
+            choose(&ranges(header), Offer::Documents).unwrap_or((Format::Json, Shape::Own, false));
+        (format, self.pretty.unwrap_or(indented))
+    }
 }
 
 fn serve(range: &Range<'_>, offer: Offer) -> Option<(Format, Shape)> {
@@ -286,7 +307,7 @@ fn serve(range: &Range<'_>, offer: Offer) -> Option<(Format, Shape)> {
         "" => Shape::Own,
         _ if offer == Offer::Documents => return None,
         // Tables have no protobuf form.
-        "Table" if known && format != Format::Protobuf => Shape::Table(version.to_owned()),
+        "Table" if known && format != Format::Protobuf && offer != Offer::Review => Shape::Table(version.to_owned()),
         "PartialObjectMetadata" if known && !offer.is_list() => Shape::Metadata(version.to_owned()),
         "PartialObjectMetadataList" if known && offer.is_list() => Shape::Metadata(version.to_owned()),
         _ => return None,
@@ -361,6 +382,7 @@ mod tests {
             ("application/vnd.kubernetes.protobuf", Offer::CustomWatch, Err(406)),
             (only_metadata, Offer::Custom, Ok((Format::Protobuf, Shape::Metadata("v1".to_owned())))),
             ("application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io", Offer::Objects, Err(406)),
+            ("application/json;as=Table;v=v1;g=meta.k8s.io", Offer::Review, Err(406)),
             ("application/cbor", Offer::Objects, Err(406)),
             ("application/cbor, application/json", Offer::Objects, Ok((Format::Json, Shape::Own))),
             ("application/json;as=Table;v=v9;g=meta.k8s.io", Offer::Objects, Err(406)),

@@ -293,7 +293,7 @@ fn partial_bytes(record: &Record, version: &str) -> Option<Bytes> {
     )))
 }
 
-fn partial(object: &Object, version: &str) -> Value {
+pub(super) fn partial(object: &Object, version: &str) -> Value {
     json!({
         "kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"),
         "metadata": object.metadata().cloned().unwrap_or_default(),

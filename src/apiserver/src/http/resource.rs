@@ -56,7 +56,8 @@ impl Api {
         // What is only ever created has one path.
         let is_beside = !path.name.is_empty() || row.namespaced && path.namespace.is_empty();
         let misplaced = misplaced || is_beside && row.verbs == [Verb::Create];
-        if !known || misplaced || !path.rest.is_empty() {
+        let unwatched = path.watch && !row.verbs.contains(&Verb::Watch);
+        if !known || misplaced || unwatched || !path.rest.is_empty() {
             return Err(no_such_resource());
         }
         if let Some(why) = names::path_segment(&path.name).first() {
@@ -103,7 +104,7 @@ impl Api {
                 }
                 let accepted = call.accepted_for(&row)?;
                 let mut context = call.writer("CreateOptions", false)?;
-                let (object, faults) = call.read_object(self, &row.kind).await?;
+                let (object, faults) = call.read_object(self, &row.api_version(), &row.kind).await?;
                 context.faults = faults;
                 let written = Box::pin(self.pipeline.create(&context, &target, object)).await?;
                 self.written(&call, &row, &accepted, &written)
@@ -145,7 +146,10 @@ impl Api {
     ) -> Result<Response<Body>, StatusError> {
         let row = Arc::clone(&target.resource);
         let verb = if options.watch { Verb::Watch } else { Verb::List };
-        allow(&row, verb)?;
+        allow(&row, Verb::List)?;
+        if !row.verbs.contains(&verb) {
+            return Err(StatusError::not_supported(&row.group, &row.plural, verb.as_str()));
+        }
         subject.verb = verb.as_str();
         let selector = Selector::parse(&row, &options)?;
         let mut asked = attributes(verb.as_str(), &target, "");
@@ -243,7 +247,7 @@ impl Api {
         accepted: &Accepted,
     ) -> Result<Response<Body>, StatusError> {
         let mut context = call.writer("UpdateOptions", false)?;
-        let (object, faults) = call.read_object(self, &target.resource.kind).await?;
+        let (object, faults) = call.read_object(self, &target.resource.api_version(), &target.resource.kind).await?;
         context.faults = faults;
         let written = self.pipeline.update(&context, &target, door, object).await?;
         self.written(&call, &target.resource, accepted, &written)
@@ -352,7 +356,7 @@ impl Api {
             }
             Method::PUT => {
                 let mut context = call.writer("UpdateOptions", false)?;
-                let (object, faults) = call.read_object(self, "Scale").await?;
+                let (object, faults) = call.read_object(self, "autoscaling/v1", "Scale").await?;
                 context.faults = faults;
                 self.pipeline.update_scale(&context, &target, object).await?
             }
@@ -423,7 +427,7 @@ impl Api {
             return delete_options(&call.query, None);
         }
         let format = super::negotiate::body_format(&call.headers)?;
-        let decoded = call.decode(format, self)?;
+        let decoded = call.decode_as(format, self, "v1", "DeleteOptions")?;
         delete_options(&call.query, Some(&decoded.value))
     }
 

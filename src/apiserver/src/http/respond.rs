@@ -143,7 +143,7 @@ fn warning_header(text: &str) -> Option<HeaderValue> {
 }
 
 /// An error as its `Status`, in the form that the client understands.
-pub(super) fn error_response(error: &StatusError, format: Format) -> Response<Body> {
+pub(super) fn error_response(error: &StatusError, (format, indented): (Format, bool)) -> Response<Body> {
     let status = error.to_value();
     let (format, body) = match format {
         Format::Protobuf => (format, protobuf::encode(&status).ok()),
@@ -152,6 +152,7 @@ pub(super) fn error_response(error: &StatusError, format: Format) -> Response<Bo
     };
     let (format, body) = match body {
         Some(body) => (format, body),
+        None if indented => (Format::Json, Bytes::from(format!("{status:#}\n"))),
         None => (Format::Json, Bytes::from(format!("{status}\n"))),
     };
     let mut response = Response::new(Body::from(body));

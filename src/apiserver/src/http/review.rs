@@ -16,9 +16,9 @@ use serde_json::{Map, Value, json};
 
 use super::Api;
 use super::handle::Call;
-use super::negotiate::{Offer, accepted};
+use super::negotiate::{Offer, Shape, accepted};
 use super::path::ResourcePath;
-use super::present::encode;
+use super::present::{encode, partial};
 use super::resource::note;
 use super::respond::json_response;
 use crate::auth::{Attributes, Decision, User};
@@ -67,8 +67,7 @@ impl Api {
     pub(super) async fn review(&self, call: Call, path: &ResourcePath) -> Result<Response<Body>, StatusError> {
         let kind = find(path).ok_or_else(super::handle::no_such_resource)?;
         let user = call.user.clone();
-        // An answer has no rows: who wants only a table gets 406.
-        let accepted = accepted(&call.headers, &call.query, Offer::Documents)?;
+        let accepted = accepted(&call.headers, &call.query, Offer::Review)?;
         // Nothing is stored, so that a dry run is the same; wrong options are refused.
         let context = call.writer("CreateOptions", false)?;
         let (mut object, complaints) = call.read_unstored(self, &context, kind.group, kind.kind).await?;
@@ -114,7 +113,10 @@ impl Api {
             _ => {}
         }
         object.set(&["status"], status);
-        let answer = encode(&object.0);
+        let answer = match &accepted.shape {
+            Shape::Metadata(version) => encode(&partial(&object, version)),
+            Shape::Own | Shape::Table(_) => encode(&object.0),
+        };
         let mut response = json_response(StatusCode::CREATED, &accepted, self.options.gzip_threshold_bytes, answer)?;
         note(&mut response, &[complaints, warnings].concat(), &annotations);
         Ok(response)

@@ -36,9 +36,26 @@ const ENVELOPE_END: &[u8] = &[3 << 3 | 2, 0, 4 << 3 | 2, 0];
 /// # Errors
 /// 400 when it is no such body or of a kind that is not known.
 pub(super) fn decode(body: &[u8]) -> Result<Decoded, StatusError> {
+    decode_as(body, "", "")
+}
+
+/// As [`decode`], with the version and kind of a body that names none.
+///
+/// # Errors
+/// See there.
+pub(super) fn decode_as(body: &[u8], api_version: &str, kind: &str) -> Result<Decoded, StatusError> {
     let refuse = |why: &str| StatusError::bad_request(format!("the protobuf body cannot be decoded: {why}"));
     let body = body.strip_prefix(MAGIC).ok_or_else(|| refuse("it does not begin with the expected prefix"))?;
-    let envelope = Envelope::read(body).map_err(|_| refuse("its envelope is malformed"))?;
+    if body.is_empty() {
+        return Err(refuse("it is empty"));
+    }
+    let mut envelope = Envelope::read(body).map_err(|_| refuse("its envelope is malformed"))?;
+    if envelope.api_version.is_empty() {
+        envelope.api_version = api_version;
+    }
+    if envelope.kind.is_empty() {
+        envelope.kind = kind;
+    }
     if !envelope.encoding.is_empty() {
         return Err(refuse("its content is encoded in a way that is not understood"));
     }

@@ -28,6 +28,13 @@ fn a_config_map_becomes_json() {
 }
 
 #[test]
+fn a_body_without_a_kind_has_the_expected_one() {
+    let value = decode_as(&body("", "", &field(1, &field(1, b"a"))), "v1", "ConfigMap").expect("valid").value;
+    assert_eq!(value, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}));
+    assert!(decode_as(MAGIC, "v1", "ConfigMap").is_err());
+}
+
+#[test]
 fn zeros_are_kept_where_they_were_meant() {
     // spec { replicas: 0, minReadySeconds: 0 }
     let raw = field(2, &[1 << 3, 0, 5 << 3, 0]);

@@ -39,6 +39,18 @@ async fn whoever_is_unknown_or_not_allowed_is_told_so() {
 }
 
 #[tokio::test]
+async fn errors_are_indented_like_other_answers() {
+    let cluster = Cluster::start().await;
+    for (query, agent, indented) in
+        [("", "a", false), ("?pretty=1", "a", true), ("", "curl/8", true), ("?pretty=0", "curl/8", false)]
+    {
+        let path = format!("{CONFIG_MAPS}/none{query}");
+        let answer = cluster.send(request(Method::GET, &path, &[("user-agent", agent)], Body::empty())).await;
+        assert_eq!(answer.bytes.starts_with(b"{\n"), indented, "{query} {agent}");
+    }
+}
+
+#[tokio::test]
 async fn paths_and_methods_that_are_not_served() {
     let cluster = Cluster::start().await;
     for path in [

@@ -95,6 +95,9 @@ async fn components_are_computed() {
     let one = cluster.get("/api/v1/componentstatuses/etcd-0").await.expect(200);
     assert_eq!(one["conditions"][0]["type"], "Healthy");
     assert_eq!(cluster.get("/api/v1/componentstatuses/nobody").await.code, 404);
+    assert_eq!(cluster.get("/api/v1/watch/componentstatuses").await.code, 404);
+    let watch = cluster.get("/api/v1/componentstatuses?watch=true").await;
+    assert_eq!(watch.message(), "watch is not supported on resources of kind \"componentstatuses\"");
     assert_eq!(cluster.post("/api/v1/componentstatuses", json!({})).await.code, 405);
 }
 
