@@ -25,6 +25,8 @@ use crate::queue::WorkQueue;
 const CHANGES_PER_READ: usize = 1_024;
 /// Objects looked at before other tasks get their turn.
 const OBJECTS_PER_TURN: usize = 256;
+/// Objects looked at before the changes that were made meanwhile are.
+const OBJECTS_PER_FOLLOW: usize = 1_024;
 /// From one look at the changes to the next, for controllers that watch
 /// everything: what is written in between is looked at together.
 const LOOK_PERIOD: Duration = Duration::from_millis(10);
@@ -200,11 +202,12 @@ fn keys_of(controller: &dyn Controller, event: &Event, picture: &Picture) -> Vec
     panics::guard(controller.name(), event.record.key(), || controller.keys(event, picture)).unwrap_or_default()
 }
 
-/// Asks the controller about every object as if it had just been added.
+/// Asks the controller about every object as if it had just been added. Gives
+/// the revision up to which it has been told of everything.
 async fn enqueue_everything(controller: &dyn Controller, context: &DutyContext, queue: &mut WorkQueue) -> Revision {
     let picture = Picture::of(context.store.view());
     let mut keys: HashSet<_> = controller.always().into_iter().collect();
-    let mut asked = 0_usize;
+    let (mut asked, mut seen) = (0_usize, picture.revision());
     for resource in watched(controller, &picture) {
         for record in picture.list(&resource, None) {
             let event = Event::new(EventKind::Added, Arc::clone(record), None);
@@ -214,6 +217,11 @@ async fn enqueue_everything(controller: &dyn Controller, context: &DutyContext, 
             if asked.is_multiple_of(OBJECTS_PER_TURN) {
                 tokio::task::yield_now().await;
             }
+            // Or the history of a busy store would be gone in the end, and all would
+            // begin anew. If it is gone even so, the next look finds that out.
+            if asked.is_multiple_of(OBJECTS_PER_FOLLOW) {
+                follow(controller, context, &mut seen, queue).await;
+            }
         }
     }
     let mut keys: Vec<_> = keys.into_iter().collect();
@@ -221,7 +229,7 @@ async fn enqueue_everything(controller: &dyn Controller, context: &DutyContext, 
     for key in keys {
         queue.add(key);
     }
-    picture.revision()
+    seen
 }
 
 /// Reads the changes since `seen`; false when the history no longer reaches.
@@ -291,14 +299,10 @@ pub async fn carry_out(
     let mut told = Vec::new();
     for batch in reconcile.batches {
         let (mut failure, mut tolerated) = (None, None);
-        let (mut writes, mut notes) = (Vec::new(), Vec::new());
-        for planned in batch.writes {
-            writes.push(planned.write);
-            notes.push(planned.notes);
-        }
-        while !writes.is_empty() && failure.is_none() {
-            let rest = writes.split_off(writes.len().min(WRITES_PER_CALL));
-            let later_notes = notes.split_off(writes.len());
+        let mut waiting = batch.writes.into_iter();
+        while !waiting.as_slice().is_empty() && failure.is_none() {
+            let (writes, notes): (Vec<Write>, Vec<Vec<EventNote>>) =
+                waiting.by_ref().take(WRITES_PER_CALL).map(|planned| (planned.write, planned.notes)).unzip();
             let deletes: Vec<bool> = writes.iter().map(is_delete).collect();
             barque_faults::reach(Place::DutyWrites);
             let results = client.write_all(term, source, writes).await;
@@ -313,7 +317,6 @@ pub async fn carry_out(
                     Err(error) => failure = failure.or(Some(error)),
                 }
             }
-            (writes, notes) = (rest, later_notes);
         }
         let ends = failure.is_some();
         if let Some(error) = failure.or(tolerated) {
@@ -440,15 +443,18 @@ mod tests {
             let onlooker = Arc::new(Onlooker { everything, told: Mutex::default(), worked_on: Mutex::default() });
             let scene = Self { store: Arc::default(), onlooker };
             scene.create("before").await;
-            let context = DutyContext {
-                store: Arc::clone(&scene.store) as _,
+            tokio::spawn(run_controller(Arc::clone(&scene.onlooker) as _, scene.context()));
+            scene.until_told("before").await;
+            scene
+        }
+
+        fn context(&self) -> DutyContext {
+            DutyContext {
+                store: Arc::clone(&self.store) as _,
                 client: Arc::new(NoClient),
                 token: LeaderToken::new(Term(1), CancellationToken::new()),
                 world: World::system(),
-            };
-            tokio::spawn(run_controller(Arc::clone(&scene.onlooker) as _, context));
-            scene.until_told("before").await;
-            scene
+            }
         }
 
         async fn create(&self, name: &str) {
@@ -505,6 +511,19 @@ mod tests {
             let (told, result) = carry_out(&NoClient, Term(1), EventSource("onlooker"), reconcile).await;
             assert_eq!((told.len(), result.is_ok()), (1, best_effort));
         }
+    }
+
+    #[tokio::test]
+    async fn a_look_at_very_many_objects_keeps_up_with_changes() {
+        let onlooker = Arc::new(Onlooker { everything: false, told: Mutex::default(), worked_on: Mutex::default() });
+        let scene = Scene { store: Arc::default(), onlooker };
+        for number in 0..2 * OBJECTS_PER_FOLLOW {
+            scene.create(&format!("old-{number}")).await;
+        }
+        let (context, mut queue) = (scene.context(), WorkQueue::default());
+        let look = enqueue_everything(&*scene.onlooker, &context, &mut queue);
+        let (seen, ()) = tokio::join!(look, scene.create("work"));
+        assert_eq!((seen, queue.len()), (scene.store.view().revision(), 1));
     }
 
     #[tokio::test]
