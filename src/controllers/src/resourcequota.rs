@@ -56,13 +56,12 @@ impl Controller for QuotaController {
     fn keys(&self, event: &Event, snapshot: &Picture) -> Vec<ObjectName> {
         let key = event.record.key();
         let namespace = &key.object.namespace;
-        if namespace.is_empty() || snapshot.count(QUOTAS) == 0 || !matters(event) {
+        if namespace.is_empty() {
             return Vec::new();
         }
-        match snapshot.list(QUOTAS, Some(namespace)).next() {
-            Some(_) => vec![ObjectName::new("", Arc::clone(namespace))],
-            None => Vec::new(),
-        }
+        // In this order: what matters is read from decoded objects, which stay so.
+        let concerned = snapshot.list(QUOTAS, Some(namespace)).next().is_some() && matters(event);
+        concerned.then(|| ObjectName::new("", Arc::clone(namespace))).into_iter().collect()
     }
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {

@@ -225,7 +225,11 @@ fn event_write(
 ) -> Option<Write> {
     let record = snapshot.find(note.resource, &note.object.namespace, &note.object.name);
     let (api_version, kind) = match record {
-        Some(record) => (record.object().api_version().to_owned(), record.object().kind().to_owned()),
+        Some(record) => {
+            // Every Pod is told of, and none shall stay decoded for that.
+            let object = record.object_once();
+            (object.api_version().to_owned(), object.kind().to_owned())
+        }
         None => {
             let row = BUILTIN.by_storage(note.resource)?;
             (row.api_version(), row.kind.to_string())

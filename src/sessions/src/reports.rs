@@ -88,14 +88,16 @@ async fn attempt(
             refused.insert(uid, refusal(false, "the status is not a JSON object".to_owned()));
             continue;
         };
-        let stored = node::status_of(record.object());
+        // A new leader hears of every Pod that nothing has changed: none stays decoded.
+        let pod = record.object_once();
+        let stored = node::status_of(&pod);
         let merged = status::merge(&stored, &reported);
         if merged == stored {
             count(&metrics.statuses_unchanged);
             finished(&update, record, gone_for_good);
             continue;
         }
-        let mut object = Object::clone(record.object());
+        let mut object = Arc::unwrap_or_clone(pod);
         object.set(&["status"], Value::Object(merged));
         writes.push(Write {
             resource: PODS,
