@@ -68,11 +68,9 @@ impl Set {
         }
     }
 
-    /// Whether it was made from a template; the hash label does not count.
-    pub fn has_template(&self, template: &Value) -> bool {
-        let Some(set) = &self.existing else { return false };
-        let Some(ours) = set.record.object().get(&["spec", "template"]) else { return false };
-        patch::same_template(&without_hash(ours), &without_hash(template))
+    /// What its Pods are made from, if it is stored.
+    pub fn template(&self) -> Option<&Value> {
+        crate::template::of(&self.existing.as_ref()?.record)
     }
 
     fn status<T: Default>(
@@ -202,6 +200,19 @@ impl Set {
     }
 }
 
+/// Which of the templates of ReplicaSets is that of their Deployment; the hash
+/// label does not count. Nearly always one is the same to the letter, and no
+/// older one has to be copied and normalized to find it.
+pub fn position_of(wanted: &Value, templates: &[Option<&Value>]) -> Option<usize> {
+    let wanted = without_hash(wanted);
+    let literal = |template: &Value| {
+        patch::same_meaning(&template["spec"], &wanted["spec"]) && patch::same_meaning(&without_hash(template), &wanted)
+    };
+    let normalized = |template: &Value| patch::same_template(&without_hash(template), &wanted);
+    let found = templates.iter().position(|template| template.is_some_and(literal));
+    found.or_else(|| templates.iter().position(|template| template.is_some_and(normalized)))
+}
+
 /// A template as the Deployment wrote it.
 fn without_hash(template: &Value) -> Value {
     let mut template = template.clone();
@@ -275,5 +286,15 @@ mod tests {
         let plain = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": []}});
         let hashed = json!({"metadata": {"labels": {"app": "web", HASH_LABEL: "abc"}}, "spec": {}});
         assert!(patch::same_meaning(&without_hash(&hashed), &plain));
+    }
+
+    #[test]
+    fn a_template_that_is_the_same_to_the_letter_comes_first() {
+        let bare = json!({"spec": {"containers": [{"name": "a"}]}});
+        let zeros = json!({"spec": {"containers": [{"name": "a"}], "hostNetwork": false}});
+        let other = json!({"spec": {"containers": [{"name": "b"}]}});
+        assert_eq!(position_of(&bare, &[Some(&other), Some(&zeros), Some(&bare)]), Some(2));
+        assert_eq!(position_of(&bare, &[Some(&other), Some(&zeros)]), Some(1));
+        assert_eq!(position_of(&bare, &[Some(&other), None]), None);
     }
 }

@@ -216,8 +216,9 @@ impl<'a> Pass<'a> {
             }
         }
         sets.sort_by(|a, b| a.created.cmp(&b.created).then_with(|| a.name.cmp(&b.name)));
-        let template = self.deployment.record.object().get(&["spec", "template"]).cloned().unwrap_or_default();
-        let position = sets.iter().position(|set| set.has_template(&template));
+        let templates: Vec<_> = sets.iter().map(Set::template).collect();
+        let wanted = crate::template::of(&self.deployment.record);
+        let position = wanted.and_then(|wanted| history::position_of(wanted, &templates));
         self.new = position.map(|position| sets.remove(position));
         self.old = sets;
     }
