@@ -40,6 +40,8 @@ const ASKING: Duration = Duration::from_millis(100);
 const MANY_OBJECTS: usize = 512;
 /// ...is not looked at again with each that goes, but after this long.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A look reads every object: for each so many the pause is as much longer.
+const OBJECTS_PER_PAUSE: usize = 20_000;
 
 /// Whether a namespace is being deleted, so that nothing can be created in it.
 pub fn is_terminating(snapshot: &Snapshot, namespace: &str) -> bool {
@@ -142,11 +144,17 @@ impl Controller for NamespaceController {
         let deletions = content.deletions();
         if !deletions.is_empty() {
             reconcile.batches.push(Batch::of(deletions).best_effort());
-        } else if content.size() > MANY_OBJECTS {
-            reconcile.rest = Some(PAUSE);
+        } else {
+            reconcile.rest = pause_for(content.size());
         }
         reconcile
     }
+}
+
+/// How long a namespace rests that waits for the end of so many objects.
+fn pause_for(objects: usize) -> Option<Duration> {
+    let pauses = u32::try_from(objects.div_ceil(OBJECTS_PER_PAUSE)).unwrap_or(u32::MAX);
+    (objects > MANY_OBJECTS).then(|| PAUSE.saturating_mul(pauses))
 }
 
 fn create(name: &str) -> Reconcile {
@@ -423,6 +431,11 @@ mod tests {
         ];
         assert_eq!(told.unwrap(), texts);
         assert_eq!(look(OutsideContent::default()), None, "it has gone");
+    }
+
+    #[test]
+    fn the_more_there_is_to_read_the_longer_the_pause() {
+        assert_eq!([512, 513, 20_000, 100_000].map(pause_for), [None, Some(PAUSE), Some(PAUSE), Some(PAUSE * 5)]);
     }
 
     #[test]
