@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use barque_tests::{Client, Cluster, Options, process, wait_for};
+use barque_tests::{Client, Cluster, Options, Watch, process, wait_for};
 use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -27,9 +27,17 @@ const CLIENTS: u32 = 16;
 /// Nothing may stand still for longer.
 const GIVE_UP: Duration = Duration::from_mins(5);
 /// The end of a namespace may take as much longer for each object in it (ms).
-const DELETION_MS: u64 = 10;
+const DELETION_MS: u64 = 30;
 /// Watches that show nothing for so long have shown everything.
 const QUIET: Duration = Duration::from_secs(1);
+/// How often progress is shown.
+const PROGRESS: Duration = Duration::from_secs(15);
+/// Watches are asked to last longer than any measurement.
+const WATCH_SECONDS: u32 = 86_400;
+/// Asks a watch not to begin with what there is.
+const ONLY_CHANGES: &str = "&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
+/// Pods that a node takes unless it is told otherwise.
+const USUAL_PODS_PER_NODE: u64 = 110;
 /// Bytes in each of the ConfigMaps that fill the namespace.
 const FILLER_BYTES: usize = 256;
 
@@ -54,6 +62,12 @@ pub struct Size {
 impl Size {
     fn pods(self) -> u64 {
         u64::from(self.deployments) * u64::from(self.replicas)
+    }
+
+    /// Room for old and new Pods side by side: in a full cluster a rolling update
+    /// would measure how Pods wait.
+    fn pods_per_node(self) -> u64 {
+        (2 * self.pods()).div_ceil(u64::from(self.nodes.max(1))).max(USUAL_PODS_PER_NODE)
     }
 }
 
@@ -91,7 +105,8 @@ impl std::fmt::Display for Part {
 
 /// On a local cluster of simulated nodes.
 pub async fn run(size: Size, report: &mut Report) -> Result<(), String> {
-    let cluster = Cluster::start(Options::simulated(size.nodes)).await;
+    let room = format!("--simulated-max-pods={}", size.pods_per_node());
+    let cluster = Cluster::start(Options::simulated(size.nodes).arguments(&[room.as_str()])).await;
     cluster.await_nodes(size.nodes as usize).await;
     let targets = Targets::of(&cluster);
     let client = cluster.client_of(&cluster.follower().await);
@@ -99,7 +114,8 @@ pub async fn run(size: Size, report: &mut Report) -> Result<(), String> {
     let core = maps.trim_end_matches("/configmaps").to_owned();
     let stage = Stage { size, targets: &targets, client, core };
     stage.await_account().await?;
-    let mut watched = stage.watch().await?;
+    let agents = cluster.agents().into_iter().filter_map(|agent| agent.pid);
+    let mut watched = stage.watch(targets.pids().iter().copied().chain(agents).collect()).await?;
     let created = stage.create(&mut watched).await?;
     report.line(&created.to_string());
     let replaced = stage.roll_out(&mut watched).await?;
@@ -113,34 +129,92 @@ pub async fn run(size: Size, report: &mut Report) -> Result<(), String> {
     Ok(())
 }
 
+/// A change of a resource as it came, or why no more will.
+type Line = Result<(&'static str, Vec<u8>), String>;
+
 /// Lines of all watches, as they come: reading them must not keep the masters
 /// waiting, so they are looked at later.
 struct Watched {
-    lines: mpsc::UnboundedReceiver<Result<(&'static str, Vec<u8>), String>>,
+    lines: mpsc::UnboundedReceiver<Line>,
     tally: Tally,
+    /// Masters and agents.
+    pids: Vec<u32>,
+    began: Instant,
+    /// When progress was last shown.
+    shown: Instant,
 }
 
 impl Watched {
+    /// Takes in the next line; false if it is quiet.
+    async fn step(&mut self) -> Result<bool, String> {
+        if self.shown.elapsed() >= PROGRESS {
+            self.shown = Instant::now();
+            eprintln!("{}", self.progress());
+        }
+        let Ok(next) = timeout(QUIET, self.lines.recv()).await else { return Ok(false) };
+        let (resource, line) = next.ok_or("all watches have ended")??;
+        self.tally.take(resource, &line)?;
+        Ok(true)
+    }
+
+    fn progress(&self) -> String {
+        let resident: Vec<u64> = self.pids.iter().map(|pid| process::resident_bytes(*pid).unwrap_or(0) >> 20).collect();
+        format!("{:>5} s: {}; masters and nodes have {resident:?} MiB", self.began.elapsed().as_secs(), self.tally)
+    }
+
     /// Takes in what comes until nothing does.
     async fn rest(&mut self) -> Result<(), String> {
-        while let Ok(Some(line)) = timeout(QUIET, self.lines.recv()).await {
-            let (resource, line) = line?;
-            self.tally.take(resource, &line)?;
-        }
+        while self.step().await? {}
         Ok(())
+    }
+
+    /// Reads on until that fails.
+    async fn failure(&mut self) -> String {
+        loop {
+            if let Err(reason) = self.step().await {
+                return reason;
+            }
+        }
     }
 
     /// Reads on until so many Deployments are as they should be.
     async fn until(&mut self, deployments: u32) -> Result<(), String> {
+        let mut heard = Instant::now();
         while self.tally.settled() < deployments as usize {
-            let next = timeout(GIVE_UP, self.lines.recv()).await.map_err(|_| {
-                let (settled, running) = (self.tally.settled(), self.tally.running());
-                format!("{settled} of {deployments} Deployments are done, {running} Pods run, then nothing")
-            })?;
-            let (resource, line) = next.ok_or("all watches have ended")??;
-            self.tally.take(resource, &line)?;
+            if self.step().await? {
+                heard = Instant::now();
+            } else if heard.elapsed() > GIVE_UP {
+                return Err(format!("nothing happens any more after {}", self.progress()));
+            }
         }
         Ok(())
+    }
+}
+
+async fn open(client: &Client, path: &str) -> Result<Watch, String> {
+    wait_for(GIVE_UP, || async { client.watch(path).await.map_err(|error| error.to_string()) }).await
+}
+
+/// Passes on what a watch shows. One that falls behind the masters' history, or
+/// ends otherwise, is begun anew: the measurement is too long to be lost by that.
+async fn pass_on(
+    client: Client,
+    resource: &'static str,
+    path: String,
+    mut watch: Watch,
+    lines: mpsc::UnboundedSender<Line>,
+) -> Result<(), String> {
+    loop {
+        let next = watch.next_line().await.ok().flatten();
+        let change = next.filter(|line| !line.starts_with(br#"{"type":"ERROR""#));
+        if let Some(line) = change {
+            lines.send(Ok((resource, line.to_vec()))).map_err(|error| error.to_string())?;
+        } else if lines.is_closed() {
+            return Ok(());
+        } else {
+            eprintln!("the watch of {resource} begins anew: in this part, their writes are not told apart exactly");
+            watch = open(&client, &path).await?;
+        }
     }
 }
 
@@ -174,32 +248,32 @@ impl Stage<'_> {
         .await
     }
 
-    async fn watch(&self) -> Result<Watched, String> {
+    async fn watch(&self, pids: Vec<u32>) -> Result<Watched, String> {
         let (sender, lines) = mpsc::unbounded_channel();
         for resource in WATCHED {
             let root = if matches!(resource, "pods" | "events") { self.core.clone() } else { self.apps() };
-            let path = format!("{root}/{resource}");
-            let mut watch = self.client.watch(&path).await.map_err(|error| error.to_string())?;
-            let sender = sender.clone();
+            // Of Deployments the state matters, of all others only the changes.
+            let initial = if resource == "deployments" { "" } else { ONLY_CHANGES };
+            let path = format!("{root}/{resource}?timeoutSeconds={WATCH_SECONDS}{initial}");
+            let watch = open(&self.client, &path).await?;
+            let (client, sender) = (self.client.clone(), sender.clone());
             tokio::spawn(async move {
-                loop {
-                    let line = match watch.next_line().await {
-                        Ok(Some(line)) => Ok((resource, line.to_vec())),
-                        Ok(None) => Err(format!("the watch of {resource} was ended")),
-                        Err(error) => Err(format!("the watch of {resource} broke: {error}")),
-                    };
-                    let over = line.is_err();
-                    if sender.send(line).is_err() || over {
-                        return;
-                    }
+                if let Err(reason) = pass_on(client, resource, path, watch, sender.clone()).await {
+                    // Nobody may be left to hear it.
+                    let _ = sender.send(Err(format!("the watch of {resource} broke: {reason}")));
                 }
             });
         }
-        Ok(Watched { lines, tally: Tally::default() })
+        let now = Instant::now();
+        Ok(Watched { lines, tally: Tally::default(), pids, began: now, shown: now })
     }
 
     async fn mark(&self) -> Result<Mark, String> {
-        let answer = self.client.get("/api/v1/namespaces?limit=1").await.map_err(|error| error.to_string())?;
+        let answer = wait_for(GIVE_UP, || async {
+            let response = self.client.get("/api/v1/namespaces?limit=1").await.map_err(|error| error.to_string())?;
+            if response.status == 200 { Ok(response) } else { Err(response.text()) }
+        })
+        .await?;
         Ok(Mark { at: Instant::now(), revision: answer.revision(), usage: Usage::of(self.targets.pids()) })
     }
 
@@ -225,7 +299,8 @@ impl Stage<'_> {
         })
     }
 
-    /// Does something to each Deployment, some at a time.
+    /// Does something to each Deployment, some at a time, and again if busy
+    /// masters refuse it.
     async fn each<F, Fut>(&self, action: F) -> Result<(), String>
     where
         F: Fn(Client, u32) -> Fut + Clone + Send + 'static,
@@ -242,7 +317,8 @@ impl Stage<'_> {
                         if number >= count {
                             return Ok::<(), String>(());
                         }
-                        action(client.clone(), number).await?;
+                        let (client, action) = (client.clone(), action.clone());
+                        wait_for(GIVE_UP, move || action(client.clone(), number)).await?;
                     }
                 })
             })
@@ -261,7 +337,8 @@ impl Stage<'_> {
             async move {
                 let response = client.post(&path, &deployment(number, replicas)).await;
                 let response = response.map_err(|error| error.to_string())?;
-                if response.status == 201 { Ok(()) } else { Err(response.text()) }
+                // An earlier attempt may have succeeded without saying so.
+                if matches!(response.status.as_u16(), 201 | 409) { Ok(()) } else { Err(response.text()) }
             }
         });
         let ((), ()) = tokio::try_join!(creations, watched.until(self.size.deployments))?;
@@ -294,11 +371,14 @@ impl Stage<'_> {
         if response.status != 200 {
             return Err(response.text());
         }
-        wait_for(GIVE_UP + Duration::from_millis(DELETION_MS * objects), || async {
+        let gone = wait_for(GIVE_UP + Duration::from_millis(DELETION_MS * objects), || async {
             let response = self.client.get(&self.core).await.map_err(|error| error.to_string())?;
             if response.status == 404 { Ok(()) } else { Err(response.text()) }
-        })
-        .await?;
+        });
+        tokio::select! {
+            result = gone => result?,
+            reason = watched.failure() => return Err(reason),
+        }
         let part = self.part("objects of a namespace deleted", objects, &before, BTreeMap::new()).await?;
         watched.rest().await?;
         let mut writes = watched.tally.end_part();

@@ -166,6 +166,13 @@ impl Tally {
     }
 }
 
+impl std::fmt::Display for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (settled, running, pods, writes) = (self.settled(), self.running(), self.pods.len(), sum(&self.writes, ""));
+        write!(f, "{settled} Deployments done, {running} of {pods} Pods run, {writes} writes in this part")
+    }
+}
+
 /// The kinds of writes in which the names begin alike.
 pub fn sum(writes: &BTreeMap<String, u64>, prefix: &str) -> u64 {
     writes.iter().filter(|(what, _)| what.starts_with(prefix)).map(|(_, count)| count).sum()
@@ -188,7 +195,7 @@ mod tests {
         take(&mut tally, "pods", "ADDED", pod(json!({}), "Pending"));
         take(&mut tally, "pods", "MODIFIED", pod(json!({"nodeName": "n"}), "Pending"));
         take(&mut tally, "pods", "MODIFIED", pod(json!({"nodeName": "n"}), "Running"));
-        assert_eq!(tally.running(), 1);
+        assert_eq!(tally.to_string(), "0 Deployments done, 1 of 1 Pods run, 3 writes in this part");
         let expected = [
             "pods: bound by the scheduler",
             "pods: created by its ReplicaSet's controller",

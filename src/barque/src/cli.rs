@@ -471,6 +471,9 @@ pub struct DevArgs {
     /// zone.
     #[arg(long, env = "BARQUE_DEV_SIMULATED_NODES", default_value_t = 0)]
     pub simulated_nodes: u32,
+    /// Pods that each simulated node takes.
+    #[arg(long, env = "BARQUE_DEV_SIMULATED_MAX_PODS", default_value_t = 110)]
+    pub simulated_max_pods: u32,
     /// First of the ports to use: one that goes over all masters, then one
     /// for clients of each master, then one for peers and agents of each.
     #[arg(long, env = "BARQUE_DEV_BASE_PORT", default_value_t = 6443)]

@@ -180,7 +180,8 @@ impl Layout {
         let mut groups_of_nodes = groups("node", stand_in, &args.zones);
         groups_of_nodes.extend(groups("sim", args.simulated_nodes, &args.zones));
         for ((name, count, zone), process) in groups_of_nodes.into_iter().zip(0..) {
-            let config = agent_config(&dir, &name, &addresses, host, simulated(count, process), zone);
+            let mut config = agent_config(&dir, &name, &addresses, host, simulated(count, process), zone);
+            config.max_pods = args.simulated_max_pods;
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
             members.push(prepare_agent(config, &authority, &overlay, nodes, now)?);
         }
