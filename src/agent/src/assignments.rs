@@ -172,11 +172,14 @@ impl Views {
     /// who comes first holds what two of them want.
     pub fn refresh(&mut self, assignments: &Assignments) -> (Vec<PodChange>, Vec<Unreadable>) {
         let mut unreadable = Vec::new();
-        follow(&mut self.config_maps, assignments, "configmaps", &mut unreadable);
-        follow(&mut self.secrets, assignments, "secrets", &mut unreadable);
-        follow(&mut self.claims, assignments, "persistentvolumeclaims", &mut unreadable);
-        follow(&mut self.volumes, assignments, "persistentvolumes", &mut unreadable);
-        follow(&mut self.runtime_classes, assignments, RUNTIME_CLASSES, &mut unreadable);
+        let needs_changed = [
+            follow(&mut self.config_maps, assignments, "configmaps", &mut unreadable),
+            follow(&mut self.secrets, assignments, "secrets", &mut unreadable),
+            follow(&mut self.claims, assignments, "persistentvolumeclaims", &mut unreadable),
+            follow(&mut self.volumes, assignments, "persistentvolumes", &mut unreadable),
+            follow(&mut self.runtime_classes, assignments, RUNTIME_CLASSES, &mut unreadable),
+        ]
+        .contains(&true);
         let offered = follow(&mut self.offered, assignments, "services", &mut unreadable);
         if follow(&mut self.slices, assignments, "endpointslices.discovery.k8s.io", &mut unreadable) || offered {
             let services = self.offered.values().map(|(_, _, service)| Arc::clone(service));
@@ -194,6 +197,8 @@ impl Views {
             assigned.insert(held.uid.as_str());
             let before = self.pods.get(&held.uid);
             let pod = match before.filter(|(revision, _)| *revision == held.revision) {
+                // Most changes are about one Pod of many.
+                Some(_) if !needs_changed => continue,
                 Some((_, desired)) => Arc::clone(&desired.pod),
                 None => match typed::from_slice::<Pod>(&held.json) {
                     Ok(pod) if pod.spec.is_some() => Arc::new(pod),
