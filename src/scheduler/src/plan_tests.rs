@@ -146,6 +146,13 @@ fn capacity_is_used_up_and_never_exceeded() {
 }
 
 #[test]
+fn best_effort_pods_run_beside_those_that_have_taken_all() {
+    let state = cluster([node("a", json!({}))], [running("critical", "a", json!({}), requests(4000, 8192))]);
+    let plan = run(&state, [pod("best-effort", json!({})), pod("modest", requests(1, 1))]);
+    assert_eq!(binds(&plan), [("best-effort".to_owned(), "a".to_owned())]);
+}
+
+#[test]
 fn extended_resources_and_ports() {
     let gpu = json!({"containers": [{"name": "c", "image": "i", "resources": {"requests": {"example.com/gpu": "1"}}}]});
     let nodes = [node("a", json!({"status": {"allocatable": {"example.com/gpu": "1"}}})), node("b", json!({}))];

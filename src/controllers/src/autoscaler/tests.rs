@@ -149,6 +149,22 @@ fn a_busy_target_grows_at_once_and_shrinks_after_a_while() {
 }
 
 #[test]
+fn each_direction_has_its_own_tolerance() {
+    let rules = |tolerance: &str| {
+        let policies = json!([{"type": "Pods", "value": 4, "periodSeconds": 15}]);
+        json!({"tolerance": tolerance, "stabilizationWindowSeconds": 0, "selectPolicy": "Max", "policies": policies})
+    };
+    // Usage is 8 % above the target: within the usual tolerance.
+    for (up, down, replicas) in [("50m", "200m", 3), ("200m", "50m", 2)] {
+        let mut bench = Bench::new();
+        *bench.load.lock() = Some(54);
+        bench.target(2);
+        bench.autoscaler("a", json!({"behavior": {"scaleUp": rules(up), "scaleDown": rules(down)}}));
+        assert_eq!(bench.replicas(), replicas, "{up} up, {down} down");
+    }
+}
+
+#[test]
 fn memory_is_shown_in_binary_notation() {
     let mut bench = Bench::new();
     *bench.load.lock() = Some(10);
