@@ -500,9 +500,15 @@ impl Checker<'_> {
             Kind::Literal(Value::String(text)) => Some(text.to_string()),
             _ => None,
         };
+        let alone = target.is_none() && args.len() == 1;
+        if alone && let Kind::Literal(Value::Int(number)) = &args[0].kind {
+            let is_no_time = function == "timestamp" && time::Timestamp::from_second(*number).is_none();
+            if is_no_time || function == "duration" {
+                self.issue(args[0].at, format!("invalid {function} argument"));
+            }
+        }
         let last = args.last().and_then(|arg| text(arg).map(|text| (arg.at, text)));
         let Some((at, text)) = last else { return };
-        let alone = target.is_none() && args.len() == 1;
         match function {
             "timestamp" if alone && time::parse_timestamp(&text).is_none() => {
                 self.issue(at, "invalid timestamp argument");

@@ -262,6 +262,7 @@ impl Planner<'_> {
             return Node::Matches(Box::new(text), pattern, regex);
         }
         let Some(function) = functions::find(resolved.function) else { return Node::Const(Value::Null) };
+        let function = if resolved.function == "sum" { functions::sum_of(self.checked.ty(expr)) } else { function };
         if self.failure.is_none() {
             self.failure = fold::failure(resolved.function, function, &nodes);
         }

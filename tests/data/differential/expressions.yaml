@@ -33,13 +33,5 @@
   why: What `string` makes is as short as it can be known to be; upstream takes it to be of any size.
 - match: '^strings: .*\.join\(.*Barque: "Forbidden: estimated rule cost[^&]*" \| Kubernetes: "Forbidden: estimated messageExpression cost'
   why: Both refuse the rule. Upstream refuses its message too, whose size it does not know.
-
-# Not as upstream yet
-- match: '^(types: duration\(1\)|times: timestamp\(999999999999\)) \| /compiled '
-  why: 'Not as upstream yet: what is said of these constants when they are compiled.'
-- match: '^lists: \[1\.5\]\.filter\(x, false\)\.sum\(\) \|'
-  why: 'Not as upstream yet: the sum of an empty list is always an int.'
 - match: '^quantities: quantity\(.1e30.\)'
-  why: 'Not as upstream yet: quantities end at about 10^29.'
-- match: '^(quantities: semver\(.*\)\.major\(\)|addresses: ip\(.1::2::3.\)\.family\(\)) \| /result \| Barque: "[^|]* evaluating rule:" \| Kubernetes: ".* evaluating rule:"'
-  why: 'Not as upstream yet: the words for what cannot be read.'
+  why: Quantities are exact to the nano in 128 bits, so they end at about 10^29. Upstream's numbers have no limit on their size.

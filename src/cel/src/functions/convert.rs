@@ -125,7 +125,8 @@ fn to_bytes<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
 fn to_duration<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Duration(nanos)] => Ok(Value::Duration(*nanos)),
-        [Value::Int(nanos)] => Ok(Value::Duration(*nanos)),
+        // Declared, and yet no conversion: a number has no unit.
+        [value @ Value::Int(_)] => failed(value, "google.protobuf.Duration"),
         [value @ Value::String(text)] => match time::parse_duration(text) {
             Some(nanos) => Ok(Value::Duration(nanos)),
             None => failed(value, "google.protobuf.Duration"),

@@ -129,7 +129,27 @@ fn parse_version(name: &str, args: &[Value<'_>]) -> Result<Result<Version, Strin
         _ => return Err(no_overload(name, args).err().unwrap_or_else(EvalError::no_such_overload)),
     };
     let text = if lenient { normalize(&text) } else { text };
-    Ok(Version::parse(&text).map_err(|error| error.to_string()))
+    Ok(Version::parse(&text).map_err(|error| fault_of_numbers(&text).unwrap_or_else(|| error.to_string())))
+}
+
+/// What is wrong with the three numbers of a version, in the words of
+/// `github.com/blang/semver`.
+fn fault_of_numbers(text: &str) -> Option<String> {
+    if text.is_empty() {
+        return Some("Version string empty".to_owned());
+    }
+    let parts: Vec<&str> = text.splitn(3, '.').collect();
+    let [major, minor, rest] = parts[..] else { return Some("No Major.Minor.Patch elements found".to_owned()) };
+    let patch = rest.split(['+', '-']).next().unwrap_or_default();
+    [("Major", major), ("Minor", minor), ("Patch", patch)].into_iter().find_map(|(name, digits)| {
+        if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            Some(format!("Invalid character(s) found in {} number {digits:?}", name.to_lowercase()))
+        } else if digits.len() > 1 && digits.starts_with('0') {
+            Some(format!("{name} number must not contain leading zeroes {digits:?}"))
+        } else {
+            None
+        }
+    })
 }
 
 /// Without a leading `v` and leading zeros, with all three numbers.

@@ -10,6 +10,7 @@ use crate::error::EvalError;
 use crate::functions::{find, strings};
 use crate::limits::PER_CALL_LIMIT;
 use crate::schema::DeclKind;
+use crate::types::Type;
 use crate::value::{List, Value};
 
 pub(super) const TABLE: &[(&str, Function)] = &[
@@ -44,6 +45,28 @@ fn is_sorted<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
         last = Some(item);
     }
     Ok(Value::Bool(true))
+}
+
+/// `sum` where the result is known to be of a type, which an empty list cannot
+/// tell.
+pub(crate) fn sum_of(ty: &Type) -> Function {
+    const UINTS: Function = |name, args| sum_or(Value::Uint(0), name, args);
+    const DOUBLES: Function = |name, args| sum_or(Value::Double(0.0), name, args);
+    const DURATIONS: Function = |name, args| sum_or(Value::Duration(0), name, args);
+    const ANY: Function = sum;
+    match ty {
+        Type::Uint => UINTS,
+        Type::Double => DOUBLES,
+        Type::Duration => DURATIONS,
+        _ => ANY,
+    }
+}
+
+fn sum_or<'a>(nothing: Value<'a>, name: &str, args: &[Value<'a>]) -> Outcome<'a> {
+    match args {
+        [Value::List(list)] if list.iter().next().is_none() => Ok(nothing),
+        _ => sum(name, args),
+    }
 }
 
 fn sum<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {

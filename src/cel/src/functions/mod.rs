@@ -18,6 +18,7 @@ use crate::error::EvalError;
 use crate::value::Value;
 
 pub(crate) use formatting::check as check_format;
+pub(crate) use lists::sum_of;
 pub(crate) use operators::{index, show};
 pub(crate) use strings::matches_compiled;
 

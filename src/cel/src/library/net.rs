@@ -31,6 +31,9 @@ pub(crate) fn parse_ip(text: &str) -> Result<IpAddr, String> {
 /// Any address, or why it is none in the words of Go's `netip`.
 fn read(text: &str) -> Result<IpAddr, String> {
     text.parse().map_err(|_| {
+        if let Some((second, _)) = text.match_indices("::").nth(1) {
+            return format!("ParseAddr({text:?}): multiple :: in address (at {:?})", &text[second + 1..]);
+        }
         let fields: Vec<&str> = text.split('.').collect();
         let is_numbers = fields.iter().all(|field| !field.is_empty() && field.bytes().all(|b| b.is_ascii_digit()));
         let why = if fields.len() == 1 || !is_numbers {

@@ -226,6 +226,7 @@ fn times() {
     ]);
     fails(&[
         ("timestamp('x')", "ERROR: <input>:1:11: invalid timestamp argument\n | timestamp('x')\n | ..........^"),
+        ("duration(1)", "ERROR: <input>:1:10: invalid duration argument\n | duration(1)\n | .........^"),
         ("duration('1')", "ERROR: <input>:1:10: invalid duration argument\n | duration('1')\n | .........^"),
         ("timestamp(dyn('x'))", "type conversion error from 'string' to 'google.protobuf.Timestamp'"),
         ("timestamp('9999-12-31T23:59:59Z') + duration('1s')", "timestamp overflow"),
@@ -236,6 +237,7 @@ fn times() {
 fn libraries_of_kubernetes() {
     holds(&[
         "[1, 2, 3].isSorted() && !['b', 'a'].isSorted() && [1, 2].sum() == 3 && [1, 3, 2].max() == 3 && ['b', 'a'].min() == 'a'",
+        "type([1.5].filter(n, false).sum()) == double && type([1u].filter(n, false).sum()) == uint",
         "[1, 2, 1].indexOf(1) == 0 && [1, 2, 1].lastIndexOf(1) == 2 && [1].indexOf(5) == -1 && [1.5, 2.0].sum() == 3.5",
         "sets.contains([1, 2], [2]) && sets.equivalent([1, 1, 2], [2, 1]) && !sets.intersects([1], [2])",
         "url('https://a.b:80/c/d?e=f&e=g').getHost() == 'a.b:80' && url('https://a.b:80/').getHostname() == 'a.b'",
@@ -258,6 +260,13 @@ fn libraries_of_kubernetes() {
         "isSemver('v1.0', true) && semver('v01.2', true) == semver('1.2.0') && semver('2.0.0').compareTo(semver('1.9.9')) == 1",
     ]);
     fails(&[
+        (
+            "ip('1::2::3')",
+            "IP Address \"1::2::3\" parse error during conversion from string: ParseAddr(\"1::2::3\"): multiple :: in address (at \":3\")",
+        ),
+        ("semver('a')", "No Major.Minor.Patch elements found"),
+        ("semver('1.a.3')", "Invalid character(s) found in minor number \"a\""),
+        ("semver('01.2.3')", "Major number must not contain leading zeroes \"01\""),
         ("ip('x')", "IP Address \"x\" parse error during conversion from string: ParseAddr(\"x\"): unable to parse IP"),
         (
             "[1][?0].optMap(v, v).value() + quantity('x').sign()",
