@@ -126,8 +126,6 @@
   why: Upstream's parser guesses its way past a first character that is wrong, and says that an empty expression ends in column 0.
 - match: '^admissionregistration\S*: create spec\S*Policy = \S+ \| /body/details/causes \| Barque: \["[^"]*Policy: Required value'
   why: An empty policy is said to be missing; upstream says that it is not supported.
-- match: '^admissionregistration\S*: status.typeChecking\S*fieldRef = .* \| Kubernetes: \[422, .*invalid JSONPath'
-  why: 'Not as upstream yet: the place that a warning about types names is not read as a JSONPath.'
 
 - match: '^autoscaling/v1\S*: (.* \| /body/metadata/managedFields|apply .*Kubernetes: .*using autoscaling/v1)'
   why: Writes through autoscaling/v1 are recorded in managedFields under the stored version, and conflict by its fields.

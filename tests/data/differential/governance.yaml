@@ -31,8 +31,6 @@
 
 - match: '^webhooks: .*/causes \| Barque: \["[^"]*service.namespace: Required value[^"]*"\] \| Kubernetes: \["[^"]*service.name: Required value'
   why: Upstream mixes up the name and the namespace of a webhook's Service.
-- match: '^policies: then /status .*/causes \| Barque: \[\] \| Kubernetes: .*invalid JSONPath'
-  why: "Not as upstream yet: the place that a warning about types names is not read as a JSONPath."
 - match: '^leases: .*strategy.* \| /status \| Barque: \[422, \["spec.strategy'
   why: Leases keep and check the fields of coordinated leader election, which upstream drops while that is switched off.
 - match: '^services of the API: \{\}(, as a table)? \| /body/(status/conditions|0/2) \|'

@@ -78,6 +78,32 @@ impl Path {
     }
 }
 
+/// Whether a text could stand between the braces of a template, which allows more
+/// than a path: words, numbers and quoted texts, one after the other.
+///
+/// # Errors
+/// A text that says what is wrong.
+pub fn check_template(text: &str) -> Result<(), String> {
+    const ENDS_WORD: [char; 10] = [' ', '\t', '.', ',', '[', ']', '$', '@', '{', '}'];
+    let mut parser = Parser { rest: text };
+    while let Some(first) = parser.rest.chars().next() {
+        let after = &parser.rest[first.len_utf8()..];
+        parser.rest = match first {
+            ' ' | '@' | '$' => after,
+            '[' => {
+                subscript(parser.bracket()?)?;
+                continue;
+            }
+            '"' | '\'' => after.split_once(first).ok_or("unterminated quoted string")?.1,
+            _ if first.is_alphanumeric() || "._+-".contains(first) => {
+                after.trim_start_matches(|c: char| !ENDS_WORD.contains(&c))
+            }
+            _ => return Err(format!("unrecognized character in action: U+{:04X} '{first}'", u32::from(first))),
+        };
+    }
+    Ok(())
+}
+
 impl Step {
     fn apply<'a>(&self, value: &'a Value, out: &mut Vec<&'a Value>) {
         match self {

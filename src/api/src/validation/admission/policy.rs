@@ -9,6 +9,7 @@ use super::super::{Fields, Path, Report, rules};
 use super::{
     FAILURE_POLICIES, MATCH_POLICIES, REINVOCATION_POLICIES, known, match_conditions, rule_with_operations, selectors,
 };
+use crate::crd::jsonpath;
 use crate::names;
 use crate::object::Object;
 use crate::resource::split_api_version;
@@ -311,8 +312,11 @@ pub(crate) fn validate_policy_status(new: &Object, _: &Object) -> Vec<FieldError
         if warning.text("warning").is_empty() {
             report.required(&path.child("warning"), "");
         }
-        if warning.text("fieldRef").trim().is_empty() {
+        let place = warning.text("fieldRef").trim();
+        if place.is_empty() {
             report.required(&path.child("fieldRef"), "");
+        } else if let Err(why) = jsonpath::check_template(place) {
+            report.invalid(&path.child("fieldRef"), place, &format!("invalid JSONPath: {why}"));
         }
     }
     cluster::conditions(&mut report, status, &path.child("conditions"));
@@ -323,6 +327,18 @@ pub(crate) fn validate_policy_status(new: &Object, _: &Object) -> Vec<FieldError
 mod tests {
     use super::*;
     use crate::testing::texts;
+
+    #[test]
+    fn warnings_name_their_place_as_a_path() {
+        let places = ["spec.validations[0].expression", "any words!", "spec[", "/a"];
+        let warnings = places.map(|place| json!({"fieldRef": place, "warning": "a"}));
+        let mut policy = object(json!({}));
+        policy.set(&["status", "typeChecking", "expressionWarnings"], json!(warnings));
+        let found = texts(validate_policy_status(&policy, &policy));
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert!(found[0].ends_with("invalid JSONPath: unterminated array"), "{found:?}");
+        assert!(found[1].ends_with("unrecognized character in action: U+002F '/'"), "{found:?}");
+    }
 
     fn constraints() -> Value {
         json!({
