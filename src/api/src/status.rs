@@ -144,6 +144,8 @@ pub enum FieldErrorKind {
     TooMany,
     /// A value of the wrong JSON type.
     TypeInvalid,
+    /// The server cannot judge the value.
+    Internal,
 }
 
 /// One problem with one field.
@@ -222,6 +224,7 @@ impl FieldError {
             FieldErrorKind::TooLong => "FieldValueTooLong",
             FieldErrorKind::TooMany => "FieldValueTooMany",
             FieldErrorKind::TypeInvalid => "FieldValueTypeInvalid",
+            FieldErrorKind::Internal => "InternalError",
         }
     }
 }
@@ -391,9 +394,11 @@ impl StatusError {
         Self::new(Reason::BadRequest, message)
     }
 
-    /// 500.
+    /// 500; the message is also its cause.
     pub fn internal(message: impl Into<String>) -> Self {
-        Self::new(Reason::InternalError, format!("Internal error occurred: {}", message.into()))
+        let message: String = message.into();
+        let status = Self::new(Reason::InternalError, format!("Internal error occurred: {message}"));
+        Self { causes: vec![Cause { reason: String::new(), message, field: String::new() }], ..status }
     }
 
     /// 410: a list or watch from a revision that is gone.

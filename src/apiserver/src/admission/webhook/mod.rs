@@ -22,7 +22,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use barque_api::patch::{self, PatchType};
-use barque_api::status::Cause;
 use barque_api::{Object, Registry, Resource, StatusError, managed};
 use serde_json::json;
 
@@ -73,9 +72,7 @@ enum Reply {
 
 /// 500 for what a webhook has done wrong.
 fn fault(why: String) -> StatusError {
-    let mut error = StatusError::internal(why.as_str());
-    error.causes.push(Cause { reason: String::new(), message: why, field: String::new() });
-    error
+    StatusError::internal(why)
 }
 
 struct Webhooks {
