@@ -71,31 +71,9 @@
   why: Upstream's cells come out of a template.
 - match: '^values: \{type: array, x-list-type: set, items: number\} = \[1, 1\.0\] \| /status \| Barque: \[422|^values: \{type: integer, x-valid.* = 3\.0 \| /status \| Barque: \[201'
   why: Upstream takes `1.0` for a whole number in some checks only.
+- match: '^definitions: fields .*x-embedded-resource.*/default/metadata/odd '
+  why: Upstream's check of a default changes the definition that is stored. Barque stores what was sent; objects get the same from both.
 
 # Not as upstream yet
-- match: '^definitions: fields .*x-embedded-resource.*(must result in valid metadata|default\.metadata: Invalid|/default/metadata/odd )'
-  why: 'Not as upstream yet: metadata in defaults is checked only when an object gets it, and is stored as it was sent.'
-- match: '^values: \{type: object, x-embedded-resource: true.* \| /body/message \| Barque: "Value in version'
-  why: 'Not as upstream yet: the words for a value of a wrong type in the metadata of an embedded object.'
-- match: '^values: \{type: object, x-embedded-resource: true.*metadata: null\} \| \S+metadata \| Barque: "<absent>"'
-  why: 'Not as upstream yet: an embedded `metadata: null` is dropped; upstream makes it empty.'
-- match: '^definitions: fields \{type: object, properties: \{a: \{type: string, uniqueItems: true\}.*Barque: \[\]'
-  why: 'Not as upstream yet: no rule is compiled while anything else is wrong with the schema.'
-- match: '^definitions: .*Barque: [^|]*failed to construct type information.*\(InternalError\)'
-  why: 'Not as upstream yet: the reason of this cause.'
-- match: '^definitions: rest \{preserveUnknownFields: true.*Barque: \[\] \| Kubernetes: .*in order to use defaults'
-  why: 'Not as upstream yet: a second reason against `preserveUnknownFields`.'
-- match: '^definitions: conversions .*Barque: \[\] \| Kubernetes: .*a//B'
-  why: 'Not as upstream yet: the segments of a path are not checked when it does not begin with a slash.'
-- match: '^lives: Plain POST \[\{metadata: \{name: null\}\}\] .*no such key: name'
-  why: 'Not as upstream yet: rules run although the name is missing.'
-- match: '^values: \{type: integer, maximum: 9007199254740992\} = 9007199254740993 \|'
-  why: 'Not as upstream yet: bounds are compared with 53 bits.'
-- match: '^values: \{type: string, anyOf: \[\{format: ipv4\}.* = 1 \| /body/details/causes \| Barque: \[\]'
-  why: 'Not as upstream yet: a format in `anyOf` says nothing more about a value that is no text.'
-- match: '^lives: Plain POST \[\{metadata: (1|\{name: b, labels: \{a: 1\}\})\}\] \| /body/message '
-  why: 'Not as upstream yet: the words for a value of a wrong type in metadata.'
-- match: '^lives: Scaled GET /a/scale \[\] \| /body/details \| Barque: "<absent>"'
-  why: 'Not as upstream yet: the message is not repeated as a cause.'
 - match: '^lives: Applied .*\{free: 1\}.*/f:free \| .* \| Kubernetes: "<absent>"$'
   why: 'Not as upstream yet: when a simple value is applied in place of an object without a schema, others go on owning its fields.'

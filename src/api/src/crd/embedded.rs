@@ -4,82 +4,162 @@
 //!
 //! Source: `k8s.io/apiextensions-apiserver/pkg/apiserver/schema/objectmeta`.
 
-use std::sync::OnceLock;
-
 use serde_json::{Map, Value};
 
 use super::structural::{Additional, Schema};
 use crate::names;
 use crate::object::Object;
-use crate::schema::{self, Field, Findings, PatchRule, Type, TypeDef};
+use crate::schema::{self, Findings};
 use crate::status::FieldError;
 use crate::validation::{Path, Report};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+/// Fields that say what an object is.
+const TYPE_META: [&str; 2] = ["apiVersion", "kind"];
 
-/// A shape that knows only what every object has.
-fn meta_shape() -> &'static TypeDef {
-    static SHAPE: OnceLock<TypeDef> = OnceLock::new();
-    SHAPE.get_or_init(|| {
-        let field = |name: &str, ty: Type| Field {
-            name: name.to_owned(),
-            ty,
-            required: true,
-            by_value: false,
-            zero: schema::Zero::Kept,
-            patch: PatchRule::default(),
-            default: None,
-        };
-        let mut fields = vec![field("apiVersion", Type::String), field("kind", Type::String)];
-        fields.extend(schema::builtin().reference(OBJECT_META).map(|ty| field("metadata", ty)));
-        TypeDef { name: "Unstructured".to_owned(), fields, open: true, ..TypeDef::default() }
-    })
+/// Brings metadata into its form. It is decoded by itself, so messages do not
+/// tell the way to it.
+fn normalize_metadata(metadata: &mut Value) -> Findings {
+    let Some(shape) = schema::builtin().by_name(OBJECT_META) else { return Findings::default() };
+    let mut findings = schema::normalize_struct(metadata, shape);
+    for field in &mut findings.unknown_fields {
+        field.insert_str(0, "metadata.");
+    }
+    findings
 }
 
 /// Brings an object's own metadata into its form: wrong types are found, unknown
 /// fields dropped.
 pub fn normalize_own(object: &mut Object) -> Findings {
-    schema::normalize(object, meta_shape())
+    let mut errors = Vec::new();
+    type_meta(&mut object.0, "", &mut errors);
+    if object.0.get("metadata").is_some_and(Value::is_null) {
+        object.0.remove("metadata");
+    }
+    let mut findings = object.0.get_mut("metadata").map(normalize_metadata).unwrap_or_default();
+    findings.type_errors.extend(errors.iter().map(ToString::to_string));
+    findings
 }
 
 /// The same for the objects inside of it.
 pub fn normalize_inner(object: &mut Object, schema: &Schema) -> Findings {
-    let mut findings = Findings::default();
-    inner_map(&mut object.0, schema, meta_shape(), "", &mut findings);
-    findings
+    let mut found = Found::default();
+    inner_map(&mut object.0, schema, "", &mut found);
+    let type_errors = found.errors.iter().map(ToString::to_string).collect();
+    Findings { type_errors, unknown_fields: found.unknown_fields }
 }
 
-fn inner_map(map: &mut Map<String, Value>, schema: &Schema, shape: &TypeDef, path: &str, findings: &mut Findings) {
+/// The same for a value at a path, which may be such an object itself; gives the
+/// first thing that has a wrong type.
+pub(super) fn normalize_value(value: &mut Value, schema: &Schema, path: &str) -> Option<FieldError> {
+    let mut found = Found::default();
+    inner(value, schema, path, &mut found);
+    found.errors.into_iter().next()
+}
+
+/// Brings the metadata in the defaults of a node into its form: objects get
+/// their defaults when they have been decoded already.
+pub(super) fn normalize_defaults(schema: &mut Schema) {
+    if let Some(mut default) = schema.default.take() {
+        normalize_value(&mut default, schema, "");
+        schema.default = Some(default);
+    }
+    if schema.embedded
+        && let Some(default) = schema.properties.get_mut("metadata").and_then(|metadata| metadata.default.as_mut())
+    {
+        normalize_metadata(default);
+    }
+}
+
+#[derive(Default)]
+struct Found {
+    errors: Vec<FieldError>,
+    unknown_fields: Vec<String>,
+}
+
+fn child(path: &str, name: &str) -> String {
+    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+}
+
+/// The path of a field, or of an entry if the schema has no such field.
+fn field_or_entry(path: &str, name: &str, schema: &Schema) -> String {
+    if path.is_empty() || schema.properties.contains_key(name) { child(path, name) } else { format!("{path}[{name}]") }
+}
+
+fn type_meta(map: &mut Map<String, Value>, path: &str, errors: &mut Vec<FieldError>) {
+    for field in TYPE_META {
+        match map.get(field) {
+            None | Some(Value::String(_)) => {}
+            Some(Value::Null) => drop(map.remove(field)),
+            Some(other) => errors.push(FieldError::invalid(child(path, field), other, "must be a string")),
+        }
+    }
+}
+
+fn inner_map(map: &mut Map<String, Value>, schema: &Schema, path: &str, found: &mut Found) {
     if schema.properties.is_empty() && !matches!(schema.additional, Additional::Schema(_)) {
         return;
     }
     for (name, value) in map.iter_mut() {
-        let Some(schema) = schema.field(name) else { continue };
-        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        inner(value, schema, shape, &path, findings);
+        let Some(field) = schema.field(name) else { continue };
+        inner(value, field, &field_or_entry(path, name, schema), found);
     }
 }
 
-fn inner(value: &mut Value, schema: &Schema, shape: &TypeDef, path: &str, findings: &mut Findings) {
+fn inner(value: &mut Value, schema: &Schema, path: &str, found: &mut Found) {
     match value {
         Value::Object(map) => {
             if schema.embedded {
-                let mut object = Object(std::mem::take(map));
-                let found = schema::normalize(&mut object, shape);
-                findings.type_errors.extend(found.type_errors.into_iter().map(|text| format!("{path}: {text}")));
-                let unknown = found.unknown_fields.into_iter().map(|field| format!("{path}.{field}"));
-                findings.unknown_fields.extend(unknown);
-                *map = object.0;
+                inner_object(map, schema, path, found);
             }
-            inner_map(map, schema, shape, path, findings);
+            inner_map(map, schema, path, found);
         }
         Value::Array(list) => {
             let Some(items) = schema.items.as_deref() else { return };
             for (index, item) in list.iter_mut().enumerate() {
-                inner(item, items, shape, &format!("{path}[{index}]"), findings);
+                inner(item, items, &format!("{path}[{index}]"), found);
             }
         }
         _ => {}
+    }
+}
+
+fn inner_object(map: &mut Map<String, Value>, schema: &Schema, path: &str, found: &mut Found) {
+    type_meta(map, path, &mut found.errors);
+    let Some(metadata) = map.get_mut("metadata") else { return };
+    if metadata.is_null() {
+        // Where the schema speaks of it, that says what becomes of a null.
+        if schema.field("metadata").is_none() {
+            *metadata = Value::Object(Map::new());
+        }
+        return;
+    }
+    let sent = metadata.clone();
+    let findings = normalize_metadata(metadata);
+    if let Some(why) = findings.type_errors.first() {
+        found.errors.push(FieldError::invalid(child(path, "metadata"), &sent, why));
+    }
+    found.unknown_fields.extend(findings.unknown_fields.iter().map(|field| child(path, field)));
+}
+
+/// What is wrong with an object of which only some metadata is given, in one
+/// text.
+pub(super) fn problem_of_part(mut part: Value) -> Option<String> {
+    let map = part.as_object_mut()?;
+    for (field, any) in [("apiVersion", "v1"), ("kind", "Any")] {
+        map.entry(field).or_insert_with(|| Value::from(any));
+    }
+    let schema = Schema { embedded: true, ..Schema::default() };
+    if let Some(error) = normalize_value(&mut part, &schema, "") {
+        return Some(error.to_string());
+    }
+    let mut errors = Vec::new();
+    check(&part, &schema, "", &mut errors);
+    let texts: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    match texts.as_slice() {
+        [] => None,
+        [one] => Some(one.clone()),
+        many => Some(format!("[{}]", many.join(", "))),
     }
 }
 
@@ -94,12 +174,7 @@ pub fn validate(object: &Map<String, Value>, schema: &Schema) -> Vec<FieldError>
 fn check_map(map: &Map<String, Value>, schema: &Schema, path: &str, errors: &mut Vec<FieldError>) {
     for (name, value) in map {
         let Some(inner) = schema.field(name) else { continue };
-        let path = match path {
-            "" => name.clone(),
-            _ if schema.properties.contains_key(name) => format!("{path}.{name}"),
-            _ => format!("{path}[{name}]"),
-        };
-        check(value, inner, &path, errors);
+        check(value, inner, &field_or_entry(path, name, schema), errors);
     }
 }
 
@@ -125,8 +200,8 @@ pub(super) fn check(value: &Value, schema: &Schema, path: &str, errors: &mut Vec
 fn check_object(map: &Map<String, Value>, path: &str, errors: &mut Vec<FieldError>) {
     let text = |field: &str| map.get(field).and_then(Value::as_str).unwrap_or_default();
     let (api_version, kind) = (text("apiVersion"), text("kind"));
-    let at = |field: &str| format!("{path}.{field}");
-    for field in ["apiVersion", "kind"] {
+    let at = |field: &str| child(path, field);
+    for field in TYPE_META {
         match map.get(field) {
             None => errors.push(FieldError::required(at(field), "")),
             Some(value) if text(field).is_empty() => {
@@ -145,8 +220,8 @@ fn check_object(map: &Map<String, Value>, path: &str, errors: &mut Vec<FieldErro
             errors.push(FieldError::invalid(at("kind"), &Value::from(kind), &text));
         }
     }
-    let path = Path::root(path);
-    let metadata_path = path.child("metadata");
+    let metadata_path = at("metadata");
+    let metadata_path = Path::root(&metadata_path);
     let object = Object(map.clone());
     let mut report = Report::default();
     for field in ["name", "generateName", "namespace"] {
@@ -184,6 +259,25 @@ mod tests {
         let fields: Vec<&str> = errors.iter().map(|error| error.field.as_str()).collect();
         assert_eq!(fields, ["spec.raw.apiVersion", "spec.raw.kind", "spec.raw.metadata.labels"]);
         let mut wrong = Object::from_value(json!({"metadata": {"labels": 5}})).expect("an object");
-        assert_eq!(normalize_own(&mut wrong).type_errors.len(), 1);
+        assert_eq!(
+            normalize_own(&mut wrong).type_errors,
+            ["json: cannot unmarshal number into Go struct field ObjectMeta.labels of type map[string]string"]
+        );
+    }
+
+    #[test]
+    fn metadata_is_decoded_by_itself() {
+        let schema = Schema::parse(&json!({"type": "object", "x-kubernetes-embedded-resource": true,
+            "default": {"metadata": {"odd": 1}}, "properties": {"spec": {"type": "object"}}}));
+        assert_eq!(schema.default, Some(json!({"metadata": {}})));
+        let problem = |mut value: Value| normalize_value(&mut value, &schema, "a").expect("a problem").to_string();
+        assert_eq!(problem(json!({"kind": 1})), "a.kind: Invalid value: 1: must be a string");
+        assert_eq!(
+            problem(json!({"metadata": 1})),
+            "a.metadata: Invalid value: 1: json: cannot unmarshal number into Go value of type v1.ObjectMeta"
+        );
+        let mut value = json!({"metadata": null});
+        assert_eq!(normalize_value(&mut value, &schema, "a"), None);
+        assert_eq!(value, json!({"metadata": {}}));
     }
 }

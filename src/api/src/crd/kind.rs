@@ -92,11 +92,12 @@ impl CustomKind {
         }
     }
 
-    /// Rules for a new object, metadata excepted.
+    /// Rules for a new object. They add to `errors`, what is wrong with its
+    /// metadata, which may keep expressions from running.
     #[must_use]
-    pub fn validate_create(&self, object: &Object) -> Vec<FieldError> {
+    pub fn validate_create(&self, object: &Object, mut errors: Vec<FieldError>) -> Vec<FieldError> {
         let version = self.version();
-        let mut errors = values::validate(&object.0, None, &version.schema);
+        errors.extend(values::validate(&object.0, None, &version.schema));
         if let Some(scale) = &version.scale {
             scale.validate(object, Part::Main, &mut errors);
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::embedded;
 use super::formats::Format;
 use super::pattern::Pattern;
 use crate::validation::Fields;
@@ -235,7 +236,7 @@ fn parse(schema: &Value, depth: usize) -> Schema {
         || properties.values().any(|schema| schema.has_defaults)
         || items.as_ref().is_some_and(|schema| schema.has_defaults)
         || matches!(&additional, Additional::Schema(schema) if schema.has_defaults);
-    Schema {
+    let mut parsed = Schema {
         json_type: JsonType::parse(schema.text("type")),
         nullable: schema.flag("nullable"),
         properties,
@@ -251,7 +252,9 @@ fn parse(schema: &Value, depth: usize) -> Schema {
         has_checks: checks != Checks::default(),
         checks,
         has_defaults,
-    }
+    };
+    embedded::normalize_defaults(&mut parsed);
+    parsed
 }
 
 pub(super) fn parse_rule(rule: &Value) -> Rule {

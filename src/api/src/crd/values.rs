@@ -5,6 +5,7 @@
 //! Source: `k8s.io/kube-openapi/pkg/validation/validate` and
 //! `k8s.io/apiextensions-apiserver/pkg/apiserver/validation`.
 
+use std::cmp::Ordering;
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
@@ -149,7 +150,9 @@ impl Walk {
         let found = type_of(value);
         let is_integer = || whole(value).is_some();
         let fits = match (schema.json_type, value) {
-            (None, _) if !schema.int_or_string => true,
+            // A format without a type still asks for a text, or a list.
+            (None, Value::Null | Value::String(_) | Value::Array(_)) if !schema.int_or_string => true,
+            (None, _) if !schema.int_or_string => schema.checks.format.is_none(),
             (_, Value::Null) => schema.nullable,
             _ if schema.int_or_string => value.is_string() || is_integer(),
             (Some(JsonType::Integer), _) => is_integer(),
@@ -287,17 +290,22 @@ impl Walk {
                 outcome.add(self.invalid(value, &format!("should be a multiple of {}", show(factor))));
             }
         }
+        // Large whole numbers would lose their last digits as floating-point ones.
+        let against = |limit: f64| match value.as_i64() {
+            Some(exact) if limit.fract() == 0.0 => i128::from(exact).cmp(&(limit as i128)),
+            _ => number.partial_cmp(&limit).unwrap_or(Ordering::Equal),
+        };
         if let Some(limit) = checks.maximum {
-            if checks.exclusive_maximum && number >= limit {
+            if checks.exclusive_maximum && against(limit).is_ge() {
                 outcome.add(self.invalid(value, &format!("should be less than {}", show(limit))));
-            } else if number > limit {
+            } else if against(limit).is_gt() {
                 outcome.add(self.invalid(value, &format!("should be less than or equal to {}", show(limit))));
             }
         }
         if let Some(limit) = checks.minimum {
-            if checks.exclusive_minimum && number <= limit {
+            if checks.exclusive_minimum && against(limit).is_le() {
                 outcome.add(self.invalid(value, &format!("should be greater than {}", show(limit))));
-            } else if number < limit {
+            } else if against(limit).is_lt() {
                 outcome.add(self.invalid(value, &format!("should be greater than or equal to {}", show(limit))));
             }
         }
@@ -527,6 +535,16 @@ mod tests {
                 json!({"type": "number", "maximum": 2.5, "exclusiveMaximum": true}),
                 json!(2.5),
                 "spec: Invalid value: 2.5: spec in body should be less than 2.5",
+            ),
+            (
+                json!({"type": "integer", "maximum": 1_i64 << 53}),
+                json!((1_i64 << 53) + 1),
+                "spec: Invalid value: 9007199254740993: spec in body should be less than or equal to 9007199254740992",
+            ),
+            (
+                json!({"format": "ipv4"}),
+                json!(1),
+                r#"spec: Invalid value: "int64": spec in body must be of type ipv4: "int64""#,
             ),
             (
                 json!({"type": "integer", "multipleOf": 5}),

@@ -51,6 +51,17 @@ pub fn normalize_whole(object: &mut Object, typedef: &TypeDef) -> Findings {
     walk_through(object, typedef, true)
 }
 
+/// As [`normalize`], for a value that is decoded by itself and may be no object.
+pub(crate) fn normalize_struct(value: &mut Value, typedef: &TypeDef) -> Findings {
+    let mut walk = Walk { findings: Findings::default(), whole: false };
+    let trail = Trail { parent: None, owner: typedef, field: "" };
+    match value {
+        Value::Object(map) => walk.fields(map, typedef, &Path::ROOT, &trail),
+        other => walk.mismatch(other, &trail, typedef.go_type()),
+    }
+    walk.findings
+}
+
 fn walk_through(object: &mut Object, typedef: &TypeDef, whole: bool) -> Findings {
     let mut walk = Walk { findings: Findings::default(), whole };
     walk.fields(&mut object.0, typedef, &Path::ROOT, &Trail { parent: None, owner: typedef, field: "" });

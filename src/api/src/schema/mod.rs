@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
+pub(crate) use check::normalize_struct;
 pub use check::{Findings, check, normalize, normalize_whole, undecodable};
 pub use complete::{complete, is_whole};
 pub(crate) use decode::MAX_DUPLICATES;

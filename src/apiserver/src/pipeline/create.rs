@@ -136,7 +136,7 @@ impl Pipeline {
         errors.extend((row.strategy.validate)(&object));
         errors.extend((row.strategy.validate_create)(&object));
         if let Some(custom) = row.custom() {
-            errors.extend(custom.validate_create(&object));
+            errors = custom.validate_create(&object, errors);
         }
         errors.dedup();
         if !errors.is_empty() {

@@ -66,7 +66,8 @@ fields:
 - - {type: object, x-embedded-resource: true, x-preserve-unknown-fields: true}
   - {}
   - {apiVersion: '', kind: ''}
-  - {apiVersion: 1, kind: 1}
+  - {apiVersion: 1, kind: A}
+  - {apiVersion: v1, kind: 1}
   - {apiVersion: a/b/c, kind: a b}
   - {apiVersion: v1, kind: A, other: {a: 1}}
   - {apiVersion: v1, kind: A, metadata: 1}

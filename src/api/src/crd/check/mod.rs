@@ -10,6 +10,7 @@ mod webhook;
 
 use serde_json::Value;
 
+use super::structural::Schema;
 use crate::names;
 use crate::object::Object;
 use crate::status::FieldError;
@@ -247,6 +248,11 @@ fn spec(report: &mut Report, spec: &Value, mode: &Mode) {
             let path = path.child("schema");
             report.required(&path.child("openAPIV3Schema"), "");
         }
+    }
+    let has_defaults = |version: &Value| Schema::parse(version.at("schema").at("openAPIV3Schema")).has_defaults;
+    if spec.flag("preserveUnknownFields") && versions.iter().any(has_defaults) {
+        let text = "must be false in order to use defaults in the schema";
+        report.invalid(&path.child("preserveUnknownFields"), true, text);
     }
     for (index, version) in versions.iter().enumerate() {
         let path = versions_path.index(index);

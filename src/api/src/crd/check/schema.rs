@@ -1,12 +1,11 @@
 //! The schema of a version: what OpenAPI offers and custom resources may use,
 //! Kubernetes' extensions, defaults.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::structure;
 use crate::crd::structural::{JsonType, Schema};
 use crate::crd::{embedded, prune, rules, values};
-use crate::object::Object;
 use crate::validation::{Fields, Path, Report};
 
 /// Under which circumstances a definition is looked at.
@@ -59,21 +58,19 @@ pub(super) fn validate(report: &mut Report, version: &Value, has_status: bool, m
         report.forbidden(&path.child("openAPIV3Schema.nullable"), "nullable cannot be true at the root");
     }
     let before = report.errors.len();
-    let structural = structure::validate(schema, &root);
-    let mut sound = structural.is_empty();
-    report.errors.extend(structural);
-    if sound {
-        defaults(report, schema, &root, true, false);
-        sound = report.errors.len() == before;
+    report.errors.extend(structure::validate(schema, &root));
+    if report.errors.len() == before {
+        defaults(report, schema, &root, true, &[]);
     }
-    let walk = Walk { no_defaults: None, inside_meta: false };
-    openapi(report, schema, &root, &walk, true);
-    if sound && report.errors.len() == before {
+    let mut of_nodes = Report::default();
+    openapi(&mut of_nodes, schema, &root, &Walk { no_defaults: None, inside_meta: false }, true);
+    if report.errors.len() == before {
         let name = version.text("name");
         let old = mode.old.and_then(|old| old.list("versions").iter().find(|version| version.text("name") == name));
         let unchanged = old.is_some_and(|old| old.at("schema") == version.at("schema"));
-        rules::check(report, schema, unchanged, &root);
+        rules::check(&mut of_nodes, schema, unchanged, &root);
     }
+    report.errors.append(&mut of_nodes.errors);
 }
 
 fn at_root(report: &mut Report, schema: &Value, path: &Path) {
@@ -102,44 +99,63 @@ fn at_root(report: &mut Report, schema: &Value, path: &Path) {
     }
 }
 
-/// Defaults must be what they would be made into, and valid.
-fn defaults(report: &mut Report, schema: &Value, path: &Path, is_object: bool, inside_meta: bool) {
-    let is_object = is_object || schema.flag("x-kubernetes-embedded-resource");
-    let inside_meta = inside_meta && !is_object;
+/// Defaults must be what they would be made into, and valid. `way` leads to the
+/// node from the nearest API object: names of fields, `None` for a list's items.
+fn defaults(report: &mut Report, schema: &Value, path: &Path, is_root: bool, way: &[Option<&str>]) {
+    let is_object = is_root || schema.flag("x-kubernetes-embedded-resource");
+    let way = if is_object { &way[..0] } else { way };
     if let Some(default) = schema.given("default") {
-        let parsed = Schema { embedded: is_object, ..Schema::parse(schema) };
-        let path = path.child("default");
-        let mut pruned = default.clone();
-        let dropped = prune::prune_value(&mut pruned, &parsed);
-        if !dropped.is_empty() && !inside_meta {
-            report.invalid(&path, default.clone(), "must not have unknown fields");
-        }
-        if let Value::Object(map) = default {
-            let mut object = Object(map.clone());
-            if parsed.embedded {
-                let own = embedded::normalize_own(&mut object);
-                let inside = embedded::normalize_inner(&mut object, &parsed);
-                for problem in own.type_errors.iter().chain(&inside.type_errors) {
-                    report.invalid(&path, default.clone(), problem);
-                }
-            }
-        }
-        let path = path.to_string();
-        let mut errors = values::validate_value(&pruned, None, &parsed, &path);
-        embedded::check(&pruned, &parsed, &path, &mut errors);
-        if errors.is_empty() {
-            errors = rules::validate_default(schema, &pruned, &path);
-        }
-        report.errors.append(&mut errors);
+        check_default(report, schema, default, &path.child("default"), is_object, way);
     }
     if let Some(items) = schema.given("items").filter(|items| items.is_object()) {
-        defaults(report, items, &path.child("items"), false, inside_meta);
+        let mut way = way.to_vec();
+        way.push(None);
+        defaults(report, items, &path.child("items"), false, &way);
     }
     let properties = path.child("properties");
     for (name, child) in schema.entries("properties") {
-        let inside_meta = inside_meta || (is_object && META.contains(&name));
-        defaults(report, child, &properties.key(name), false, inside_meta);
+        let mut way = way.to_vec();
+        way.push(Some(name));
+        defaults(report, child, &properties.key(name), false, &way);
     }
+}
+
+fn check_default(
+    report: &mut Report,
+    schema: &Value,
+    default: &Value,
+    path: &Path,
+    is_object: bool,
+    way: &[Option<&str>],
+) {
+    let parsed = Schema { embedded: is_object, ..Schema::parse(schema) };
+    let mut pruned = default.clone();
+    let dropped = prune::prune_value(&mut pruned, &parsed);
+    if matches!(way, [Some(first), ..] if META.contains(first)) {
+        let part = way.iter().rev().fold(default.clone(), |inner, step| match step {
+            Some(name) => Value::Object(Map::from_iter([((*name).to_owned(), inner)])),
+            None => Value::Array(vec![inner]),
+        });
+        if let Some(problem) = embedded::problem_of_part(part) {
+            report.invalid(path, default.clone(), &format!("must result in valid metadata: {problem}"));
+            return;
+        }
+    } else if !dropped.is_empty() {
+        report.invalid(path, default.clone(), "must not have unknown fields");
+    }
+    // Each step counts on the one before.
+    let path = path.to_string();
+    let mut errors: Vec<_> = embedded::normalize_value(&mut pruned, &parsed, &path).into_iter().collect();
+    if errors.is_empty() {
+        embedded::check(&pruned, &parsed, &path, &mut errors);
+    }
+    if errors.is_empty() {
+        errors = values::validate_value(&pruned, None, &parsed, &path);
+    }
+    if errors.is_empty() {
+        errors = rules::validate_default(schema, &pruned, &path);
+    }
+    report.errors.append(&mut errors);
 }
 
 /// What the way from the root to a node says about it.

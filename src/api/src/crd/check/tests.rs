@@ -111,6 +111,33 @@ fn schemas_must_be_structural() {
 }
 
 #[test]
+fn metadata_in_defaults_is_checked() {
+    let kind = json!({"properties": {"kind": {"type": "string", "default": ""}}});
+    let name = json!({"properties": {"metadata": {"type": "object", "default": {"name": "a/b", "odd": 1}}}});
+    let whole = json!({"x-kubernetes-preserve-unknown-fields": true, "default": {"metadata": {"labels": 1}}});
+    for (mut inner, expected) in [
+        (kind, "must result in valid metadata: kind: Invalid value: \"\": must not be empty"),
+        (name, "must result in valid metadata: metadata.name: Invalid value: \"a/b\""),
+        (whole, "default.metadata: Invalid value: {\"labels\":1}: json: cannot unmarshal number"),
+    ] {
+        inner["type"] = json!("object");
+        inner["x-kubernetes-embedded-resource"] = json!(true);
+        let found = texts(validate_create(&crd(json!({"type": "object", "properties": {"a": inner}}))));
+        assert!(found.len() == 1 && found[0].contains(expected), "wanted {expected}, found {found:#?}");
+    }
+}
+
+#[test]
+fn rules_are_compiled_beside_a_fault_but_not_above_it() {
+    let rules = json!([{"rule": "nope"}]);
+    let object = crd(json!({"type": "object", "x-kubernetes-validations": rules, "properties": {
+        "a": {"type": "string", "uniqueItems": true}, "b": {"type": "string", "x-kubernetes-validations": rules}}}));
+    let fields: Vec<String> = validate_create(&object).into_iter().map(|error| error.field).collect();
+    let expected = ["[a].uniqueItems", "[b].x-kubernetes-validations[0].rule"];
+    assert_eq!(fields, expected.map(|place| format!("spec.validation.openAPIV3Schema.properties{place}")));
+}
+
+#[test]
 fn the_rest_of_the_definition_is_checked() {
     let plain = json!({"type": "object"});
     type Change = fn(&mut Object);
@@ -160,6 +187,14 @@ fn the_rest_of_the_definition_is_checked() {
         (
             |o| o.set(&["spec", "preserveUnknownFields"], json!(true)),
             "spec.preserveUnknownFields: Invalid value: true: cannot set to true",
+        ),
+        (
+            |o| {
+                o.set(&["spec", "preserveUnknownFields"], json!(true));
+                o.0["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] =
+                    json!({"a": {"type": "string", "default": "a"}});
+            },
+            "spec.preserveUnknownFields: Invalid value: true: must be false in order to use defaults",
         ),
         (
             |o| o.set(&["spec", "conversion"], json!({"strategy": "Webhook"})),

@@ -111,11 +111,12 @@ fn check_service(report: &mut Report, service: &Value, path: &Path) {
     if !text.starts_with('/') {
         report.invalid(&path, text, "must start with a '/'");
     }
-    let inner = text.strip_prefix('/').unwrap_or(text);
-    let inner = inner.strip_suffix('/').unwrap_or(inner);
-    if inner.is_empty() && text.len() < 2 {
+    if text == "/" {
         return;
     }
+    // The first character stands for the slash, whatever it is.
+    let inner = text.get(1..).unwrap_or(text);
+    let inner = inner.strip_suffix('/').unwrap_or(inner);
     for (index, step) in inner.split('/').enumerate() {
         if step.is_empty() {
             report.invalid(&path, text, &format!("segment[{index}] may not be empty"));

@@ -23,7 +23,9 @@ const NAMED: usize = 4;
 
 /// What the way to a node says about it.
 #[derive(Clone)]
-struct Walk {
+struct Walk<'a> {
+    /// Places where something is wrong with the schema.
+    faults: &'a [String],
     /// How often the node can occur at most; `None` if nothing bounds it.
     cardinality: Option<u64>,
     /// The node from which on old and new values cannot be matched.
@@ -45,12 +47,13 @@ impl Costs {
     }
 }
 
-/// Compiles all rules of a schema that is otherwise sound, and estimates what
-/// they cost. Costs of single rules are forgiven if the schema is the one that
-/// is stored already.
+/// Compiles the rules of a structural schema, and estimates what they cost.
+/// Nodes at or above a place that the report names already are left out. Costs
+/// of single rules are forgiven if the schema is the one that is stored already.
 pub(in crate::crd) fn check(report: &mut Report, schema: &Value, unchanged: bool, path: &Path) {
     let mut costs = Costs::default();
-    let walk = Walk { cardinality: Some(1), uncorrelatable: None };
+    let faults: Vec<String> = report.errors.iter().map(|error| error.field.clone()).collect();
+    let walk = Walk { faults: &faults, cardinality: Some(1), uncorrelatable: None };
     node(report, schema, unchanged, path, true, &walk, &mut costs);
     if costs.total > limits::STATIC_ESTIMATED_CRD_COST_LIMIT {
         let text = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
@@ -114,11 +117,15 @@ fn node(
     if given.is_empty() {
         return;
     }
+    let below = format!("{path}.");
+    if walk.faults.iter().any(|place| place.starts_with(&below)) {
+        return;
+    }
     let path = path.child("x-kubernetes-validations");
     let Some(decl) = DeclType::from_schema(schema, is_root) else {
         let text = "Internal error: internal error: failed to construct type information for x-kubernetes-validations \
                     rules: unable to convert structural schema to CEL declarations";
-        report.errors.push(FieldError::new(FieldErrorKind::Invalid, path.to_string(), text.to_owned()));
+        report.errors.push(FieldError::new(FieldErrorKind::Internal, path.to_string(), text.to_owned()));
         return;
     };
     let occurrences = walk.cardinality.unwrap_or(limits::MAX_REQUEST_BYTES / (decl.min_size + 1));
