@@ -15,6 +15,8 @@ import yaml
 
 from pair import Pair, Server
 
+from . import merged
+
 TABLES = pathlib.Path(__file__).with_suffix(".d")
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 GROUP = "example.com"
@@ -51,21 +53,14 @@ def spelled(schema: typing.Any) -> typing.Any:
     return schema | inner
 
 
-def merged(base: typing.Any, patch: typing.Any) -> typing.Any:
-    """As a merge patch does."""
-    if not isinstance(base, dict) or not isinstance(patch, dict):
-        return patch
-    return {name: merged(base.get(name), value) if name in patch else value for name, value in (base | patch).items() if value is not None}
-
-
 def definition(kind: str, spec: typing.Any = "object", root: dict | None = None, versions: list[dict] | None = None, **rest: typing.Any) -> dict:
     """The schema is that of `spec`, or the whole `root`; each of `versions` tells how it differs from the usual one."""
     schema = {"type": "object", "properties": {"spec": spec}} if root is None else root
     usual = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": spelled(schema)}}
     own = lambda version: {"schema": {"openAPIV3Schema": spelled(version["root"])}, "root": None} if "root" in version else {}
-    listed = [merged({}, usual | version | own(version)) for version in ([{}] if versions is None else versions)]
+    listed = [merged({}, usual | version | own(version), verbatim=True) for version in ([{}] if versions is None else versions)]
     plural = f"{kind.lower()}s"
-    whole = merged({"group": GROUP, "scope": "Namespaced", "names": {"plural": plural, "kind": kind}, "versions": listed}, rest)
+    whole = merged({"group": GROUP, "scope": "Namespaced", "names": {"plural": plural, "kind": kind}, "versions": listed}, rest, verbatim=True)
     metadata = {"name": f"{whole.get('names', {}).get('plural')}.{whole.get('group')}"} | whole.pop("metadata", {})
     return {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": metadata, "spec": whole}
 
@@ -174,7 +169,7 @@ def lives(pair: Pair) -> None:
             name = re.match(r"/?([^/?]*)", below)[1]
             if isinstance(body, dict) and (method in ("POST", "PUT") or form == "apply"):
                 head = {"apiVersion": "autoscaling/v1", "kind": "Scale"} if "/scale" in below else {"apiVersion": f"{GROUP}/{version or 'v1'}", "kind": kind}
-                body = merged(head | {"metadata": {"name": name or "a"}}, body)
+                body = merged(head | {"metadata": {"name": name or "a"}}, body, verbatim=True)
 
             def current(server: Server) -> typing.Any:
                 stored = server.send("GET", f"{collection(whole, version)}/{name}") if method == "PUT" else None

@@ -12,8 +12,8 @@ import yaml
 
 from pair import Pair
 
+from . import merged
 from .fields import DRY, TABLE, rows, with_papers
-from .pods import merged
 
 QUESTIONS = pathlib.Path(__file__).with_suffix(".yaml")
 SPACE = "governance"

@@ -19,6 +19,7 @@ import yaml
 
 from pair import Pair
 
+from . import merged
 from .fields import same_causes
 
 QUESTIONS = pathlib.Path(__file__).with_suffix(".yaml")
@@ -31,19 +32,6 @@ WITHOUT_TABLES = ("/resize", "/ephemeralcontainers")
 def configure(place: pathlib.Path, config: dict, options: dict) -> None:
     """The first is on in 1.36; Barque keeps and checks the fields of the others, too."""
     options["feature-gates"] += ",ClearingNominatedNodeNameAfterBinding=true,ContainerStopSignals=true,ClusterTrustBundleProjection=true"
-
-
-def merged(whole: typing.Any, change: typing.Any) -> typing.Any:
-    if not isinstance(change, dict):
-        return change
-    if change and all(isinstance(key, int) for key in change):
-        return list(merged_fields(dict(enumerate(whole or [])), change).values())
-    return merged_fields(whole if isinstance(whole, dict) else {}, change)
-
-
-def merged_fields(whole: dict, change: dict) -> dict:
-    both = whole | {key: merged(whole.get(key), value) for key, value in change.items()}
-    return {key: value for key, value in both.items() if value is not None}
 
 
 def combinations(lists: list[dict | list], places: dict[str, list]) -> collections.abc.Iterator[tuple[str, typing.Callable[[dict], dict]]]:

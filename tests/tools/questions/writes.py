@@ -16,6 +16,7 @@ import yaml
 
 from pair import Answer, Pair, Server
 
+from . import merged
 from .fields import LIVES
 
 TABLES = pathlib.Path(__file__).with_suffix(".d")
@@ -41,15 +42,6 @@ MERGED_LISTS = {
     "ownerReferences": ("uid", "uv"),
     "finalizers": ("", FINALIZERS),
 }
-
-
-def merged(base: typing.Any, change: typing.Any) -> typing.Any:
-    """As a JSON merge patch does it."""
-    if not isinstance(change, dict):
-        return change
-    base = base if isinstance(base, dict) else {}
-    changed = base | {name: merged(base.get(name), value) for name, value in change.items()}
-    return {name: value for name, value in changed.items() if value is not None or name not in change}
 
 
 def impersonal(body: typing.Any) -> typing.Any:
