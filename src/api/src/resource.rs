@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::crd::CustomKind;
 use crate::object::Object;
+use crate::schema;
 use crate::status::FieldError;
 
 /// What may be done with a resource, as discovery names it.
@@ -216,12 +217,24 @@ impl Default for Strategy {
     }
 }
 
-/// Whether anything but `metadata` and `status` differs.
+/// Whether anything but `metadata` and `status` differs, in more than the spelling
+/// of an amount.
 #[must_use]
 pub fn differ_beyond_status(new: &Object, old: &Object) -> bool {
     let counts = |key: &str| !matches!(key, "metadata" | "status");
-    new.0.iter().any(|(key, value)| counts(key) && old.0.get(key) != Some(value))
+    let (group, version) = split_api_version(new.api_version());
+    let type_of = |key: &str| Some(&schema::builtin().kind(group, version, new.kind())?.field(key)?.ty);
+    let is_kept = |key: &str, value: &Value| {
+        old.0.get(key).is_some_and(|before| value == before || schema::alike(value, before, type_of(key)))
+    };
+    new.0.iter().any(|(key, value)| counts(key) && !is_kept(key, value))
         || old.0.keys().any(|key| counts(key) && !new.0.contains_key(key))
+}
+
+/// What raises the generation of a Deployment.
+pub(crate) fn spec_or_annotations_differ(new: &Object, old: &Object) -> bool {
+    let path = ["metadata", "annotations"];
+    differ_beyond_status(new, old) || new.get(&path) != old.get(&path)
 }
 
 /// What an update of `status` leaves alone in kinds that let it change

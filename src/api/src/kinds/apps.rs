@@ -3,7 +3,7 @@
 use super::defaults::workloads as more;
 use super::row::{Group, dns_label};
 use super::{defaults, fields, prepare};
-use crate::resource::{Resource, Strategy};
+use crate::resource::{Resource, Strategy, spec_or_annotations_differ};
 use crate::table::workloads as table;
 use crate::table::{columns, rows};
 use crate::validation::{apps, warnings, workloads};
@@ -21,12 +21,12 @@ pub(super) fn rows() -> Vec<Resource> {
     let deployment = Strategy {
         default: defaults::deployment,
         prepare_create: prepare::empty_status,
-        changes_generation: prepare::spec_or_annotations_differ,
+        changes_generation: spec_or_annotations_differ,
         status_keeps: &["labels"],
         validate: workloads::validate_deployment,
         validate_update: workloads::validate_update,
         validate_status_update: workloads::validate_status_update,
-        warnings: warnings::workload,
+        warnings: warnings::deployment,
         row: rows::deployment,
         ..Strategy::default()
     };

@@ -6,7 +6,6 @@ use serde_json::{Map, Value, json};
 
 use super::resources::qos_class;
 use crate::object::Object;
-use crate::resource::differ_beyond_status;
 use crate::validation::Fields as _;
 use crate::validation::service::externally_accessible;
 
@@ -190,11 +189,6 @@ fn agreeing_sources(claim: &mut Object, before: Option<&Object>) {
         }
         _ => {}
     }
-}
-
-/// What raises the generation of a Deployment.
-pub(super) fn spec_or_annotations_differ(new: &Object, old: &Object) -> bool {
-    differ_beyond_status(new, old) || new.at("metadata").at("annotations") != old.at("metadata").at("annotations")
 }
 
 /// A new Pod is Pending; its class of service is settled for good.

@@ -11,7 +11,7 @@ mod strategic;
 use serde_json::Value;
 
 use crate::object::Object;
-use crate::schema::TypeDef;
+use crate::schema::{TypeDef, kind_of};
 use crate::status::{Cause, Reason, StatusError};
 
 /// The most operations a JSON patch may have.
@@ -132,14 +132,7 @@ fn without_nulls(value: &Value) -> Value {
 
 /// 400 for a value of another type than is `wanted`, in the words of Go's decoder.
 fn undecodable(prefix: &str, given: &Value, wanted: &str) -> StatusError {
-    let kind = match given {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    };
+    let kind = kind_of(given);
     StatusError::bad_request(format!("{prefix}json: cannot unmarshal {kind} into Go {wanted}"))
 }
 

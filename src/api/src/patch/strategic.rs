@@ -23,8 +23,24 @@ const BAD_SET_ORDER: &str = "invalid patch format of setElementOrder list";
 type Object = Map<String, Value>;
 
 /// Applies `patch` to `original`, both of the shape `def`.
-pub(super) fn merge(original: Object, patch: Object, def: &TypeDef) -> Result<Object, StatusError> {
+pub(super) fn merge(original: Object, mut patch: Object, def: &TypeDef) -> Result<Object, StatusError> {
+    patch.values_mut().for_each(whole_numbers);
     merge_map(original, patch, Shape::Struct(def))
+}
+
+/// Upstream takes 2.0 for an integer in this kind of patch, and in no other.
+fn whole_numbers(value: &mut Value) {
+    /// Up to here a float has every integer.
+    const EXACT: f64 = 9_007_199_254_740_992.0;
+    match value {
+        Value::Object(map) => map.values_mut().for_each(whole_numbers),
+        Value::Array(list) => list.iter_mut().for_each(whole_numbers),
+        other => {
+            if let Some(number) = other.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < EXACT) {
+                *other = Value::from(number as i64);
+            }
+        }
+    }
 }
 
 /// What is known of a map.

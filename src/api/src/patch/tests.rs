@@ -21,6 +21,11 @@ fn check(spec: Value, patch: Value, wanted: Value) {
 }
 
 #[test]
+fn a_whole_number_is_an_integer_in_a_strategic_patch() {
+    check(json!({}), json!({"priority": 2.0, "a": [2.5]}), json!({"priority": 2, "a": [2.5]}));
+}
+
+#[test]
 fn content_types() {
     assert_eq!(PatchType::from_content_type("application/json-patch+json; charset=utf-8"), Some(PatchType::Json));
     assert_eq!(PatchType::from_content_type("application/apply-patch+yaml"), Some(PatchType::Apply));

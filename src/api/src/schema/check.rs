@@ -270,7 +270,8 @@ impl Walk {
     }
 }
 
-fn kind_of(value: &Value) -> &'static str {
+/// What Go's decoder calls the type of a value.
+pub(crate) fn kind_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "bool",

@@ -7,6 +7,7 @@
 //! loaded once, on first use. Shapes of custom resources are [`TypeDef`]s too,
 //! made at run time ([`StructRef::Own`]).
 
+mod alike;
 mod base64;
 mod check;
 mod complete;
@@ -20,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
-pub(crate) use check::normalize_struct;
+pub use alike::alike;
+pub(crate) use check::{kind_of, normalize_struct};
 pub use check::{Findings, check, normalize, normalize_whole, undecodable};
 pub use complete::{complete, is_whole};
 pub(crate) use decode::MAX_DUPLICATES;
@@ -151,6 +153,8 @@ pub enum Zero {
     Omitted,
     /// It means the same as none, and stands in its place.
     Written,
+    /// Of a list: Kubernetes has a null in place of none, so nobody ever adds the list itself.
+    Null,
 }
 
 /// One field of a struct.

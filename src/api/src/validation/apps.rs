@@ -4,10 +4,11 @@
 
 use serde_json::Value;
 
-use super::workloads::{ABOVE_REPLICAS, alike};
+use super::workloads::ABOVE_REPLICAS;
 use super::{Fields, Path, Report, persistent, pod, rules};
 use crate::names;
 use crate::object::Object;
+use crate::schema::{alike, builtin};
 use crate::selector::LabelSelector;
 use crate::status::FieldError;
 
@@ -253,7 +254,7 @@ pub(crate) fn validate_stateful_set_update(new: &Object, old: &Object) -> Vec<Fi
         }
         Value::Object(spec)
     };
-    if !alike(&rest(new), &rest(old)) {
+    if !alike(&rest(new), &rest(old), builtin().reference("io.k8s.api.apps.v1.StatefulSetSpec").as_ref()) {
         let text = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden";
         report.forbidden(&Path::root("spec"), text);
     }

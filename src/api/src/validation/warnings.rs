@@ -12,7 +12,7 @@ use super::{Fields, Path};
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
-use crate::resource::differ_beyond_status;
+use crate::resource::{differ_beyond_status, spec_or_annotations_differ};
 
 type Warnings = Vec<String>;
 
@@ -91,10 +91,19 @@ fn template(template: &Value, path: &Path) -> Warnings {
     pod_spec(template.at("spec"), template.at("metadata"), Some(path))
 }
 
-/// About a ReplicationController, Deployment, ReplicaSet or DaemonSet.
+/// About a ReplicationController, ReplicaSet or DaemonSet.
 pub(crate) fn workload(object: &Object, old: Option<&Object>) -> Warnings {
+    name_and_template(object, old, is_changed(object, old))
+}
+
+/// About a Deployment, whose annotations make a new generation, too.
+pub(crate) fn deployment(object: &Object, old: Option<&Object>) -> Warnings {
+    name_and_template(object, old, old.is_none_or(|old| spec_or_annotations_differ(object, old)))
+}
+
+fn name_and_template(object: &Object, old: Option<&Object>, is_new_generation: bool) -> Warnings {
     let mut found = pod_names(object, old, "Pod names and hostnames");
-    if is_changed(object, old) {
+    if is_new_generation {
         let spec = Path::root("spec");
         found.extend(template(object.at("spec").at("template"), &spec.child("template")));
     }
@@ -739,6 +748,10 @@ mod tests {
             "spec.template.metadata.annotations[scheduler.alpha.kubernetes.io/critical-pod]: non-functional in v1.16+; use the \"priorityClassName\" field instead"
         );
         assert!(workload(&deployment, Some(&deployment)).is_empty());
+        let mut annotated = deployment.clone();
+        annotated.set(&["metadata", "annotations", "a"], json!("b"));
+        assert!(workload(&annotated, Some(&deployment)).is_empty());
+        assert_eq!(super::deployment(&annotated, Some(&deployment)), warnings[1..]);
         let headless = object(
             json!({"spec": {"type": "ClusterIP", "clusterIP": "None", "sessionAffinity": "ClientIP", "externalName": "a"}}),
         );

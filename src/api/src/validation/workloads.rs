@@ -4,32 +4,11 @@
 use serde_json::Value;
 
 use super::{Fields, Path, Report, pod, rules};
-use crate::kinds::resources::amounts;
 use crate::object::Object;
 use crate::selector::LabelSelector;
 use crate::status::FieldError;
 
 pub(super) const ABOVE_REPLICAS: &str = "cannot be greater than status.replicas";
-
-/// Whether two specs say the same, however their amounts are spelled.
-pub(super) fn alike(new: &Value, old: &Value) -> bool {
-    match (new, old) {
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| alike(new, old))
-        }
-        (Value::Object(new), Value::Object(old)) => {
-            let is_kept = |(field, new): (&String, &Value)| match (field.as_str(), old.get(field)) {
-                (_, None) => false,
-                ("limits" | "requests" | "overhead", Some(old)) if new.is_object() => {
-                    new == old || amounts(new) == amounts(old)
-                }
-                (_, Some(old)) => alike(new, old),
-            };
-            new.len() == old.len() && new.iter().all(is_kept)
-        }
-        _ => new == old,
-    }
-}
 
 fn template_with_selector(report: &mut Report, spec: &Value, path: &Path) {
     let selector_path = path.child("selector");
@@ -303,14 +282,6 @@ mod tests {
                 "spec.template.metadata.labels: Invalid value: {\"app\":\"web\"}: `selector` does not match template `labels`"
             ]
         );
-    }
-
-    #[test]
-    fn amounts_are_alike_in_any_spelling() {
-        let spec = |memory: &str, image: &str| json!([{"image": image, "resources": {"limits": {"memory": memory}}}]);
-        assert!(alike(&spec("1Gi", "1"), &spec("1073741824", "1")));
-        assert!(!alike(&spec("1Gi", "1"), &spec("1G", "1")));
-        assert!(!alike(&spec("1Gi", "1"), &spec("1Gi", "1000m")));
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! `metadata` that the server owns: names, uids, times, generation.
 
-use barque_api::quantity::Quantity;
-use barque_api::schema::Type;
 use barque_api::world::{World, format_time};
 use barque_api::{FieldError, Object, Resource, StatusError};
 use barque_store::Record;
@@ -231,36 +229,8 @@ fn take_over(new: &mut Map<String, Value>, old: &Map<String, Value>, field: &str
 /// Raises the generation when what it counts has changed.
 pub(super) fn bump_generation(row: &Resource, new: &mut Object, old: &Object) {
     let generation = old.generation();
-    if row.tracks_generation && (row.strategy.changes_generation)(new, old) && !is_only_respelled(row, new, old) {
+    if row.tracks_generation && (row.strategy.changes_generation)(new, old) {
         new.set(&["metadata", "generation"], json!(generation + 1));
-    }
-}
-
-/// Whether all that counts is the same but for how amounts are written.
-fn is_only_respelled(row: &Resource, new: &Object, old: &Object) -> bool {
-    let shape = super::model::shape(row).filter(|_| row.custom().is_none());
-    let Some(spec) = shape.and_then(|shape| shape.field("spec")) else { return false };
-    let (Some(after), Some(before)) = (new.0.get("spec"), old.0.get("spec")) else { return false };
-    if after == before || !means_the_same(after, before, &spec.ty) {
-        return false;
-    }
-    let mut same = new.clone();
-    same.set(&["spec"], before.clone());
-    !(row.strategy.changes_generation)(&same, old)
-}
-
-fn means_the_same(one: &Value, other: &Value, ty: &Type) -> bool {
-    let inner = |key: &str, a: &Value, b: &Value| a == b || ty.child(key).is_some_and(|ty| means_the_same(a, b, ty));
-    match (one, other) {
-        (Value::Object(one), Value::Object(other)) => {
-            one.len() == other.len() && one.iter().all(|(key, a)| other.get(key).is_some_and(|b| inner(key, a, b)))
-        }
-        (Value::Array(one), Value::Array(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(a, b)| inner("", a, b))
-        }
-        _ => {
-            matches!(ty, Type::Quantity) && Quantity::from_json(one).is_ok_and(|a| Quantity::from_json(other) == Ok(a))
-        }
     }
 }
 
@@ -390,7 +360,8 @@ mod tests {
         let row = registry.by_path("", "v1", "pods").expect("a row");
         let pod = |image: &str, memory: &str| {
             let container = json!({"image": image, "resources": {"limits": {"memory": memory}}});
-            object(json!({"metadata": {"generation": 1}, "spec": {"containers": [container]}}))
+            let spec = json!({"containers": [container]});
+            object(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"generation": 1}, "spec": spec}))
         };
         for (image, memory, expected) in [("1k", "1024", 1), ("1k", "1025", 2), ("1000", "1024", 2)] {
             let mut new = pod(image, memory);

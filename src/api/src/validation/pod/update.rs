@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::super::workloads::alike;
 use super::super::{Fields, Path, Report};
 use super::{MAX_INT32, annotations, scheduling};
 use crate::names;
 use crate::object::Object;
+use crate::schema::{alike, builtin};
 use crate::status::FieldError;
 
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
@@ -113,7 +113,7 @@ fn others(report: &mut Report, new: &Value, old: &Value, path: &Path) {
     for field in free {
         put_back(&mut masked, old, field);
     }
-    if !alike(&masked, old) {
+    if !alike(&masked, old, builtin().reference("io.k8s.api.core.v1.PodSpec").as_ref()) {
         report.forbidden(path, &format!("{UPDATABLE}\n{}", difference(&masked, old, "spec")));
     }
 }
