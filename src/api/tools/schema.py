@@ -14,7 +14,8 @@ t time, T microtime, x bytes, I int-or-string, * anything, o free object,
 @type reference, []token list, {}token map.
 Attributes: ! required, v a Go struct by value (always present), * a scalar
 held by pointer, a a scalar that is always written (other texts, numbers and
-flags are left out when they are zero), l=a|s|m:keys list type, m=a|g map type,
+flags are left out when they are zero), 0 a keyed list that is written as null
+when it is not set, l=a|s|m:keys list type, m=a|g map type,
 p=strategy[:key] patch strategy, d=json default.
 """
 
@@ -158,6 +159,8 @@ OMITTED = named("""
 ContainerRestartRule:action ContainerRestartRuleOnExitCodes:operator ParentReference:name,resource
 PodCertificateProjection:keyType,signerName TokenReviewSpec:token ValidatingAdmissionPolicyBindingSpec:policyName
 """)
+# Keyed lists that Go writes as null when they are not set, although they are not required.
+NULLS = named("CustomResourceDefinitionStatus:conditions")
 # Key fields of associative lists that may be left out.
 DEFAULTS = {"ContainerPort.protocol": "TCP", "ServicePort.protocol": "TCP", "LocalObjectReference.name": ""}
 
@@ -208,6 +211,8 @@ def attributes(owner, gvks, field, schema, required):
         out.append("*")
     elif names & ALWAYS or (field in required and not names & OMITTED and (plain or token(schema) in ("q", "I"))):
         out.append("a")
+    elif names & NULLS:
+        out.append("0")
     # Base64 text is a list of bytes to Go; here it is text.
     kind = schema.get("x-kubernetes-list-type") if schema.get("type") == "array" else None
     if kind == "map":

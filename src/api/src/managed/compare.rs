@@ -167,7 +167,7 @@ fn stand_in(field: &Field) -> Option<&'static Value> {
         Type::String if field.zero == Zero::Written => Some(&TEXT),
         Type::Integer | Type::Int32 | Type::Int64 if field.zero == Zero::Written => Some(&NUMBER),
         Type::Boolean if field.zero == Zero::Written => Some(&FLAG),
-        Type::List { kind: ListKind::Map(_), .. } if field.required => Some(&LIST),
+        Type::List { kind: ListKind::Map(_), .. } if field.required || field.zero == Zero::Null => Some(&LIST),
         _ => None,
     }
 }
@@ -184,8 +184,15 @@ fn leaf(left: Option<&Value>, right: Option<&Value>) -> Node {
 }
 
 fn compare_values(left: Option<&Value>, right: Option<&Value>, ty: Option<&Type>) -> Node {
+    let is_map =
+        |side: Option<&Value>| side.is_some_and(Value::is_object) && matches!(atom(ty, side, None), Atom::Map(_));
     let atom = atom(ty, left, right);
     match atom {
+        // Without a schema a map may take the place of something else: its fields come and go with it.
+        Atom::Leaf if is_map(left) || is_map(right) => {
+            let inside = compare_maps(left.and_then(Value::as_object), right.and_then(Value::as_object), None, None);
+            Node { modified: Some(Set::new()), ..inside }
+        }
         Atom::Leaf => leaf(left, right),
         Atom::Struct(_) | Atom::Map(_) => {
             let (l, r) = (left.and_then(Value::as_object), right.and_then(Value::as_object));

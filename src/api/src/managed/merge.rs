@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::compare::{Atom, atom, element};
-use super::set::Set;
+use super::set::{Set, is_member};
 use crate::schema::{Type, TypeDef};
 
 type Object = Map<String, Value>;
@@ -131,36 +131,49 @@ enum Slot {
     Shared(String),
 }
 
-/// `object` without the members of `set`; collections that become empty by it
-/// go, too.
-pub(super) fn without(mut object: Object, set: &Set, def: Option<&TypeDef>) -> Object {
-    remove_fields(&mut object, set, def, None);
+/// What stands for a map or list that has lost its last member. It is still
+/// there, and so still belongs to whoever owns it as such.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Emptied {
+    /// A null.
+    Null,
+    /// An empty map or list.
+    Empty,
+}
+
+/// `object` without the members of `set`.
+pub(super) fn without(mut object: Object, set: &Set, def: Option<&TypeDef>, emptied: Emptied) -> Object {
+    remove_fields(&mut object, set, def, None, emptied);
     object
 }
 
-fn remove_fields(map: &mut Object, set: &Set, def: Option<&TypeDef>, values: Option<&Type>) {
+fn remove_fields(map: &mut Object, set: &Set, def: Option<&TypeDef>, values: Option<&Type>, emptied: Emptied) {
     if set.is_empty() {
         return;
     }
     map.retain(|key, value| {
         let Some(Value::Object(node)) = set.get(&format!("f:{key}")) else { return true };
+        if is_member(node) {
+            return false;
+        }
         let ty = def.and_then(|def| def.field(key)).map(|field| &field.ty).or(values);
-        keep(value, node, ty)
+        if !remove_inside(value, node, ty, emptied) && emptied == Emptied::Null {
+            *value = Value::Null;
+        }
+        true
     });
 }
 
-fn keep(value: &mut Value, node: &Set, ty: Option<&Type>) -> bool {
-    if node.is_empty() || node.contains_key(".") {
-        return false;
-    }
+/// Whether anything is left.
+fn remove_inside(value: &mut Value, node: &Set, ty: Option<&Type>, emptied: Emptied) -> bool {
     let atom = atom(ty, Some(value), None);
     match (&atom, value) {
         (Atom::Struct(def), Value::Object(map)) => {
-            remove_fields(map, node, Some(def), None);
+            remove_fields(map, node, Some(def), None, emptied);
             !map.is_empty()
         }
         (Atom::Map(values), Value::Object(map)) => {
-            remove_fields(map, node, None, *values);
+            remove_fields(map, node, None, *values, emptied);
             !map.is_empty()
         }
         (Atom::Set | Atom::Keyed(..), Value::Array(list)) => {
@@ -172,7 +185,7 @@ fn keep(value: &mut Value, node: &Set, ty: Option<&Type>) -> bool {
                 let Some(Value::Object(node)) = element(&atom, item).and_then(|key| node.get(&key)) else {
                     return true;
                 };
-                keep(item, node, items)
+                !is_member(node) && remove_inside(item, node, items, emptied)
             });
             !list.is_empty()
         }

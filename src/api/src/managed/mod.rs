@@ -12,8 +12,10 @@
 mod compare;
 mod entries;
 mod merge;
+mod prune;
 mod set;
 mod validate;
+mod versions;
 
 use std::borrow::Cow;
 
@@ -28,6 +30,8 @@ use crate::world::format_time;
 
 use compare::{Changes, compare, field_set};
 use entries::{Entry, Operation, decode, encode};
+use prune::prune;
+use versions::Other;
 
 /// The most entries of plain updates kept; older ones are merged.
 const MAX_UPDATE_MANAGERS: usize = 10;
@@ -102,6 +106,55 @@ impl Write<'_> {
     }
 }
 
+/// What managers lose by a write.
+struct Loss {
+    /// Fields that are new or have another value: they go to the writer.
+    taken: Map<String, Value>,
+    removed: Map<String, Value>,
+}
+
+impl From<Changes> for Loss {
+    fn from(Changes { mut added, modified, removed }: Changes) -> Self {
+        set::unite(&mut added, modified);
+        Self { taken: added, removed }
+    }
+}
+
+/// The [`Loss`] in every version that entries are in.
+struct Losses<'a> {
+    own: Loss,
+    other: Option<(&'a Other, Loss)>,
+}
+
+impl<'a> Losses<'a> {
+    /// `changes` are those from `live` to `new`, in the version of the write.
+    fn new(changes: Changes, other: Option<&'a Other>, live: Option<&Object>, new: &Object, write: &Write<'_>) -> Self {
+        let other = other.map(|other| {
+            let live = live.map(|live| other.there(live.0.clone()));
+            let write = Write { typedef: other.typedef, ..*write };
+            (other, Loss::from(write.changes(live.as_ref(), &other.there(new.0.clone()))))
+        });
+        Self { own: Loss::from(changes), other }
+    }
+
+    fn of(&self, entry: &Entry) -> &Loss {
+        match &self.other {
+            Some((other, loss)) if other.has(entry) => loss,
+            _ => &self.own,
+        }
+    }
+
+    /// Who is left with nothing is no manager any more.
+    fn take_from(&self, entries: &mut Vec<Entry>) {
+        entries.retain_mut(|entry| {
+            let loss = self.of(entry);
+            set::subtract(&mut entry.fields, &loss.taken);
+            set::subtract(&mut entry.fields, &loss.removed);
+            !entry.fields.is_empty()
+        });
+    }
+}
+
 /// The field manager of a request: what it names, else the first part of the
 /// user agent.
 #[must_use]
@@ -152,7 +205,9 @@ pub fn update(live: Option<&Object>, new: &mut Object, write: &Write<'_>) {
         // Tracking was reset, or never begun.
         return;
     }
-    track_update(&mut entries, changes, write, new.api_version());
+    let other = Other::among(&mut entries, new);
+    let losses = Losses::new(changes, other.as_ref(), live, new, write);
+    track_update(&mut entries, losses, write, new.api_version());
     cap_updaters(&mut entries);
     encode_into(new, entries);
 }
@@ -172,15 +227,9 @@ fn encode_into(object: &mut Object, entries: Vec<Entry>) {
 
 /// Takes changed and removed fields from everybody and gives the changed ones
 /// to the writer.
-fn track_update(entries: &mut Vec<Entry>, changes: Changes, write: &Write<'_>, api_version: &str) {
-    let Changes { mut added, modified, removed } = changes;
-    set::unite(&mut added, modified);
-    let own = added;
-    for entry in entries.iter_mut() {
-        set::subtract(&mut entry.fields, &own);
-        set::subtract(&mut entry.fields, &removed);
-    }
-    entries.retain(|entry| !entry.fields.is_empty());
+fn track_update(entries: &mut Vec<Entry>, losses: Losses<'_>, write: &Write<'_>, api_version: &str) {
+    losses.take_from(entries);
+    let own = losses.own.taken;
     if own.is_empty() {
         return;
     }
@@ -292,23 +341,7 @@ pub fn apply(live: Option<&Object>, config: &Object, write: &Write<'_>, force: b
     if let Some(typedef) = write.typedef {
         validate::validate(config, typedef)?;
     }
-    let mut result = match apply_with(live, config, write, force) {
-        Ok(result) => result,
-        Err(ApplyError::Status(error)) => return Err(error),
-        Err(ApplyError::Conflicts(conflicts)) => {
-            let allowed = live.and_then(|live| conflicts_of_client_side_apply(live, write));
-            let Some(allowed) = allowed else { return Err(conflict_error(&conflicts)) };
-            let open: Vec<Conflict> = conflicts.into_iter().filter(|c| !set::has(&allowed, &c.path)).collect();
-            if !open.is_empty() {
-                return Err(conflict_error(&open));
-            }
-            match apply_with(live, config, write, true) {
-                Ok(result) => result,
-                Err(ApplyError::Status(error)) => return Err(error),
-                Err(ApplyError::Conflicts(conflicts)) => return Err(conflict_error(&conflicts)),
-            }
-        }
-    };
+    let mut result = apply_with(live, config, write, force)?;
     if write.manager == KUBECTL {
         refresh_last_applied(&mut result, config);
     }
@@ -321,12 +354,30 @@ struct Conflict {
     path: Vec<String>,
 }
 
-enum ApplyError {
-    Status(StatusError),
-    Conflicts(Vec<Conflict>),
+/// Refuses to take fields from others, but for those that are free for `kubectl`.
+fn check_conflicts(
+    entries: &[Entry],
+    losses: &Losses<'_>,
+    live: &Object,
+    write: &Write<'_>,
+) -> Result<(), StatusError> {
+    let mut conflicts = Vec::new();
+    for entry in entries {
+        let shared = set::intersection(&entry.fields, &losses.of(entry).taken);
+        set::paths(&shared, &mut |path| {
+            conflicts.push(Conflict { manager: entry.describe(), path: path.to_vec() });
+        });
+    }
+    if !conflicts.is_empty()
+        && let Some(allowed) = conflicts_of_client_side_apply(live, write)
+    {
+        conflicts.retain(|conflict| !set::has(&allowed, &conflict.path));
+    }
+    conflicts.sort_by(|a, b| a.manager.cmp(&b.manager));
+    if conflicts.is_empty() { Ok(()) } else { Err(conflict_error(&conflicts)) }
 }
 
-fn apply_with(live: Option<&Object>, config: &Object, write: &Write<'_>, force: bool) -> Result<Object, ApplyError> {
+fn apply_with(live: Option<&Object>, config: &Object, write: &Write<'_>, force: bool) -> Result<Object, StatusError> {
     let config = &without_system_nulls(config);
     let api_version = config.api_version();
     let mut base = live.cloned().unwrap_or_else(|| {
@@ -337,52 +388,36 @@ fn apply_with(live: Option<&Object>, config: &Object, write: &Write<'_>, force: 
         ]))
     });
     let mut entries = match base.metadata_mut().remove("managedFields") {
-        Some(value) => decode(value).map_err(|why| {
-            ApplyError::Status(StatusError::internal(format!("failed to decode managed fields: {why}")))
-        })?,
+        Some(value) => {
+            decode(value).map_err(|why| StatusError::internal(format!("failed to decode managed fields: {why}")))?
+        }
         None => Vec::new(),
     };
     if entries.is_empty() && live.is_some() {
         // Whatever is there belongs to nobody known.
         let before = Write { manager: BEFORE_FIRST_APPLY, ..*write };
-        let changes = before.changes(None, &base.0);
-        track_update(&mut entries, changes, &before, api_version);
+        let losses = Losses { own: Loss::from(before.changes(None, &base.0)), other: None };
+        track_update(&mut entries, losses, &before, api_version);
     }
+    let other = Other::among(&mut entries, &base);
 
     let merged = merge::merge(base.0.clone(), &config.0, write.typedef);
     let mut fields = field_set(&config.0, write.typedef);
     write.strip(&mut fields);
     let mut own = write.entry(Operation::Apply, api_version, fields);
     let previous = entries.iter().position(|entry| entry.same_manager(&own)).map(|index| entries.remove(index));
-    let last = previous.as_ref().map(|entry| &entry.fields);
-    let mut new = Object(prune(merged, last, &own, &entries, write.typedef));
+    let mut new = Object(prune(merged, previous.as_ref(), &own, &entries, write.typedef, other.as_ref()));
 
     // Others lose what changes; that is a conflict unless forced.
-    let changes = write.changes(Some(&base.0), &new.0);
-    let mut taken = changes.added;
-    set::unite(&mut taken, changes.modified);
+    let losses = Losses::new(write.changes(Some(&base.0), &new.0), other.as_ref(), Some(&base), &new, write);
     if !force {
-        let mut conflicts = Vec::new();
-        for entry in &entries {
-            let shared = set::intersection(&entry.fields, &taken);
-            set::paths(&shared, &mut |path| {
-                conflicts.push(Conflict { manager: entry.describe(), path: path.to_vec() });
-            });
-        }
-        if !conflicts.is_empty() {
-            conflicts.sort_by(|a, b| a.manager.cmp(&b.manager));
-            return Err(ApplyError::Conflicts(conflicts));
-        }
+        check_conflicts(&entries, &losses, live.unwrap_or(&base), write)?;
     }
     let unchanged = new == base;
     if let Some(typedef) = write.typedef.filter(|typedef| !typedef.custom) {
         merge::drop_nulls(&mut new.0, typedef);
     }
-    for entry in &mut entries {
-        set::subtract(&mut entry.fields, &taken);
-        set::subtract(&mut entry.fields, &changes.removed);
-    }
-    entries.retain(|entry| !entry.fields.is_empty());
+    losses.take_from(&mut entries);
 
     compare::strip_untracked(&mut own.fields);
     let same_set = previous
@@ -448,40 +483,6 @@ fn without_system_nulls(config: &Object) -> Cow<'_, Object> {
         clean.metadata_mut().remove(key);
     }
     Cow::Owned(clean)
-}
-
-/// Takes out of `merged` what the manager applied before, does not apply now,
-/// and nobody else owns.
-fn prune(
-    merged: Map<String, Value>,
-    last: Option<&Map<String, Value>>,
-    own: &Entry,
-    others: &[Entry],
-    typedef: Option<&TypeDef>,
-) -> Map<String, Value> {
-    let Some(last) = last else { return merged };
-    let mut dropped = last.clone();
-    set::subtract(&mut dropped, &own.fields);
-    if dropped.is_empty() {
-        return merged;
-    }
-    let last = set::with_named(last, typedef);
-    let pruned = merge::without(merged.clone(), &last, typedef);
-
-    let mut managed = own.fields.clone();
-    for entry in others {
-        set::unite(&mut managed, entry.fields.clone());
-    }
-    let merged_set = set::with_named(&field_set(&merged, typedef), typedef);
-    let mut removable = merged_set.clone();
-    set::subtract(&mut removable, &set::with_named(&field_set(&pruned, typedef), typedef));
-    set::subtract(&mut removable, &set::with_named(&managed, typedef));
-    let pruned = merge::without(merged.clone(), &removable, typedef);
-
-    // Only what the manager itself had applied may go.
-    let mut removable = merged_set;
-    set::subtract(&mut removable, &set::with_named(&field_set(&pruned, typedef), typedef));
-    merge::without(merged, &set::intersection(&removable, &last), typedef)
 }
 
 fn conflict_error(conflicts: &[Conflict]) -> StatusError {

@@ -12,7 +12,8 @@ pub(super) type Set = Map<String, Value>;
 
 const SELF: &str = ".";
 
-fn is_member(node: &Set) -> bool {
+/// Whether a node is in the set itself, whatever is below it.
+pub(super) fn is_member(node: &Set) -> bool {
     node.is_empty() || node.contains_key(SELF)
 }
 

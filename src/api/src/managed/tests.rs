@@ -507,6 +507,100 @@ fn values_without_shape_speak_for_themselves() {
 }
 
 #[test]
+fn the_fields_of_a_map_without_shape_go_with_it() {
+    let thing = |free: Value| {
+        object(json!({"apiVersion": "e.io/v1", "kind": "Thing", "metadata": {"name": "t"}, "free": free}))
+    };
+    let free = |manager| Write { typedef: None, ..write(manager, MORNING) };
+    let live = apply(None, &thing(json!({"a": {"x": 1}})), &free("one"), false).expect("applies");
+    let result = apply(Some(&live), &thing(json!(1)), &free("two"), true).expect("applies");
+    assert_eq!(summary(&result), [(format!("two Apply - {MORNING}"), json!({"f:free": {}}))]);
+}
+
+/// An object of a built-in kind with these fields.
+fn of_kind(api_version: &str, kind: &str, fields: Value) -> Object {
+    let mut new = object(fields);
+    new.set(&["apiVersion"], json!(api_version));
+    new.set(&["kind"], json!(kind));
+    new.set(&["metadata", "name"], json!("a"));
+    new
+}
+
+/// A write in the version of an object.
+fn write_of(manager: &'static str, object: &Object) -> Write<'static> {
+    let (group, version) = crate::resource::split_api_version(object.api_version());
+    Write { typedef: builtin().kind(group, version, object.kind()), ..write(manager, MORNING) }
+}
+
+fn apply_as(manager: &'static str, live: Option<&Object>, config: &Object) -> Result<Object, StatusError> {
+    apply(live, config, &write_of(manager, config), false)
+}
+
+/// The entries of one object on another.
+fn with_entries(mut object: Object, of: &Object) -> Object {
+    object.set(&["metadata", "managedFields"], Value::Array(managed(of)));
+    object
+}
+
+#[test]
+fn a_map_that_is_emptied_stays_with_its_owner() {
+    let map = |fields: Value| of_kind("v1", "ConfigMap", fields);
+    let live = apply_as("two", None, &map(json!({"data": {"a": "1"}}))).expect("applies");
+    let mut live = apply_as("one", Some(&live), &map(json!({"data": {}}))).expect("applies");
+    let result = apply_as("two", Some(&live), &map(json!({}))).expect("applies");
+    assert_eq!(result.get(&["data"]), None);
+    assert_eq!(summary(&result), [("one Apply - -".to_owned(), json!({"f:data": {}}))]);
+    // Nor does it take along what is nobody's.
+    live.set(&["data", "b"], json!("2"));
+    let result = apply_as("two", Some(&live), &map(json!({}))).expect("applies");
+    assert_eq!(result.get(&["data"]), Some(&json!({"b": "2"})));
+}
+
+fn autoscaler(version: &str, spec: Value) -> Object {
+    of_kind(&format!("autoscaling/{version}"), "HorizontalPodAutoscaler", json!({"spec": spec}))
+}
+
+fn cpu_metrics(percent: u8) -> Value {
+    let target = json!({"type": "Utilization", "averageUtilization": percent});
+    json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])
+}
+
+#[test]
+fn a_field_is_owned_under_its_name_in_either_version() {
+    let old = apply_as("one", None, &autoscaler("v1", json!({"targetCPUUtilizationPercentage": 50}))).expect("applies");
+    let live = with_entries(autoscaler("v2", json!({"metrics": cpu_metrics(50)})), &old);
+    let mut other = autoscaler("v2", json!({"metrics": cpu_metrics(60)}));
+    let error = apply_as("two", Some(&live), &other).unwrap_err();
+    assert!(error.message.ends_with("\"one\": .spec.targetCPUUtilizationPercentage"), "{error}");
+
+    let write = write_of("two", &other);
+    update(Some(&live), &mut other, &write);
+    assert_eq!(summary(&other), [(format!("two Update - {MORNING}"), json!({"f:spec": {"f:metrics": {}}}))]);
+
+    // What its owner no longer says goes, under whichever name.
+    let moved = apply_as("one", Some(&live), &autoscaler("v2", json!({"maxReplicas": 3}))).expect("applies");
+    assert_eq!(moved.get(&["spec"]), Some(&json!({"maxReplicas": 3})));
+}
+
+#[test]
+fn ownership_does_not_reach_into_another_group() {
+    let core = apply_as("one", None, &of_kind("v1", "Event", json!({"reason": "a"}))).expect("applies");
+    let event = |reason: &str| of_kind("events.k8s.io/v1", "Event", json!({"reason": reason}));
+    let result = apply_as("two", Some(&with_entries(event("a"), &core)), &event("b")).expect("no conflict");
+    assert_eq!(summary(&result), [(format!("two Apply - {MORNING}"), json!({"f:reason": {}}))]);
+}
+
+#[test]
+fn nobody_owns_the_list_of_the_conditions_of_a_definition() {
+    let definition =
+        |status: Value| of_kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", json!({"status": status}));
+    let (live, new) = (definition(json!({})), definition(json!({"conditions": [{"type": "A"}]})));
+    let changes = Write { subresource: "status", ..write_of("a", &new) }.changes(Some(&live.0), &new.0);
+    let owned = json!({"f:status": {"f:conditions": {"k:{\"type\":\"A\"}": {".": {}, "f:type": {}}}}});
+    assert_eq!(Value::Object(changes.added), owned);
+}
+
+#[test]
 fn names_of_managers() {
     assert_eq!(manager_name("me", "kubectl/v1.32"), "me");
     assert_eq!(manager_name("", "kubectl/v1.32 (linux)"), "kubectl");

@@ -84,6 +84,7 @@ fn parse_field(line: &str, indices: &HashMap<&str, (u32, bool)>) -> Option<Field
             None if word == "v" => field.by_value = true,
             None if word == "*" => field.zero = Zero::Kept,
             None if word == "a" => field.zero = Zero::Written,
+            None if word == "0" => field.zero = Zero::Null,
             Some(("l", value)) => {
                 let Type::List { kind, .. } = &mut field.ty else { return None };
                 *kind = match value.split_once(':') {

@@ -113,7 +113,7 @@ impl Pipeline {
         model::default(row, &mut object, now);
         if ownership == Ownership::Update {
             // Before admission: what it adds is nobody's.
-            model::own_fields(context, row, None, &mut object, Door::Main, now);
+            model::own_fields(context, target.requested(), None, &mut object, Door::Main, now);
         }
         self.mutate(&request, &mut object)?;
         if row.namespaced {

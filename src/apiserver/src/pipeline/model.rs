@@ -10,7 +10,7 @@ use barque_api::{Object, Reason, Resource, StatusError, managed};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::{Door, FieldValidation, RequestContext, meta};
+use super::{Door, FieldValidation, RequestContext, meta, shown};
 
 pub(crate) use barque_api::schema::Decoded;
 
@@ -151,7 +151,8 @@ fn write<'a>(context: &'a RequestContext, row: &'a Resource, door: Door, now: Ti
     }
 }
 
-/// Brings `managedFields` up to date after an ordinary write.
+/// Brings `managedFields` up to date after an ordinary write through `row`, in
+/// whose version it is recorded. Both objects have the stored shape.
 pub(super) fn own_fields(
     context: &RequestContext,
     row: &Resource,
@@ -160,7 +161,18 @@ pub(super) fn own_fields(
     door: Door,
     now: Timestamp,
 ) {
-    managed::update(old, new, &write(context, row, door, now));
+    const ENTRIES: &[&str] = &["metadata", "managedFields"];
+    let write = write(context, row, door, now);
+    if row.conversion.is_none() {
+        managed::update(old, new, &write);
+        return;
+    }
+    let mut written = shown(row, new.clone());
+    managed::update(old.map(|old| shown(row, old.clone())).as_ref(), &mut written, &write);
+    new.remove(ENTRIES);
+    if let Some(entries) = written.remove(ENTRIES) {
+        new.set(ENTRIES, entries);
+    }
 }
 
 /// Server-side apply.

@@ -147,7 +147,7 @@ impl Pipeline {
         model::default(row, &mut new, now);
         if ownership == Ownership::Update {
             // By what was sent: what admission and the server add is nobody's.
-            own_change(context, row, door, &mut new, old, now);
+            own_change(context, target, door, &mut new, old, now);
         }
         self.mutate(&request, &mut new)?;
         // After admission, which gets no more through a door than the client.
@@ -220,14 +220,14 @@ impl Pipeline {
 }
 
 /// Gives the writer the fields that it changes.
-fn own_change(context: &RequestContext, row: &Resource, door: Door, new: &mut Object, old: &Object, now: Timestamp) {
+fn own_change(context: &RequestContext, target: &Target, door: Door, new: &mut Object, old: &Object, now: Timestamp) {
     if !matches!(door, Door::Part(_)) {
-        model::own_fields(context, row, Some(old), new, door, now);
+        model::own_fields(context, target.requested(), Some(old), new, door, now);
         return;
     }
     // Which fields a part has shows only by taking it.
-    let mut passed = meta::through_door(door, row, new.clone(), old);
-    model::own_fields(context, row, Some(old), &mut passed, door, now);
+    let mut passed = meta::through_door(door, &target.resource, new.clone(), old);
+    model::own_fields(context, target.requested(), Some(old), &mut passed, door, now);
     let path = ["metadata", "managedFields"];
     match passed.remove(&path) {
         Some(entries) => new.set(&path, entries),
