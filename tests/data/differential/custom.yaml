@@ -74,6 +74,3 @@
 - match: '^definitions: fields .*x-embedded-resource.*/default/metadata/odd '
   why: Upstream's check of a default changes the definition that is stored. Barque stores what was sent; objects get the same from both.
 
-# Not as upstream yet
-- match: '^lives: Applied .*\{free: 1\}.*/f:free \| .* \| Kubernetes: "<absent>"$'
-  why: 'Not as upstream yet: when a simple value is applied in place of an object without a schema, others go on owning its fields.'

@@ -99,8 +99,6 @@
   why: &keepers The conditions that the server itself gives are written under other names, and by updates where upstream applies.
 - match: '^flowcontrol\S*/flowschemas: (update|apply|status|delete).* \| /body/metadata/managedFields'
   why: *keepers
-- match: '^apiextensions\S*: .* \| /body/metadata/managedFields(/1/fieldsV1/f:status/f:conditions/\. \| Barque: \{\}| \| Barque: .*"subresource": "status")'
-  why: 'Not as upstream yet: who manages the status of a definition differs in what is left to the server.'
 - match: '^apiextensions\S*: delete \| /body/metadata/(generation \| Barque: 2 \| Kubernetes: 1$|deletionGracePeriodSeconds \| Barque: 0)'
   why: A definition that begins to be deleted gets a new generation and a grace period of 0, as every other object does.
 - match: '^apiextensions\S*: create spec.*/causes \| Barque: \[\] \| Kubernetes: \["(spec.version: |status.storedVersions: .*must have the storage version)'
@@ -127,8 +125,6 @@
 - match: '^admissionregistration\S*: create spec\S*Policy = \S+ \| /body/details/causes \| Barque: \["[^"]*Policy: Required value'
   why: An empty policy is said to be missing; upstream says that it is not supported.
 
-- match: '^autoscaling/v1\S*: (.* \| /body/metadata/managedFields|apply .*Kubernetes: .*using autoscaling/v1)'
-  why: Writes through autoscaling/v1 are recorded in managedFields under the stored version, and conflict by its fields.
 - match: '^autoscaling/v1\S*: .* \| /body/metadata/annotations/autoscaling.alpha.kubernetes.io/current-metrics \| Barque: "\['
   why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and no amounts that are not set.
 - match: '^certificates\S*: .* \| /body\S*/(username|credential-id/0|0/3) \| Barque: "(barque-admin|X509SHA256=)'

@@ -9,8 +9,6 @@
 - match: '^claims: .*/causes \| Barque: \[.*<input>:1:1: Syntax error: mismatched input .<EOF>'
   why: Upstream says that an empty expression ends in column 0, and shows no line.
 
-- match: '^older autoscalers: .* \| /body/metadata/managedFields/'
-  why: Writes through autoscaling/v1 are recorded under the stored version.
 - match: 'autoscalers: .* \| /body/metadata/annotations/autoscaling\.alpha\.kubernetes\.io/[a-z-]+ \| Barque: "[\[{].* \| Kubernetes: "[\[{]'
   why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and neither nulls nor amounts that are not set.
 - match: '^older autoscalers: .* \| /body/details/causes \| Barque: \["[^"]*averageValue: Required value'

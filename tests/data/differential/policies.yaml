@@ -1,7 +1,5 @@
 # Known differences of tests/tools/questions/policies.py.
 
-- match: '^[^|]*(equivalent|exact|version)[^|]* \| \S*/managedFields/0/(apiVersion|fieldsV1/f:spec/f:(metrics|scaleTargetRef|targetCPU))'
-  why: Writes through autoscaling/v1 are recorded under the stored version.
 - match: '/annotations/autoscaling\.alpha\.kubernetes\.io/behavior \|'
   why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and no nulls.
 - match: '/status/currentMetrics \| Barque: "<absent>" \| Kubernetes: null$'

@@ -24,8 +24,6 @@
   why: What is wrong with JSON is told in the words of another parser.
 - match: '^secrets: fixed \{binaryData:\{\}\} \| /status \| Barque: \[200'
   why: An empty map in place of none is no change.
-- match: '^events: .* \| /body/metadata/managedFields/\d/(apiVersion|fieldsV1/f:(involvedObject|regarding|message|note|reporting\w+|source|count|deprecated\w+|reason|action|eventTime|type)) '
-  why: Writes through events.k8s.io are recorded in managedFields under the stored version, with its names of fields.
 - match: '^events: old \{eventTime.*/causes \| Barque: \["reportingComponent'
   why: In a change, Barque calls the reporter by its stored name.
 - match: '^endpoints: slice \{addressType:IPv6\} \| /body/details/causes \| Barque: \["[^"]*: Invalid value: \\"192.0.2.1'

@@ -17,14 +17,12 @@
 # Patches
 - match: '^patches: strategic \{"spec": \{"\$setElementOrder/ports".* \| Barque: \[200, null\] \| Kubernetes: \[500'
   why: What names no element in an order orders nothing. Upstream says 500.
-- match: '^patches: strategic .*"port\\": 80\.0.* \| /body/(details/\w+|message) \|'
-  why: Both refuse 80.0 as the key of a port; upstream as a second port 80.
+- match: '^patches: strategic .*"port\\": 80\.0.* \| /status \| Barque: \[200'
+  why: 80.0 is the key of port 80. Upstream takes it for another key, and then refuses a second port 80.
 - match: '^patches: strategic drawn 2 \| /(warnings|body/details/causes) \|'
   why: >
     Where one patch deletes an element, adds one and gives an order, upstream puts the new one in the place of the deleted one, as both lists
     share their memory in Go. Barque puts it before the elements that the order does not name, as in every other case.
-- match: '^patches: (strategic|merge) drawn \d+ \| /warnings \| Barque: \[\] \| Kubernetes: \[("299 - \\"spec.template.spec.containers\[\d\].(env\[2\]: hides|ports\[0\]: duplicate port def).*)\]$'
-  why: "Not as upstream yet: it warns of a Deployment's template again when only annotations change, as that is a new generation."
 - match: '^patches: json .* \| /body/details/causes \| Barque: \["None: operation \d+ at .* \| Kubernetes: "<absent>"$'
   why: Barque says which operation of a JSON patch has failed, and why. Upstream says only that one has.
 - match: '^patches: .* \| /body/details/causes \| Barque: \["patch: Invalid value: .* \| Kubernetes: \["patch: Invalid value: '
@@ -43,8 +41,10 @@
   why: A version that a patch takes out is that of the address. Upstream then reads the object as its internal struct, which has no metadata.
 - match: '^patches: (merge|strategic) \{"(kind|apiVersion|metadata)": ("[\w/]+"|1)\} \| /status \| Barque: \[400'
   why: A patch that makes an object one of another kind is refused like such an object. Upstream says 422, or overlooks it in a strategic merge patch.
-- match: '^patches: strategic .*("replicas\\": 2\.0|\$deleteFromPrimitiveList/finalizers": (null|"x/a"|\[1\])|\$setElementOrder/unknown).* \| /status \|'
-  why: "Not as upstream yet: it takes 2.0 for an integer in strategic merge patches only, and has other verdicts on directives of the wrong type."
+- match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": (null|"x/a")).* \| /status \| Barque: \[400'
+  why: What is to be deleted from a list must be a list. Upstream overlooks a text there, and deletes the whole list for a null.
+- match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": \[1\]|\$setElementOrder/unknown).* \| /status \| Barque: \[200'
+  why: Deleting or ordering what is not there changes nothing. Upstream says 500.
 - match: '\| /body/metadata/(selfLink \| Barque: "<absent>" \| Kubernetes: "a"|generation \| Barque: "<absent>" \| Kubernetes: 5)$'
   why: What only the server sets is not taken from clients. Upstream keeps the generation of kinds that have none, and shows a link in dry runs.
 
@@ -63,20 +63,14 @@
   why: Replicas that nobody owns are free for whoever applies a Scale. Upstream takes such a Scale for one that was never tracked.
 - match: '^drawn: deployment 13, .* \| /body/metadata/managedFields/\d/fieldsV1/f:spec/f:replicas \| Barque: \{\}'
   why: Who has set the replicas by an update keeps them when a Scale with the same number is written. Upstream forgets that owner.
-- match: '^(apply: configmap, empty things, 4|drawn: configmap 11, 7|drawn: deployment 2, 4)\. .* \| /body/metadata/managedFields'
-  why: "Not as upstream yet: when an applier takes the last member out of a map, others who own the map itself lose it; upstream leaves it to them."
-- match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
-  why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
 - match: '^token: .* post /token.* \| /body/metadata/managedFields \| Barque: "<absent>"'
   why: A TokenRequest is not stored, and has no managers.
 - match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
   why: Who scales to zero owns the number of replicas. Upstream leaves the zero out of the Scale, and so nobody owns it.
-- match: '^(versions: |lives: (autoscaling/v1|events.k8s.io/v1)/).* \| (/body/metadata/managedFields.*|/status \| .*conflict with.*|/body/(message|details/causes) \| .*conflict with.*)$'
-  why: >
-    Not as upstream yet: writes through the other version of autoscalers and events are recorded under the stored one, and fields that have
-    another name in the other version do not conflict. Upstream forgets the managers of an event that is written through the other group.
 - match: '^versions: oldautoscaler, applied in both, 5\. .* \| /body/spec/metrics/0/resource/target/averageUtilization \|'
-  why: This follows from the conflict that was not seen in the step before.
+  why: >
+    What an applier has said in autoscaling/v1 and no longer says in v2 goes. Upstream keeps the target, as its conversion puts in a default
+    where it looks for what is missing.
 - match: '^approval: .* \| /body/metadata/managedFields'
   why: Who asks for a certificate owns what the request says. Upstream records no owner of its spec.
 
@@ -101,3 +95,5 @@
   why: Since 1.35 a Pod that is bound is no longer nominated (ClearingNominatedNodeNameAfterBinding).
 - match: '^eviction: .* \| /body/details/causes \| Barque: .*because it failed sync'
   why: Newer versions than the one at hand say that a budget could not be worked out.
+- match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
+  why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
