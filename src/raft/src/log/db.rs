@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use barque_faults::Bug;
 use openraft::entry::RaftEntry;
-use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
+use rocksdb::{BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -21,6 +21,9 @@ pub(crate) const PURGED_KEY: &[u8] = b"purged";
 const ENTRY_PREFIX: u8 = b'e';
 /// Bytes of entries that are encrypted anew in one write.
 const RENEW_BYTES: usize = 4 << 20;
+/// Size of the blocks in files. Entries are read in runs, all of them when the log
+/// is opened, and each block is a question to the disk.
+const BLOCK_BYTES: usize = 64 << 10;
 
 /// The vote, counted: so that the loss of one is seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +81,9 @@ fn options(write_buffer_bytes: usize, create: bool) -> Options {
     options.set_level_zero_slowdown_writes_trigger(40);
     options.set_level_zero_stop_writes_trigger(64);
     options.set_compression_type(rocksdb::DBCompressionType::None);
+    let mut table = BlockBasedOptions::default();
+    table.set_block_size(BLOCK_BYTES);
+    options.set_block_based_table_factory(&table);
     options
 }
 
