@@ -46,6 +46,9 @@ impl Table {
         names: &[&str],
         rows: &[(&str, String)],
     ) -> crate::cluster::Harness<()> {
+        // Another process may be filling other rows.
+        let turn = std::fs::File::open(path)?;
+        turn.lock()?;
         let text = std::fs::read_to_string(path)?;
         let filled = self.fill(&text, names, rows).ok_or_else(|| format!("{} has no such table", path.display()))?;
         Ok(std::fs::write(path, filled)?)

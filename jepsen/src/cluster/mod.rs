@@ -161,9 +161,11 @@ impl Cluster {
     /// place in the network. It ends with this process.
     fn inside(&self, member: &Member, what: &str) -> Command {
         let previous = process::previous_barque().filter(|_| member.old);
-        let mut command = Command::new("ip");
+        // Linux shares processors among sessions first. In ours, a master that opens
+        // its data would be one thread among those of all others, which never rest.
+        let mut command = Command::new("setsid");
         command
-            .args(["netns", "exec", &self.network.space(&member.name), "setpriv", "--pdeathsig", "KILL", "--"])
+            .args(["ip", "netns", "exec", &self.network.space(&member.name), "setpriv", "--pdeathsig", "KILL", "--"])
             .arg(previous.clone().unwrap_or_else(process::barque))
             .arg(what)
             .arg("--config")

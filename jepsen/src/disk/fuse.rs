@@ -20,6 +20,8 @@ use super::volume::{Refusal, Volume};
 const NOT_AT_ALL: Duration = Duration::ZERO;
 /// File systems write their journal by themselves after some time.
 const JOURNAL: Duration = Duration::from_secs(5);
+/// Nothing is cached, and closing a file has nothing to wait for.
+const OPENED: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_NOFLUSH);
 const BLOCK: u32 = 4096;
 /// `FALLOC_FL_KEEP_SIZE`: room for later, which nobody can see.
 const KEEP_SIZE: i32 = 1;
@@ -246,7 +248,7 @@ impl Filesystem for Mounted {
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         self.with(|state| state.volume.opened(number.0));
-        reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
+        reply.opened(FileHandle(0), OPENED);
     }
 
     fn create(
@@ -268,7 +270,7 @@ impl Filesystem for Mounted {
         });
         match created {
             Ok(attributes) => {
-                reply.created(&NOT_AT_ALL, &attributes, Generation(0), FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
+                reply.created(&NOT_AT_ALL, &attributes, Generation(0), FileHandle(0), OPENED);
             }
             Err(refusal) => reply.error(errno(refusal)),
         }
