@@ -10,10 +10,11 @@ use clap::Args;
 use tokio::time::Instant;
 
 use crate::cluster::{self, Harness};
-use crate::nemesis::{Fault, Tempo};
+use crate::nemesis::{Fault, Forgetting, Tempo};
 use crate::run::{self, Plan};
 use crate::table::Table;
 use crate::verdict::Summary;
+use crate::workload::Workload;
 
 /// Options of `barque-jepsen bugs`.
 #[derive(Debug, Args)]
@@ -45,38 +46,71 @@ const TABLE: Table = Table {
 /// What the table says of a bug that was not caught.
 const ESCAPED: &str = "**not caught**";
 
-/// Bugs that show only if the power fails within a millisecond of an election:
-/// `barque-simulate --bugs` catches them. Here they are tried when asked for.
-const SIMULATED: &[Bug] = &[Bug::UnsyncedVote];
+/// Bugs that show only by a chance of milliseconds: `barque-simulate --bugs`
+/// catches them, or their like. Here they are tried when asked for.
+const SIMULATED: &[Bug] = &[Bug::UnsyncedVote, Bug::Unfenced];
 
-/// What brings a bug out: faults, and for how long (s).
-fn scenario(bug: Bug) -> (Vec<Fault>, u64) {
+/// What brings a bug out. Many share one, for each costs a run without any bug.
+fn scenario(bug: Bug) -> Plan {
+    // Faults hit a cluster at work, one at a time, and last from and to (ms).
+    let of = |faults: &[Fault], lasting: [u64; 2], seconds| {
+        let [shortest, longest] = lasting.map(Duration::from_millis);
+        Plan {
+            time: Duration::from_secs(seconds),
+            nodes: 0,
+            docker: 0,
+            clients: 6,
+            workloads: Some(vec![Workload::Registers, Workload::Lists, Workload::Append, Workload::Once]),
+            faults: Some(faults.to_vec()),
+            tempo: Tempo { interval: Duration::from_secs(1), shortest, longest, together: 1, writes: 50 },
+            least_rate: 0,
+            hasty: true,
+            patience: Duration::from_secs(15),
+            ..Plan::default()
+        }
+    };
+    let with_nodes = |plan| Plan { nodes: 3, clients: 4, workloads: None, ..plan };
+    // The two that are left need the time to start and to elect.
+    let amnesia = |forgetting| Plan { forgetting, ..of(&[Fault::Amnesia], [2000, 2500], 25) };
     match bug {
-        Bug::StaleRead => (vec![Fault::Stutter], 8),
         // A replica that lags behind what it is told.
-        Bug::ReusedReadIndex | Bug::ReadNotApplied => (vec![Fault::SlowDisk], 12),
-        Bug::UnsyncedLog | Bug::TermGoesOn => (vec![Fault::PowerOutage], 20),
-        Bug::AcknowledgedEarly => (vec![Fault::Outage], 12),
-        Bug::WithoutQuorum | Bug::OldAcknowledgement => (vec![Fault::IsolateLeader], 20),
-        Bug::UnsyncedVote => (vec![Fault::KillLeader, Fault::SlowDisk, Fault::PowerOutage], 60),
-        Bug::MassEviction => (vec![Fault::IsolateAgents], 35),
-        Bug::UnknownIsRefused | Bug::AppliedTwice => (vec![Fault::KillLeader, Fault::IsolateLeader], 15),
-        Bug::DedupLost | Bug::SplitBatch => (vec![Fault::Kill, Fault::Outage], 15),
-        Bug::HistoryLost | Bug::RevisionBack => (vec![Fault::Kill], 10),
-        Bug::EarlyBookmark => (vec![Fault::Restart], 12),
-        Bug::Unfenced => (vec![Fault::PauseLeader], 30),
-        Bug::BlankVotes | Bug::OldCopy | Bug::TornTail => (vec![Fault::Amnesia], 30),
-        Bug::SyncErrorIgnored => (vec![Fault::BrokenDisk], 20),
+        Bug::StaleRead | Bug::ReusedReadIndex | Bug::ReadNotApplied => {
+            of(&[Fault::Stutter, Fault::SlowDisk], [500, 1500], 8)
+        }
+        // Only a start shows what is missing on a disk.
+        Bug::UnsyncedLog | Bug::AcknowledgedEarly | Bug::TermGoesOn => of(&[Fault::LeaderBehind], [200, 600], 12),
+        Bug::SyncErrorIgnored => of(&[Fault::BrokenDisk, Fault::Outage], [500, 1000], 12),
+        Bug::UnsyncedVote => of(&[Fault::KillLeader, Fault::SlowDisk, Fault::PowerOutage], [100, 1500], 60),
+        // Long enough for the others to go on without it.
+        Bug::WithoutQuorum | Bug::OldAcknowledgement => of(&[Fault::IsolateLeader], [1500, 2000], 12),
+        Bug::UnknownIsRefused => of(&[Fault::KillLeader], [100, 300], 12),
+        // After a kill the state is made from the log again. It is read from the disk
+        // after a graceful stop, at which watchers get a bookmark as well.
+        Bug::DedupLost | Bug::SplitBatch | Bug::HistoryLost | Bug::RevisionBack | Bug::EarlyBookmark => {
+            of(&[Fault::Restart], [100, 300], 10)
+        }
+        Bug::BlankVotes => amnesia(&[Forgetting::EmptyDisk]),
+        Bug::OldCopy => amnesia(&[Forgetting::OldCopy]),
+        Bug::TornTail => amnesia(&[Forgetting::TornLog]),
+        Bug::Unfenced => with_nodes(of(&[Fault::PauseLeader], [1000, 2000], 30)),
+        Bug::Overcommitted => with_nodes(of(&[], [0, 0], 5)),
+        Bug::MassEviction => {
+            // Nodes count as dead after ten seconds of silence, and have to be there
+            // before it begins.
+            let mut plan = with_nodes(of(&[Fault::IsolateAgents], [20_000, 20_000], 28));
+            plan.tempo.writes = 300;
+            plan
+        }
         Bug::WatchSkips
         | Bug::WatchGap
         | Bug::WatchRepeats
         | Bug::SelectorExit
+        | Bug::AppliedTwice
         | Bug::LostUpdate
         | Bug::CreateOverwrites
         | Bug::HalfTransaction
         | Bug::ListAhead
-        | Bug::AllocatedTwice
-        | Bug::Overcommitted => (Vec::new(), 5),
+        | Bug::AllocatedTwice => of(&[], [0, 0], 4),
     }
 }
 
@@ -86,6 +120,7 @@ const READS: &[&str] = &[
     "stale-read",
     "stale-list",
     "went-back",
+    "out-of-order",
     "not-linearizable",
     "cycle",
     "torn-list",
@@ -131,12 +166,9 @@ fn proofs(bug: Bug) -> &'static [&'static [&'static str]] {
     match bug {
         Bug::StaleRead | Bug::ReusedReadIndex | Bug::OldAcknowledgement | Bug::ReadNotApplied => &[READS],
         Bug::ListAhead => &[READS, DATA],
-        Bug::UnknownIsRefused
-        | Bug::AppliedTwice
-        | Bug::DedupLost
-        | Bug::LostUpdate
-        | Bug::CreateOverwrites
-        | Bug::HalfTransaction => &[READS, WRITES],
+        Bug::UnknownIsRefused | Bug::AppliedTwice | Bug::LostUpdate | Bug::CreateOverwrites | Bug::HalfTransaction => {
+            &[READS, WRITES]
+        }
         // Without an event the order of changes has a gap: a write seems lost.
         Bug::WatchSkips
         | Bug::WatchGap
@@ -149,6 +181,7 @@ fn proofs(bug: Bug) -> &'static [&'static [&'static str]] {
         | Bug::AcknowledgedEarly
         | Bug::TermGoesOn
         | Bug::RevisionBack
+        | Bug::DedupLost
         | Bug::SyncErrorIgnored
         | Bug::SplitBatch => &[READS, WRITES, DATA, WATCHES],
         // A leader ends when a follower's log goes back.
@@ -162,34 +195,8 @@ fn proofs(bug: Bug) -> &'static [&'static [&'static str]] {
     }
 }
 
-fn tempo(bug: Bug) -> Tempo {
-    // Nodes count as dead after ten seconds of silence, and have to be there
-    // before it begins.
-    let (shortest, longest, writes) = if bug == Bug::MassEviction { (20_000, 20_000, 300) } else { (100, 1500, 0) };
-    Tempo {
-        interval: Duration::from_millis(1500),
-        shortest: Duration::from_millis(shortest),
-        longest: Duration::from_millis(longest),
-        writes,
-        ..Tempo::default()
-    }
-}
-
 fn plan(bug: Bug, seed: u64) -> Plan {
-    let (faults, seconds) = scenario(bug);
-    Plan {
-        seed,
-        time: Duration::from_secs(seconds),
-        nodes: if matches!(bug, Bug::Overcommitted | Bug::Unfenced | Bug::MassEviction) { 3 } else { 0 },
-        docker: 0,
-        faults: Some(faults),
-        tempo: tempo(bug),
-        least_rate: 0,
-        bugs: vec![bug],
-        hasty: true,
-        patience: Duration::from_secs(12),
-        ..Plan::default()
-    }
+    Plan { seed, bugs: vec![bug], sought: proofs(bug).concat(), ..scenario(bug) }
 }
 
 /// What became of one bug.
@@ -209,7 +216,7 @@ fn kinds(summary: &Summary) -> BTreeSet<&'static str> {
 /// What is seen under the faults of a bug when it is switched off: where
 /// nothing works, every bug would seem to be caught.
 async fn control(bug: Bug, options: &Options, controls: &mut Controls) -> Harness<BTreeSet<&'static str>> {
-    let healthy = Plan { bugs: Vec::new(), ..plan(bug, 1) };
+    let healthy = Plan { seed: 1, forgetting: Forgetting::ALL, ..scenario(bug) };
     let faults: Vec<_> = healthy.faults.iter().flatten().map(|fault| fault.name()).collect();
     let name = format!("[{}], {} nodes", faults.join(", "), healthy.nodes);
     if let Some(seen) = controls.get(&name) {
@@ -322,6 +329,16 @@ pub async fn catch(options: &Options) -> Harness<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::violation;
+
+    #[test]
+    fn a_hunt_goes_on_until_there_is_a_proof() {
+        let found = ["half-seen", "allocated-twice"].map(|kind| violation(kind, String::new()));
+        let hunt = plan(Bug::AllocatedTwice, 1);
+        assert!(!hunt.is_enough(&found[..1]) && hunt.is_enough(&found));
+        assert!(scenario(Bug::AllocatedTwice).is_enough(&found[..1]), "without a bug anything is");
+        assert!(!Plan::default().is_enough(&found));
+    }
 
     #[test]
     fn a_table_says_what_is_left_to_do() {

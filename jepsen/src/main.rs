@@ -115,10 +115,9 @@ impl RunOptions {
                 ..Tempo::default()
             },
             least_rate: self.least_rate,
-            bugs: Vec::new(),
             hasty: self.stop_at_once,
-            patience: Duration::from_mins(1),
             recovery: Duration::from_secs(self.recovery),
+            ..Plan::default()
         }
     }
 }

@@ -11,15 +11,13 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::cluster::Harness;
+use crate::run::Plan;
 use crate::verdict::{self, violation};
 use crate::workload::once::SERVICES;
 use crate::workload::{
     Run, Workload, append, apply, backup, count, identity, lock, once, pair, placement, quota, register, rollout,
     watcher,
 };
-
-/// Watchers come to the end within this time.
-const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Collections of which everything that happens is written down. Without
 /// nodes it is the first one.
@@ -153,7 +151,7 @@ impl Part {
             watcher::Manner { odd: true, hop_after: 100, ..plain },
             watcher::Manner { pause: Duration::from_millis(2), ..plain },
             watcher::Manner { nap: Duration::from_secs(3), ..plain },
-            watcher::Manner { late: Duration::from_secs(5), ..plain },
+            watcher::Manner { late: Duration::from_secs(5), hop_after: 60, ..plain },
             watcher::Manner { late: Duration::from_secs(8), fresh: true, hop_after: 100, ..plain },
         ];
         for manner in manners {
@@ -187,7 +185,7 @@ impl Part {
     ///
     /// # Errors
     /// When the harness fails. What was found until then counts.
-    pub async fn judge(mut self, found: &mut Vec<Violation>) -> Harness<Watched> {
+    pub async fn judge(mut self, plan: &Plan, found: &mut Vec<Violation>) -> Harness<Watched> {
         found.extend(self.seen.alone());
         println!("{} backups were taken and checked", self.seen.backups.taken());
         if self.load.nodes {
@@ -225,15 +223,19 @@ impl Part {
             }
             Harness::Ok(())
         };
-        match tokio::time::timeout(PATIENCE, come_to_the_end).await {
+        match tokio::time::timeout(plan.patience, come_to_the_end).await {
             Ok(outcome) => outcome?,
             Err(_) => found.push(violation("watch-stuck", "a watcher does not come to the end".to_owned())),
+        }
+        found.extend(verdict::check(&self.seen.registers, &self.seen.appends, &self.seen.onces, &watched));
+        // Masters that are wrong may take long to answer what follows.
+        if plan.is_enough(found) {
+            return Ok(watched);
         }
         found.extend(verdict::states(run).await);
         let once = "/api/v1/namespaces/jepsen/configmaps?labelSelector=workload%3Donce";
         let (configmaps, services) = (verdict::list(run, once).await?, verdict::list(run, "/api/v1/services").await?);
         found.extend(once::check(&self.seen.onces, &configmaps, &services));
-        found.extend(verdict::check(&self.seen.registers, &self.seen.appends, &self.seen.onces, &watched));
         Ok(watched)
     }
 }

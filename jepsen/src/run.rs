@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::{self, Cluster, Harness, Shape};
 use crate::containers::{self, Witness};
 use crate::disk;
-use crate::nemesis::{Event, Fault, Nemesis, Tempo};
+use crate::nemesis::{Event, Fault, Forgetting, Nemesis, Tempo};
 use crate::part::{Load, Part, Record};
 use crate::restore;
 use crate::verdict::{self, Summary, violation};
@@ -45,6 +45,8 @@ pub struct Plan {
     pub workloads: Option<Vec<Workload>>,
     /// Faults to choose from; `None` for all that are possible.
     pub faults: Option<Vec<Fault>>,
+    /// Ways of amnesia to choose from.
+    pub forgetting: &'static [Forgetting],
     /// How often they come and how long they last.
     pub tempo: Tempo,
     /// Fewer answered calls per second make the run void.
@@ -53,7 +55,10 @@ pub struct Plan {
     pub bugs: Vec<Bug>,
     /// The run ends with the first violation.
     pub hasty: bool,
-    /// A master that lost its data is built anew within this time.
+    /// Of these kinds only, if there are any.
+    pub sought: Vec<&'static str>,
+    /// A master that lost its data is built anew within this time, and watchers
+    /// come to the end.
     pub patience: Duration,
     /// Within this time after the last fault all operations succeed.
     pub recovery: Duration,
@@ -71,10 +76,12 @@ impl Default for Plan {
             clients: 4,
             workloads: None,
             faults: None,
+            forgetting: Forgetting::ALL,
             tempo: Tempo::default(),
             least_rate: 100,
             bugs: Vec::new(),
             hasty: false,
+            sought: Vec::new(),
             patience: Duration::from_mins(1),
             recovery: Duration::from_secs(10),
         }
@@ -106,6 +113,11 @@ impl Plan {
             (disk::available() || !fault.needs_disk()) && (cluster::is_armed() || *fault != Fault::Place)
         };
         all.into_iter().filter(can).collect()
+    }
+
+    /// Whether the run ends with these violations.
+    pub fn is_enough(&self, found: &[Violation]) -> bool {
+        self.hasty && found.iter().any(|violation| self.sought.is_empty() || self.sought.contains(&violation.kind))
     }
 
     /// What clients are to do.
@@ -262,9 +274,9 @@ impl Course<'_> {
             self.nemesis.step(&mut self.cluster, now, busy).await?;
             self.crashed()?;
             if self.plan.hasty && self.run.now() - looked > LOOK {
-                self.found.extend(part.seen.look());
-                self.found.extend(self.confessions());
-                if !self.found.is_empty() {
+                // What is seen now is there at the end as well.
+                let so_far = [self.found.clone(), part.seen.look(), self.confessions()].concat();
+                if self.plan.is_enough(&so_far) {
                     return Ok(false);
                 }
                 looked = self.run.now();
@@ -330,7 +342,7 @@ impl Course<'_> {
             return Ok(false);
         }
         part.end().await?;
-        self.records[number].watched = part.judge(&mut self.found).await?;
+        self.records[number].watched = part.judge(self.plan, &mut self.found).await?;
         if let Some(namespace) = &self.load.holders
             && let Err(why) = identity::settled(&self.run, namespace, self.plan.patience).await
         {
@@ -485,7 +497,7 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
         workloads.retain(|workload| *workload != Workload::Identity);
     }
     let load = Load { workloads, clients: plan.clients, nodes: plan.nodes > 0, holders };
-    let nemesis = Nemesis::new(plan.seed, faults, plan.tempo.clone(), run.clone());
+    let nemesis = Nemesis::new(plan.seed, faults, plan.forgetting, plan.tempo.clone(), run.clone());
     Ok(Course {
         plan,
         cluster,
@@ -525,9 +537,7 @@ pub async fn run(plan: &Plan, scratch: &Path, store: &Path) -> Harness<Summary> 
         let seen: Vec<_> = course.records.iter().flat_map(|record| record.seen.look()).collect();
         course.found.extend(seen);
     }
-    if !plan.hasty || course.found.is_empty() || course.broken.is_some() {
-        course.found.extend(course.confessions());
-    }
+    course.found.extend(course.confessions());
     let (events, records) = (course.nemesis.events.clone(), std::mem::take(&mut course.records));
     let summary = course.summary();
     crate::report::write(store, &summary, &records, &events)?;

@@ -5,12 +5,14 @@ use std::time::Duration;
 use barque_faults::{Action, Order, Place};
 use rand::RngExt;
 
-use super::{Begun, Fault, Flipped, Nemesis, network};
+use super::{Begun, Fault, Flipped, Forgetting, Nemesis, network};
 use crate::cluster::{Clock, Cluster, Harness};
 use crate::disk::Trouble;
 
 /// For what shall be forgotten, and for what comes of it.
 const AMNESIA: Duration = Duration::from_millis(800);
+/// For a leader's disk to fall behind. Its sync takes twice as long.
+const BEHIND: Duration = Duration::from_millis(200);
 
 /// A fault that hits one member.
 fn one(victim: String, detail: String) -> Harness<Option<Begun>> {
@@ -51,6 +53,7 @@ impl Nemesis {
                 cluster.cut_power(&masters, &mut self.random).await?;
                 all(masters)
             }
+            Fault::LeaderBehind => self.leave_behind(cluster).await,
             Fault::PowerCut => {
                 let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
                 cluster.cut_power(std::slice::from_ref(&victim), &mut self.random).await?;
@@ -221,6 +224,20 @@ impl Nemesis {
         }
     }
 
+    /// See [`Fault::LeaderBehind`].
+    async fn leave_behind(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
+        let Some(leader) = self.victim(cluster, cluster.leader().as_slice()) else { return Ok(None) };
+        let Some(disk) = cluster.disk(&leader) else { return Ok(None) };
+        disk.trouble(Trouble { slow: BEHIND * 2, ..Trouble::default() });
+        tokio::time::sleep(BEHIND).await;
+        // The sync that is under way goes on; what waits behind it is lost.
+        disk.trouble(Trouble::default());
+        let masters = cluster.masters();
+        cluster.cut_power(&masters, &mut self.random).await?;
+        cluster.revive(&leader)?;
+        all(masters)
+    }
+
     /// See [`Fault::Amnesia`].
     async fn forget(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
         let masters = cluster.masters();
@@ -239,13 +256,13 @@ impl Nemesis {
         cluster.kill(&[forgetful.clone(), leader.clone()])?;
         let Some(disk) = cluster.disk(forgetful) else { return Ok(None) };
         disk.released().await;
-        let detail = match self.random.random_range(0..3) {
-            0 if disk.roll_back(&mut self.random) => "an older copy",
-            1 => {
+        let detail = match self.forgetting[self.random.random_range(0..self.forgetting.len())] {
+            Forgetting::OldCopy if disk.roll_back(&mut self.random) => "an older copy",
+            Forgetting::TornLog => {
                 disk.tear("/log/", &mut self.random);
                 "a torn log"
             }
-            _ => {
+            Forgetting::OldCopy | Forgetting::EmptyDisk => {
                 disk.wipe();
                 "an empty disk"
             }

@@ -52,6 +52,9 @@ pub enum Fault {
     PowerCut,
     /// The power of all masters is cut at once.
     PowerOutage,
+    /// It is, while followers have entries that the leader has not synced yet; and
+    /// the leader is back first.
+    LeaderBehind,
     /// Every sync of a disk takes long.
     SlowDisk,
     /// A disk is full, or nearly.
@@ -88,11 +91,27 @@ pub enum Fault {
     Restore,
 }
 
+/// How a master forgets in [`Fault::Amnesia`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Forgetting {
+    /// It finds an older copy of its data, if there is one yet.
+    OldCopy,
+    /// The end of its log is damaged.
+    TornLog,
+    /// It finds nothing.
+    EmptyDisk,
+}
+
+impl Forgetting {
+    /// All ways.
+    pub const ALL: &'static [Self] = &[Self::OldCopy, Self::TornLog, Self::EmptyDisk];
+}
+
 impl Fault {
     /// Whether it needs a disk of our own.
     pub fn needs_disk(self) -> bool {
-        use Fault::{BrokenDisk, FullDisk, PowerCut, PowerOutage, SlowDisk};
-        self.costs_data() || matches!(self, PowerCut | PowerOutage | SlowDisk | FullDisk | BrokenDisk)
+        use Fault::{BrokenDisk, FullDisk, LeaderBehind, PowerCut, PowerOutage, SlowDisk};
+        self.costs_data() || matches!(self, PowerCut | PowerOutage | LeaderBehind | SlowDisk | FullDisk | BrokenDisk)
     }
 
     /// Whether a master is no copy of the data any more afterwards.

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-pub use self::fault::Fault;
+pub use self::fault::{Fault, Forgetting};
 use self::network::{Loss, Losses};
 use crate::cluster::{Clock, Cluster, Harness};
 use crate::disk::{Disk, REPORTED, Trouble};
@@ -107,6 +107,7 @@ impl Default for Tempo {
 pub struct Nemesis {
     random: StdRng,
     faults: Vec<Fault>,
+    forgetting: &'static [Forgetting],
     active: Vec<Active>,
     /// What it did.
     pub events: Vec<Event>,
@@ -140,10 +141,11 @@ const ANOTHER: u64 = SECOND / 10;
 
 impl Nemesis {
     /// A nemesis that begins a fault every so often.
-    pub fn new(seed: u64, faults: Vec<Fault>, tempo: Tempo, run: Arc<Run>) -> Self {
+    pub fn new(seed: u64, faults: Vec<Fault>, forgetting: &'static [Forgetting], tempo: Tempo, run: Arc<Run>) -> Self {
         Self {
             random: StdRng::seed_from_u64(seed),
             faults,
+            forgetting,
             active: Vec::new(),
             events: Vec::new(),
             harmed: BTreeMap::new(),
@@ -206,11 +208,13 @@ impl Nemesis {
             }
         }
         if self.faults.iter().any(|fault| matches!(fault, Fault::OldCopy | Fault::Amnesia)) && now >= self.next_copy {
+            // All disks at first, then one at a time.
+            let count = if self.next_copy == 0 { usize::MAX } else { 1 };
             self.next_copy = now + COPY_INTERVAL;
-            let masters = cluster.masters();
-            let name = &masters[self.random.random_range(0..masters.len())];
-            if let Some(disk) = cluster.disk(name) {
-                disk.copy();
+            for name in self.shuffled(&cluster.masters()).iter().take(count) {
+                if let Some(disk) = cluster.disk(name) {
+                    disk.copy();
+                }
             }
         }
         let idle = self.run.written() < self.written + self.tempo.writes;
@@ -331,6 +335,7 @@ impl Nemesis {
             | Fault::Stutter
             | Fault::PowerCut
             | Fault::PowerOutage
+            | Fault::LeaderBehind
             | Fault::Corrupt
             | Fault::OldCopy
             | Fault::LostDisk

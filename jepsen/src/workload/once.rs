@@ -1,19 +1,27 @@
 //! Exactly once, and never the same twice: creations with generated names and
-//! an `Idempotency-Key` are sent again until they are answered; Services get
-//! addresses of their own.
+//! an `Idempotency-Key` are sent again until they are answered, some to two
+//! masters at a time, some once more much later; Services get addresses of their
+//! own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use barque_history::Violation;
+use barque_tests::Client;
 use http::Method;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{Answer, CONFIGMAPS, Run};
 use crate::verdict::violation;
 
 /// The collection of Services.
 pub const SERVICES: &str = "/api/v1/namespaces/jepsen/services";
+/// At this age some creations come again: masters may have restarted since, and
+/// have to remember them.
+const LATE: Range<Duration> = Duration::from_secs(5)..Duration::from_secs(10);
 
 /// What the clients saw.
 #[derive(Default)]
@@ -24,24 +32,63 @@ pub struct Seen {
     pub odd: Mutex<Vec<String>>,
 }
 
+/// What makes one object, however often it is sent.
+struct Creation {
+    number: u64,
+    key: String,
+    began: Instant,
+}
+
+impl Creation {
+    fn new(number: u64) -> Self {
+        Self { number, key: format!("once-{number}-{:016x}", rand::random::<u64>()), began: Instant::now() }
+    }
+
+    async fn send(&self, run: &Run, master: &Client) -> Answer {
+        let labels = json!({"workload": "once", "number": self.number.to_string()});
+        let object =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "once-", "labels": labels}});
+        let headers = [("Idempotency-Key", self.key.as_str())];
+        run.call_with(master, Method::POST, CONFIGMAPS, Some(&object), &headers).await
+    }
+
+    /// Now and then to two masters, of which neither can know of the other yet.
+    async fn attempt(&self, run: &Run) -> Answer {
+        let (master, other) = (run.any(), run.any());
+        if master.address() == other.address() || !rand::random::<u32>().is_multiple_of(4) {
+            return self.send(run, &master).await;
+        }
+        futures::future::join(self.send(run, &master), self.send(run, &other)).await.0
+    }
+}
+
+/// The oldest creation, if it is time for it to come again.
+fn due(earlier: &mut VecDeque<Creation>, now: Instant) -> Option<Creation> {
+    earlier.retain(|creation| now - creation.began < LATE.end);
+    if now - earlier.front()?.began < LATE.start { None } else { earlier.pop_front() }
+}
+
 /// One client, until the run ends.
 pub async fn client(run: Arc<Run>, seen: Arc<Seen>) {
+    let mut earlier = VecDeque::new();
     while !run.over() {
-        create(&run, &seen).await;
+        let creation = Creation::new(run.value());
+        create(&run, &seen, &creation).await;
+        if creation.number.is_multiple_of(4) {
+            earlier.push_back(creation);
+        }
+        if let Some(again) = due(&mut earlier, Instant::now()) {
+            // What counts is what there is in the end.
+            again.send(&run, &run.any()).await;
+        }
         service(&run, &seen).await;
     }
 }
 
-async fn create(run: &Run, seen: &Seen) {
-    let number = run.value();
-    let object = json!({
-        "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"generateName": "once-", "labels": {"workload": "once", "number": number.to_string()}},
-    });
-    let key = format!("once-{number}-{:016x}", rand::random::<u64>());
+async fn create(run: &Run, seen: &Seen, creation: &Creation) {
+    let number = creation.number;
     loop {
-        let headers = [("Idempotency-Key", key.as_str())];
-        match run.call_with(&run.any(), Method::POST, CONFIGMAPS, Some(&object), &headers).await {
+        match creation.attempt(run).await {
             Answer::Done(object) => {
                 let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
                 seen.created.lock().expect("no panic while it is held").insert(number, name);
@@ -117,6 +164,16 @@ pub fn check(seen: &Seen, configmaps: &[Value], services: &[Value]) -> Vec<Viola
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn creations_come_again_neither_early_nor_too_late() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let creation = |number| Creation { number, key: String::new(), began: at(number) };
+        let mut earlier = VecDeque::from([0, 6, 9].map(creation));
+        let mut next = |now| due(&mut earlier, at(now)).map(|creation| creation.number);
+        assert_eq!([next(4), next(12), next(12), next(14)], [None, Some(6), None, Some(9)]);
+    }
 
     #[test]
     fn creations_and_addresses_that_are_there_twice_are_seen() {
