@@ -77,8 +77,9 @@ fn scenario(bug: Bug) -> Plan {
         Bug::StaleRead | Bug::ReusedReadIndex | Bug::ReadNotApplied => {
             of(&[Fault::Stutter, Fault::SlowDisk], [500, 1500], 8)
         }
+        Bug::UnsyncedLog | Bug::AcknowledgedEarly => of(&[Fault::PowerOutage], [50, 300], 8),
+        Bug::TermGoesOn => of(&[Fault::LeaderBehind], [200, 600], 12),
         // Only a start shows what is missing on a disk.
-        Bug::UnsyncedLog | Bug::AcknowledgedEarly | Bug::TermGoesOn => of(&[Fault::LeaderBehind], [200, 600], 12),
         Bug::SyncErrorIgnored => of(&[Fault::BrokenDisk, Fault::Outage], [500, 1000], 12),
         Bug::UnsyncedVote => of(&[Fault::KillLeader, Fault::SlowDisk, Fault::PowerOutage], [100, 1500], 60),
         // Long enough for the others to go on without it.
