@@ -3,7 +3,7 @@
 # Versions
 - match: '^\w+: [^|]*\.(sort|reverse)\(\) \| /compiled \| .* \| Kubernetes: ".*undeclared reference to .(sort|reverse)'
   why: 1.36 has cel-go's library of lists.
-- match: '^formats: .*Barque: .*no more than 63 bytes.* \| Kubernetes: .*no more than 63 characters'
+- match: '^formats: .*Barque: .*a valid label key must.* \| Kubernetes: .*a qualified name must'
   why: The words of 1.36.
 
 # Choices of Barque

@@ -84,8 +84,9 @@ fn matches(cell: &'static OnceLock<Option<Regex>>, pattern: &str, text: &str) ->
     cell.get_or_init(|| regex::compile(&format!("^(?:{pattern})$")).ok()).as_ref().is_some_and(|r| r.is_match(text))
 }
 
-fn too_long(text: &str, limit: usize) -> Option<String> {
-    (text.len() > limit).then(|| format!("must be no more than {limit} bytes"))
+/// Always counts bytes, which upstream calls so only in the keys and values of labels.
+fn too_long(text: &str, limit: usize, unit: &str) -> Option<String> {
+    (text.len() > limit).then(|| format!("must be no more than {limit} {unit}"))
 }
 
 const LABEL: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
@@ -93,7 +94,7 @@ const NAME: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
 fn dns1123_label(text: &str) -> Vec<String> {
     static CELL: OnceLock<Option<Regex>> = OnceLock::new();
-    let mut problems: Vec<String> = too_long(text, 63).into_iter().collect();
+    let mut problems: Vec<String> = too_long(text, 63, "characters").into_iter().collect();
     if text.contains('.') && text.split('.').all(|label| matches(&CELL, LABEL, label)) {
         problems.push("must not contain dots".to_owned());
     } else if !matches(&CELL, LABEL, text) {
@@ -106,9 +107,13 @@ fn dns1123_label(text: &str) -> Vec<String> {
 }
 
 fn dns1123_subdomain(text: &str) -> Vec<String> {
+    subdomain(text, "characters")
+}
+
+fn subdomain(text: &str, unit: &str) -> Vec<String> {
     static CELL: OnceLock<Option<Regex>> = OnceLock::new();
     let pattern = format!(r"{LABEL}(\.{LABEL})*");
-    let mut problems: Vec<String> = too_long(text, 253).into_iter().collect();
+    let mut problems: Vec<String> = too_long(text, 253, unit).into_iter().collect();
     if !matches(&CELL, &pattern, text) {
         problems.push(format!(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start \
@@ -121,7 +126,7 @@ fn dns1123_subdomain(text: &str) -> Vec<String> {
 fn dns1035_label(text: &str) -> Vec<String> {
     static CELL: OnceLock<Option<Regex>> = OnceLock::new();
     const PATTERN: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
-    let mut problems: Vec<String> = too_long(text, 63).into_iter().collect();
+    let mut problems: Vec<String> = too_long(text, 63, "characters").into_iter().collect();
     if !matches(&CELL, PATTERN, text) {
         problems.push(format!(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic \
@@ -147,20 +152,20 @@ fn qualified_name(text: &str) -> Vec<String> {
             if first.is_empty() {
                 problems.push("prefix part must be non-empty".to_owned());
             } else {
-                problems.extend(dns1123_subdomain(first).into_iter().map(|problem| format!("prefix part {problem}")));
+                problems.extend(subdomain(first, "bytes").into_iter().map(|problem| format!("prefix part {problem}")));
             }
             name
         }
         _ => {
             return vec![format!(
-                "a qualified name {about} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
+                "a valid label key {about} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
             )];
         }
     };
     if name.is_empty() {
         problems.push("name part must be non-empty".to_owned());
     } else {
-        problems.extend(too_long(name, 63).map(|problem| format!("name part {problem}")));
+        problems.extend(too_long(name, 63, "bytes").map(|problem| format!("name part {problem}")));
     }
     if !matches(&CELL, NAME, name) {
         problems.push(format!("name part {about}"));
@@ -171,7 +176,7 @@ fn qualified_name(text: &str) -> Vec<String> {
 fn label_value(text: &str) -> Vec<String> {
     static CELL: OnceLock<Option<Regex>> = OnceLock::new();
     let pattern = format!("({NAME})?");
-    let mut problems: Vec<String> = too_long(text, 63).into_iter().collect();
+    let mut problems: Vec<String> = too_long(text, 63, "bytes").into_iter().collect();
     if !matches(&CELL, &pattern, text) {
         problems.push(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start \
@@ -208,4 +213,19 @@ fn date(text: &str) -> Vec<String> {
 
 fn date_time(text: &str) -> Vec<String> {
     if time::is_date_time(text) { Vec::new() } else { vec!["invalid datetime".to_owned()] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_labels_have_their_own_words() {
+        let long = "a".repeat(254);
+        assert_eq!(dns1123_label(&long), ["must be no more than 63 characters"]);
+        assert_eq!(dns1123_subdomain(&long), ["must be no more than 253 characters"]);
+        assert_eq!(label_value(&long), ["must be no more than 63 bytes"]);
+        assert_eq!(qualified_name(&format!("{long}/a")), ["prefix part must be no more than 253 bytes"]);
+        assert!(qualified_name("a/b/c")[0].starts_with("a valid label key must"));
+    }
 }
