@@ -86,6 +86,10 @@ pub(crate) fn validate_workload(workload: &Object) -> Vec<FieldError> {
     let (spec, path) = (workload.at("spec"), Path::root("spec"));
     if let Some(controller) = spec.given("controllerRef") {
         let path = path.child("controllerRef");
+        let group = controller.text("apiGroup");
+        if !group.is_empty() {
+            report.all_invalid(&path.child("apiGroup"), group, names::dns_subdomain(group));
+        }
         for field in ["kind", "name"] {
             report.named(&path.child(field), controller.text(field), names::path_segment);
         }
@@ -157,5 +161,8 @@ mod tests {
         assert_eq!(fields(validate_workload(&workload(json!([])))), ["spec.podGroupTemplates"]);
         let twice = workload(json!([template("a"), template("a")]));
         assert_eq!(fields(validate_workload(&twice)), ["spec.podGroupTemplates[1].name"]);
+        let controller = json!({"apiGroup": "A b", "kind": "Job", "name": "a"});
+        let owned = object(json!({"controllerRef": controller, "podGroupTemplates": [template("a")]}));
+        assert_eq!(fields(validate_workload(&owned)), ["spec.controllerRef.apiGroup"]);
     }
 }
