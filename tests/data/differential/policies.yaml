@@ -13,8 +13,8 @@
     in another form, so these are compared by the message, which says the same.
 - match: '^mutating policies: (merge a wrong type|patch what is not there) \| /body/message \| .*(expected map, got|JSON Patch: )'
   why: What does not fit is told in words of our own, where upstream has those of Go's libraries.
-- match: '^mutating policies: patch (a wrong type|an unknown field|the kind) \| /status \| Barque: \[403, .* \| Kubernetes: \[500, '
-  why: A patch that spoils the object is a failure of its policy like any other. Upstream says 500.
+- match: '^mutating policies: patch the kind \| /status \| Barque: \[403, .* \| Kubernetes: \[500, '
+  why: A patch that changes the kind is a failure of its policy like any other. Upstream says 500.
 
 - match: 'webhooks: (wrong type|other version|no JSON|code 500|no certificates|patch (that is no JSON|what is not there|after a failed test|the kind|the apiVersion)) \| /body/(message|details/causes) \| .*(failed calling webhook|admission webhook)'
   why: What is wrong with a webhook's answer is told in words of our own, where upstream has those of Go's libraries.

@@ -52,7 +52,7 @@ pub use custom::{Converter, NoConverter};
 pub use execute::{Written, is_stale_term, store_error};
 pub use measured::Measurements;
 pub use memo::{Answer, Memo, NoAnswer, Question, QuestionId, Retry};
-pub(crate) use model::{Decoded, decode_json, decode_yaml, encode_yaml, shape_of, tidy, too_large, unknown_field};
+pub(crate) use model::{Decoded, decode_json, decode_yaml, encode_yaml, shape_of, tidy, too_large, why_unreadable};
 pub use read::{Consistency, too_large_revision};
 pub use scale::scale_of;
 pub(crate) use scale::{replicas_path, scale_at};

@@ -115,9 +115,12 @@ pub(crate) fn tidy(row: &Resource, object: &mut Object) -> Result<(), String> {
     findings.and_then(|findings| findings.type_errors.into_iter().next()).map_or(Ok(()), Err)
 }
 
-/// The path of a field that an object of a built-in kind should not have.
-pub(crate) fn unknown_field(object: &Object) -> Option<String> {
-    schema::check(object, builtin_shape(object)?).unknown_fields.into_iter().next()
+/// The first thing that a strict reader has against an object of a built-in kind.
+pub(crate) fn why_unreadable(object: &Object) -> Option<String> {
+    let findings = schema::check(object, builtin_shape(object)?);
+    let unknown =
+        findings.unknown_fields.first().map(|field| format!("strict decoding error: unknown field {field:?}"));
+    findings.type_errors.into_iter().next().or(unknown)
 }
 
 fn judge(context: &RequestContext, row: &Resource, findings: &Findings) -> Result<Vec<String>, StatusError> {

@@ -15,7 +15,7 @@ use super::evaluate::{Asker, Budget, Documents, Scope, all_hold};
 use super::model::{Binding, Definition, Mutation, Policies, Policy, PolicyKind};
 use super::select;
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, shape_of, unknown_field};
+use crate::pipeline::{Admission, AdmissionRequest, shape_of, why_unreadable};
 
 /// Which policies are to be asked again in a write: as upstream, all that were
 /// asked and say `IfNeeded`, whoever has changed the object.
@@ -23,6 +23,9 @@ use crate::pipeline::{Admission, AdmissionRequest, shape_of, unknown_field};
 pub(crate) struct Reinvocation {
     again: BTreeSet<String>,
 }
+
+/// The binding that has failed, unless it is the policy itself, and why.
+type Fault = (Option<String>, String);
 
 /// Lets the bound policies change objects.
 pub(in crate::admission) struct MutatingPolicies {
@@ -36,42 +39,54 @@ impl MutatingPolicies {
         Self { policies: Policies::new(PolicyKind::Mutating), registry, authorizer }
     }
 
-    /// Lets one policy change the object; gives its errors, with the binding
-    /// they are of.
+    /// Lets one policy change the object. What fails does not keep the rest of
+    /// the policy from its work.
     fn ask(
         &self,
         policy: &Policy,
         request: &AdmissionRequest<'_>,
         object: &mut Object,
-    ) -> Result<(), (Option<String>, String)> {
+    ) -> Result<Vec<Fault>, StatusError> {
         let definition = &policy.definition;
         let registry = self.registry.load();
         let row = match select::matching_row(&registry, &definition.constraints, request, object) {
             Ok(Some(row)) => row,
-            Ok(None) => return Ok(()),
-            Err(why) => return Err((None, format!("failed to configure policy: {why}"))),
+            Ok(None) => return Ok(Vec::new()),
+            Err(why) => return Ok(vec![(None, format!("failed to configure policy: {why}"))]),
         };
-        let kind = select::param_row(&registry, definition)
-            .map_err(|why| (None, format!("failed to configure policy: {why}")))?;
+        let kind = match select::param_row(&registry, definition) {
+            Ok(kind) => kind,
+            Err(why) => return Ok(vec![(None, format!("failed to configure policy: {why}"))]),
+        };
+        let mut failures = Vec::new();
         for binding in &policy.bindings {
             let of_binding = |why: String| (Some(binding.name.clone()), why);
             if let Some(constraints) = &binding.constraints {
                 match select::matching_row(&registry, constraints, request, object) {
                     Ok(Some(_)) => {}
                     Ok(None) => continue,
-                    Err(why) => return Err(of_binding(format!("failed to configure binding: {why}"))),
+                    Err(why) => {
+                        failures.push(of_binding(format!("failed to configure binding: {why}")));
+                        continue;
+                    }
                 }
             }
-            let params = select::params(kind.as_deref(), binding, request)
-                .map_err(|why| of_binding(format!("failed to configure binding: {why}")))?;
-            for params in &params {
-                self.invoke(definition, binding, request, &row, params, object).map_err(of_binding)?;
+            match select::params(kind.as_deref(), binding, request) {
+                Ok(params) => {
+                    for params in &params {
+                        let failed = self.invoke(definition, binding, request, &row, params, object)?;
+                        failures.extend(failed.into_iter().map(of_binding));
+                    }
+                }
+                Err(why) => failures.push(of_binding(format!("failed to configure binding: {why}"))),
             }
         }
-        Ok(())
+        Ok(failures)
     }
 
-    /// One policy, one binding, one parameter.
+    /// One policy, one binding, one parameter; gives what has failed. A JSON
+    /// patch that leaves an unreadable object is an error, as upstream,
+    /// whatever the policy says of failures.
     fn invoke(
         &self,
         definition: &Definition,
@@ -80,7 +95,7 @@ impl MutatingPolicies {
         row: &Resource,
         params: &Json,
         object: &mut Object,
-    ) -> Result<(), String> {
+    ) -> Result<Vec<String>, StatusError> {
         let key = format!(
             "{}/{}/{}/{}",
             definition.name, binding.name, params["metadata"]["namespace"], params["metadata"]["name"]
@@ -89,17 +104,30 @@ impl MutatingPolicies {
         let namespace = select::namespace_object(request);
         let documents = |object: &Object| Documents::new(Review::new(request, row, object), namespace.as_ref());
         let first = documents(object);
-        if !all_hold(&definition.conditions, &Scope::of_conditions(&first, params, &asker))? {
-            return Ok(());
+        let holds = all_hold(&definition.conditions, &Scope::of_conditions(&first, params, &asker));
+        match holds {
+            Ok(true) => {}
+            Ok(false) => return Ok(Vec::new()),
+            Err(why) => return Ok(vec![why]),
         }
         if request.notes.round() > 0 && !request.notes.policies.borrow_mut().again.remove(&key) {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let before = object.clone();
+        let mut failures = Vec::new();
         for mutation in &definition.mutations {
             let current = documents(object);
-            if let Some(made) = mutate(definition, mutation, &current, params, &asker, row)? {
-                take_back(request, row, made, object)?;
+            match mutate(definition, mutation, &current, params, &asker, row) {
+                Ok(Some(made)) => {
+                    if matches!(mutation, Mutation::JsonPatch(_))
+                        && let Some(why) = why_unreadable(&made)
+                    {
+                        return Err(StatusError::internal(why));
+                    }
+                    failures.extend(take_back(request, row, made, object).err());
+                }
+                Ok(None) => {}
+                Err(why) => failures.push(why),
             }
         }
         if definition.reinvoke {
@@ -108,7 +136,7 @@ impl MutatingPolicies {
         if definition.reinvoke || *object != before {
             request.notes.want_again();
         }
-        Ok(())
+        Ok(failures)
     }
 }
 
@@ -160,10 +188,6 @@ fn mutate(
     if !(same(&["apiVersion"]) && same(&["kind"]) && same(&["metadata", "managedFields"])) {
         return Err("apiVersion, kind and metadata.managedFields must not be changed".to_owned());
     }
-    // A mistake of the policy; custom resources are pruned.
-    if let Some(field) = unknown_field(&after) {
-        return Err(format!("strict decoding error: unknown field {field:?}"));
-    }
     Ok(Some(after).filter(|after| *after != current))
 }
 
@@ -207,9 +231,11 @@ impl Admission for MutatingPolicies {
         }
         let mut messages = Vec::new();
         for policy in policies.iter() {
-            if let Err((binding, why)) = self.ask(policy, request, object)
-                && !policy.definition.ignore_failures
-            {
+            let failures = self.ask(policy, request, object)?;
+            if policy.definition.ignore_failures {
+                continue;
+            }
+            for (binding, why) in failures {
                 let name = &policy.definition.name;
                 messages.push(match binding {
                     Some(binding) => format!("policy '{name}' with binding '{binding}' denied request: {why}"),

@@ -374,7 +374,20 @@ async fn a_patch_may_not_add_what_the_kind_does_not_have() {
     let cluster = Cluster::start().await;
     let patch = json!({"expression": "[JSONPatch{op: 'add', path: '/other', value: 1}]"});
     let mutations = json!([{"patchType": "JSONPatch", "jsonPatch": patch}]);
-    mutating(&cluster, "typo", json!({"matchConstraints": rules("", &["pods"]), "mutations": mutations})).await;
+    let spec = json!({"matchConstraints": rules("", &["pods"]), "failurePolicy": "Ignore", "mutations": mutations});
+    mutating(&cluster, "typo", spec).await;
     let error = refused(cluster.create("pods", pod("web")).await);
+    assert_eq!(error.code(), 500);
     assert!(error.message.ends_with("unknown field \"other\""), "{}", error.message);
+}
+
+#[tokio::test]
+async fn a_failure_that_is_ignored_does_not_end_its_policy() {
+    let cluster = Cluster::start().await;
+    let mutations = ["op: 'remove', path: '/data/missing'", "op: 'add', path: '/data/a', value: 'b'"]
+        .map(|patch| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": format!("[JSONPatch{{{patch}}}]")}}));
+    mutating(&cluster, "lenient", json!({"failurePolicy": "Ignore", "mutations": mutations})).await;
+    let written =
+        cluster.create("configmaps", config_map("x")).await.unwrap_or_else(|error| panic!("{}", error.message));
+    assert_eq!(written.record.object().get(&["data"]), Some(&json!({"key": "value", "a": "b"})));
 }
