@@ -1,5 +1,6 @@
 //! A small cluster in memory for the tests of this crate.
 
+use std::io::Write;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -176,6 +177,12 @@ pub(crate) fn request(method: Method, path: &str, headers: &[(&str, &str)], body
         request = request.header(*name, *value);
     }
     request.body(body).expect("a request")
+}
+
+pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(bytes).expect("in memory");
+    encoder.finish().expect("in memory")
 }
 
 pub(crate) fn parse(value: Value) -> Object {

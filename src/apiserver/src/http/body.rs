@@ -1,4 +1,5 @@
-//! Request bodies: read within a limit and within a time.
+//! Request bodies: read within a limit and within a time, and never
+//! decompressed, so that the limit is one of memory too.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use axum::body::Body;
 use barque_api::StatusError;
 use bytes::Bytes;
 use http::HeaderMap;
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
 use crate::pipeline::too_large;
@@ -45,6 +46,17 @@ pub(super) async fn discard(mut body: Body) -> bool {
     matches!(tokio::time::timeout(DISCARD_PAUSE, reading).await, Ok(Some(())))
 }
 
+/// Upstream does not look at `Content-Encoding`: a plain body passes whatever
+/// it says, and a compressed one is a 400 of the decoder. Here that says why.
+fn uncompressed(headers: &HeaderMap, bytes: Bytes) -> Result<Bytes, BodyError> {
+    const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+    if bytes.starts_with(GZIP_MAGIC) && headers.contains_key(CONTENT_ENCODING) {
+        let why = "the body of the request is compressed: send it without a Content-Encoding";
+        return Err(BodyError::Refused(StatusError::bad_request(why)));
+    }
+    Ok(bytes)
+}
+
 /// Reads a whole body.
 pub(super) async fn read(headers: &HeaderMap, body: Body, limit: usize, timeout: Duration) -> Result<Bytes, BodyError> {
     let declared = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<usize>().ok());
@@ -52,7 +64,7 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limit: usize, timeout:
     let reading = async {
         if declared.is_none_or(|length| length <= limit) {
             match Limited::new(&mut body, limit).collect().await {
-                Ok(collected) => return Ok(collected.to_bytes()),
+                Ok(collected) => return uncompressed(headers, collected.to_bytes()),
                 Err(error) if error.downcast_ref::<LengthLimitError>().is_some() => {}
                 Err(_) => return Err(BodyError::TimedOut),
             }

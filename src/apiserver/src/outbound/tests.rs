@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::{CallLimits, ClientConfig, JsonCaller, Outbound, OutboundError};
-use crate::testing::Cluster;
+use crate::testing::{Cluster, gzip};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -89,12 +89,21 @@ fn described(path: &str) -> Option<Value> {
     })
 }
 
+/// A thousand bytes or so that stand for a million.
+fn bomb() -> Vec<u8> {
+    gzip(&vec![b' '; 1 << 20])
+}
+
 async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     if let Some(document) = described(request.uri().path()) {
         return Ok(Response::new(Body::from(document.to_string())));
     }
     match request.uri().path() {
         "/never" => std::future::pending().await,
+        "/bomb" => {
+            let response = Response::builder().header("content-encoding", "gzip");
+            Ok(response.body(Body::from(bomb())).expect("a response"))
+        }
         "/broken" => Ok(Response::builder().status(500).body(Body::from("short and stout")).expect("a response")),
         _ => {
             let body = request.into_body().collect().await.map(|b| b.to_bytes()).unwrap_or_default();
@@ -194,4 +203,9 @@ async fn answers_are_bounded() {
     let limits = CallLimits { timeout: SOON, max_bytes: 99 };
     let error = outbound(&cluster).exchange(&config.peer, request, limits).await.expect_err("too large");
     assert!(matches!(error, OutboundError::TooLarge { limit: 99 }), "{error}");
+    // What is compressed stays so: it cannot grow behind the limit.
+    let request = Request::get("/bomb").body(Body::empty()).expect("a request");
+    let limits = CallLimits { timeout: SOON, max_bytes: 64 << 10 };
+    let packed = outbound(&cluster).exchange(&config.peer, request, limits).await.expect("small as it is");
+    assert_eq!(packed.into_body(), bomb());
 }

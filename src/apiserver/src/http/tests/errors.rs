@@ -9,7 +9,7 @@ use serde_json::json;
 use std::time::Duration;
 
 use crate::options::{PipelineOptions, ServerOptions};
-use crate::testing::{Cluster, config_map, pod, request};
+use crate::testing::{Cluster, config_map, gzip, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -123,6 +123,19 @@ async fn bodies_that_cannot_be_understood() {
     let patch =
         request(Method::PATCH, &format!("{CONFIG_MAPS}/a"), &[("content-type", "application/json")], Body::from("{}"));
     assert_eq!(cluster.send(patch).await.code, 415);
+}
+
+/// Keeps out: a small body that becomes a huge one in memory.
+#[tokio::test]
+async fn bodies_are_never_decompressed() {
+    let cluster = Cluster::start().await;
+    let headers = [("content-type", "application/json"), ("content-encoding", "gzip")];
+    let plain = config_map("a").to_string().into_bytes();
+    let answer = cluster.send(request(Method::POST, CONFIG_MAPS, &headers, Body::from(gzip(&plain)))).await;
+    assert_eq!(answer.code, 400);
+    assert_eq!(answer.message(), "the body of the request is compressed: send it without a Content-Encoding");
+    // As upstream, the header alone does no harm.
+    assert_eq!(cluster.send(request(Method::POST, CONFIG_MAPS, &headers, Body::from(plain))).await.code, 201);
 }
 
 /// Keeps out: bodies that nobody looks at because they are never stored.
