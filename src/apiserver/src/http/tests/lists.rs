@@ -1,12 +1,14 @@
 //! Lists: paging, selectors, revisions, tables.
 
 use std::io::Read;
+use std::sync::Arc;
 
 use axum::body::Body;
-use barque_store::Limits;
+use barque_store::{Limits, Store};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Method;
+use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use crate::options::{PipelineOptions, ServerOptions};
@@ -206,6 +208,30 @@ async fn large_lists_are_streamed_and_compressed() {
     assert_eq!(binary.headers["content-type"], "application/vnd.kubernetes.protobuf");
     assert_eq!(names(&protobuf_to_json(&binary.bytes)).len(), 60);
     assert_eq!(protobuf_to_json(&binary.bytes)["metadata"], plain.json()["metadata"]);
+}
+
+/// Keeps out: a copy of the whole list in memory for each slow reader.
+#[tokio::test]
+async fn a_large_list_is_encoded_no_further_than_it_is_read() {
+    let cluster = Cluster::start().await;
+    let all: Vec<String> = (0..100).map(|i| format!("c{i:03}")).collect();
+    for name in &all {
+        let mut object = config_map(name);
+        object["data"]["key"] = json!("x".repeat(16 << 10));
+        cluster.create("configmaps", object).await.expect("created");
+    }
+    let snapshot = cluster.store.view().snapshot();
+    let holders = |name: &str| Arc::strong_count(snapshot.find("configmaps", "default", name).expect("stored"));
+    for header in [("accept", "application/json"), ("accept", "application/yaml"), ("accept-encoding", "gzip")] {
+        let mut body = cluster.open(request(Method::GET, CONFIG_MAPS, &[header], Body::empty())).await.into_body();
+        let first = body.frame().await.expect("a frame").expect("no error").into_data().expect("data");
+        assert!(first.len() < 128 << 10, "{header:?}: {} bytes at once", first.len());
+        // The answer holds the records that it has yet to encode.
+        let before: Vec<usize> = all.iter().map(|name| holders(name)).collect();
+        drop(body);
+        let waiting = all.iter().zip(before).filter(|(name, count)| holders(name) < *count).count();
+        assert!((90..100).contains(&waiting), "{header:?}: {waiting} were still to be encoded");
+    }
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
 //! Creates, updates and patches.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
 use barque_api::Reason;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::world::{Clock, World};
+use barque_api::world::{Clock, Entropy, SystemEntropy, World};
 use barque_store::{EventKind, Limits, MemoryStore, RequestId, Store, Term};
 use serde_json::{Value, json};
 
@@ -89,6 +89,46 @@ async fn names_are_generated_and_free() {
     assert_eq!(
         error.message,
         "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required"
+    );
+}
+
+/// Makes the ends of generated names `bbbbb`, `ccccc` and so on; all else is
+/// random.
+struct Letters(AtomicU8);
+
+impl Entropy for Letters {
+    fn fill(&self, buffer: &mut [u8]) {
+        if buffer.len() == 5 {
+            buffer.fill(self.0.fetch_add(1, Ordering::Relaxed));
+        } else {
+            SystemEntropy.fill(buffer);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_generated_name_that_is_taken_is_drawn_anew_but_not_for_ever() {
+    let letters = Arc::new(Letters(AtomicU8::new(0)));
+    let world = World { entropy: Arc::clone(&letters) as _, ..World::system() };
+    let (store, registry) = (MemoryStore::new(Limits::default()), barque_api::kinds::builtin());
+    let pipeline = Pipeline::new(Arc::new(store), Arc::new(registry), world, PipelineOptions::default());
+    pipeline.bootstrap(&RequestContext::internal("test", None), None).await.expect("bootstrap");
+    let target = pipeline.target("configmaps", "default", "").expect("served");
+    // Each begins with the same name, and so meets all that came before.
+    let create = async || {
+        letters.0.store(0, Ordering::Relaxed);
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "web-"}});
+        pipeline.create(&Cluster::context(), &target, parse(object)).await
+    };
+    for letter in ["b", "c", "d", "f", "g", "h", "j", "k"] {
+        let written = create().await.expect("a free name");
+        assert_eq!(written.record.object().name(), format!("web-{}", letter.repeat(5)));
+    }
+    let error = create().await.expect_err("eight names are taken");
+    assert_eq!((error.reason, error.retry_after_seconds), (Reason::AlreadyExists, Some(1)));
+    assert_eq!(
+        error.message,
+        "configmaps \"web-kkkkk\" already exists, the server was not able to generate a unique name for the object"
     );
 }
 
