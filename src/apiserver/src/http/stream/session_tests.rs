@@ -51,6 +51,8 @@ impl NodeProxy for Echo {
             let mut all = Vec::new();
             while let Some(message) = input.recv().await {
                 match message {
+                    // Control-D: before version 5 a client cannot close its input.
+                    ToContainer::Stdin(bytes) if bytes.starts_with(b"\x04") => break,
                     ToContainer::Stdin(bytes) => all.extend_from_slice(&bytes),
                     ToContainer::Resize { width, height } => self.resized.lock().push((width, height)),
                     ToContainer::EndOfInput => break,
@@ -154,6 +156,36 @@ async fn exec_over_websocket_ends_with_a_status_before_the_close() {
     assert_eq!(*agent.resized.lock(), [(80, 24)]);
     drop(client);
     tokio::time::timeout(SOON, session).await.expect("ends").expect("well");
+}
+
+#[tokio::test]
+async fn exec_over_websocket_speaks_the_older_protocols() {
+    // The opcode, two messages of input, and the first three of output.
+    let binary = (2_u8, ["\0hello", "\0\x04"], ["\x01", "\x01hello", "\x02hello"]);
+    let text = (1_u8, ["0aGVsbG8=", "0BA=="], ["1", "1aGVsbG8=", "2aGVsbG8="]);
+    for (protocol, (opcode, input, output)) in [
+        ("channel.k8s.io", binary),
+        ("base64.channel.k8s.io", text),
+        ("v4.channel.k8s.io", binary),
+        ("v4.base64.channel.k8s.io", text),
+    ] {
+        let (_, channels) = Channels::choose(&[protocol.to_owned()]).expect("spoken");
+        let (mut client, server) = tokio::io::duplex(1 << 16);
+        tokio::spawn(exec::over_websocket(server, channels, exec_job(&Arc::default())));
+        let sent = input.map(|message| masked(true, opcode, message.as_bytes()));
+        client.write_all(&sent.concat()).await.expect("written");
+        let got = messages(&rest(&mut client).await);
+        let [written @ .., (_, last), (8, _)] = got.as_slice() else { panic!("{protocol}: {got:?}") };
+        let expected = output.map(|message| (opcode, message.as_bytes().to_vec()));
+        assert_eq!(written, expected.as_slice(), "{protocol}");
+        let (channel, end) = channels.split(&Bytes::copy_from_slice(last)).expect("a channel");
+        assert_eq!(channel, 3, "{protocol}");
+        if protocol.starts_with("v4.") {
+            assert_eq!(serde_json::from_slice::<Value>(&end).expect("JSON"), expected_end());
+        } else {
+            assert_eq!(String::from_utf8_lossy(&end), "command terminated with exit code 3");
+        }
+    }
 }
 
 #[tokio::test]

@@ -80,6 +80,44 @@ async fn a_request_reaches_the_service_as_it_is_but_without_credentials() {
 }
 
 #[tokio::test]
+async fn a_request_reaches_a_pod_and_any_port_of_a_node() {
+    let address = mirror().await;
+    let (cluster, port) = (cluster(address).await, address.port());
+    for (name, ip) in [("web", "127.0.0.1"), ("astray", "169.254.169.254")] {
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "default", "uid": name, "name": name},
+            "spec": {"containers": [{"name": "main", "image": "nginx", "ports": [{"containerPort": port}]}]},
+            "status": {"podIP": ip},
+        });
+        cluster.put("pods", "default", pod).await;
+    }
+    let node = json!({
+        "apiVersion": "v1", "kind": "Node", "metadata": {"uid": "2", "name": "n1"},
+        "status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]},
+    });
+    cluster.put("nodes", "", node).await;
+    let pods = "/api/v1/namespaces/default/pods";
+    // Without a port it is the first that the Pod names.
+    for base in [format!("{pods}/web"), format!("{pods}/http:web:{port}"), format!("/api/v1/nodes/n1:{port}")] {
+        let path = format!("{base}/proxy/a/b?x=1");
+        let answer = cluster.send(request(Method::POST, &path, &[], Body::from("hello"))).await;
+        let told = answer.expect(200);
+        assert_eq!((&told["method"], &told["body"]), (&json!("POST"), &json!("hello")), "{base}");
+        assert_eq!(told["uri"], "/a/b?x=1", "{base}");
+        assert_eq!(told["forwarded"], format!("{base}/proxy/a/b"));
+        assert_eq!(answer.headers["location"], format!("{base}/proxy/login"));
+    }
+    for (id, code, message) in [
+        ("nothing", 404, "pods \"nothing\" not found"),
+        ("web:http", 400, "invalid pod request \"web:http\""),
+        ("astray", 400, "address not allowed"),
+    ] {
+        let answer = cluster.get(&format!("{pods}/{id}/proxy/")).await;
+        assert_eq!((answer.code.as_u16(), answer.message().as_str()), (code, message));
+    }
+}
+
+#[tokio::test]
 async fn what_leads_nowhere_is_refused_in_the_known_words() {
     let cluster = cluster(mirror().await).await;
     for (id, code, message) in [
