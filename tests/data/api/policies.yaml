@@ -44,6 +44,58 @@
 - do: DELETE /apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies/small-{ns}
   status: 200
 
+# Parameters: without a namespace, those next to the object.
+- do: POST /apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies
+  body:
+    apiVersion: admissionregistration.k8s.io/v1
+    kind: ValidatingAdmissionPolicy
+    metadata: {name: 'named-{ns}'}
+    spec:
+      failurePolicy: Fail
+      paramKind: {apiVersion: v1, kind: ConfigMap}
+      matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [secrets]}]}
+      validations: [{expression: object.metadata.name == params.data.only, messageExpression: "'only ' + params.data.only"}]
+  status: 201
+- do: POST /apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings
+  body:
+    apiVersion: admissionregistration.k8s.io/v1
+    kind: ValidatingAdmissionPolicyBinding
+    metadata: {name: 'named-{ns}'}
+    spec:
+      policyName: 'named-{ns}'
+      paramRef: {name: names, parameterNotFoundAction: Deny}
+      validationActions: [Deny]
+      matchResources: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: '{ns}'}}}
+  status: 201
+- do: POST /api/v1/namespaces/{ns}/secrets?dryRun=All
+  retry: true
+  body: &secret {apiVersion: v1, kind: Secret, metadata: {name: one}}
+  status: 422
+  expect: {message: '<contains:failed to configure binding: no params found for policy binding with `Deny` parameterNotFoundAction>'}
+- do: POST /api/v1/namespaces/{ns}/configmaps
+  body: {apiVersion: v1, kind: ConfigMap, metadata: {name: names}, data: {only: one}}
+  status: 201
+- do: POST /api/v1/namespaces/{ns}/secrets?dryRun=All
+  retry: true
+  body: *secret
+  status: 201
+- do: PATCH /api/v1/namespaces/{ns}/configmaps/names
+  type: application/merge-patch+json
+  body: {data: {only: two}}
+  status: 200
+- why: the parameters count as they are now
+  do: POST /api/v1/namespaces/{ns}/secrets?dryRun=All
+  retry: true
+  body: *secret
+  status: 422
+  expect:
+    reason: Invalid
+    message: "secrets \"one\" is forbidden: ValidatingAdmissionPolicy 'named-{ns}' with binding 'named-{ns}' denied request: only two"
+- do: DELETE /apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/named-{ns}
+  status: 200
+- do: DELETE /apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies/named-{ns}
+  status: 200
+
 # Policies that change what they see.
 - do: POST /apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicies
   body:
