@@ -86,6 +86,6 @@ impl Masters for Group {
 
 /// Addresses of the members that serve agents: witnesses do not.
 pub fn serving(store: &RaftStore) -> Vec<String> {
-    let members = store.status().members.into_iter().filter(|m| m.member.role != MemberRole::Witness);
-    members.map(|m| m.member.address).collect()
+    let members = store.members().into_iter().filter(|member| member.role != MemberRole::Witness);
+    members.map(|member| member.address).collect()
 }

@@ -134,7 +134,7 @@ impl Client for FakeClient {
     }
 }
 
-struct FakeMasters;
+struct FakeMasters(Arc<parking_lot::Mutex<Vec<String>>>);
 
 impl Masters for FakeMasters {
     fn leader_address(&self) -> Option<String> {
@@ -142,7 +142,7 @@ impl Masters for FakeMasters {
     }
 
     fn addresses(&self) -> Vec<String> {
-        vec!["leader:1".to_owned(), "other:1".to_owned()]
+        self.0.lock().clone()
     }
 }
 
@@ -151,6 +151,8 @@ pub struct Master {
     pub server: SessionServer,
     pub client: Arc<FakeClient>,
     pub revoke: CancellationToken,
+    /// Addresses of all masters.
+    pub masters: Arc<parking_lot::Mutex<Vec<String>>>,
     address: String,
     world: World,
 }
@@ -161,10 +163,11 @@ impl Master {
         let world = World::system();
         let client = Arc::new(FakeClient { store: Arc::clone(&store), world: world.clone() });
         let options = SessionOptions { cluster_id: "cluster".to_owned(), ..options };
+        let masters = Arc::new(parking_lot::Mutex::new(vec!["leader:1".to_owned(), "other:1".to_owned()]));
         let server = SessionServer::new(
             Arc::clone(&store) as Arc<dyn Store>,
             Arc::clone(&client) as Arc<dyn Client>,
-            Arc::new(FakeMasters),
+            Arc::new(FakeMasters(Arc::clone(&masters))),
             options,
             world.clone(),
         );
@@ -176,7 +179,7 @@ impl Master {
         });
         let router = tonic::transport::Server::builder().add_service(known);
         tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
-        Self { server, client, revoke: CancellationToken::new(), address, world }
+        Self { server, client, revoke: CancellationToken::new(), masters, address, world }
     }
 
     /// A master that leads under term 1.

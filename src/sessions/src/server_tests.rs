@@ -124,6 +124,18 @@ async fn an_ended_pod_is_removed_only_when_marked_for_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn agents_are_told_once_of_masters_that_join() {
+    let master = Master::leading().await;
+    let (mut agent, _) = master.agent("n-1").await;
+    master.masters.lock().push("later:1".to_owned());
+    for (sequence, expected) in [(1, vec!["leader:1", "other:1", "later:1"]), (2, vec![])] {
+        agent.send(Said::Heartbeat(Heartbeat { sequence, ..Heartbeat::default() })).await;
+        let Some(Body::Heartbeat(reply)) = agent.next().await else { panic!("no reply") };
+        assert_eq!(reply.masters, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_write_nothing_and_keep_the_node_alive() {
     let master = Master::leading().await;
     let (mut agent, _) = master.agent("n-1").await;

@@ -110,6 +110,7 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
         handle: &registered.handle,
         agent_status: Mutex::new(node::status_of(&agent)),
         node_changed: Notify::new(),
+        masters_told: Mutex::new(inner.masters.addresses()),
     };
     info!(node = %session.name, term = %active.term(), "session opened");
     let end = session.serve(incoming).await;
@@ -148,6 +149,9 @@ struct Session<'a> {
     /// The node's status as its agent said last.
     agent_status: Mutex<Map<String, Value>>,
     node_changed: Notify,
+    /// The masters that the agent knows of. It must hear of new ones while this
+    /// one lives: it may know no other.
+    masters_told: Mutex<Vec<String>>,
 }
 
 impl Session<'_> {
@@ -156,7 +160,7 @@ impl Session<'_> {
             term: self.active.term().0,
             cluster_id: self.inner.options.cluster_id.clone(),
             heartbeat_period_ms: self.period_ms(),
-            masters: self.inner.masters.addresses(),
+            masters: self.masters_told.lock().clone(),
         };
         if self.send(Body::Welcome(welcome)).await.is_err() {
             return End::Gone;
@@ -233,13 +237,18 @@ impl Session<'_> {
                 self.node_changed.notify_one();
             }
         }
+        let masters = self.inner.masters.addresses();
+        let mut told = self.masters_told.lock();
         let reply = HeartbeatReply {
             sequence: heartbeat.sequence,
             term: self.active.term().0,
             heartbeat_period_ms: self.period_ms(),
+            masters: if *told == masters { Vec::new() } else { masters.clone() },
         };
         // An agent that does not read gets no reply; it was heard all the same.
-        let _ = self.out.try_send(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) }));
+        if self.out.try_send(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) })).is_ok() {
+            *told = masters;
+        }
         Ok(())
     }
 

@@ -313,6 +313,7 @@ impl Session {
                 Some(Heard::Heartbeat(reply)) => {
                     let asked = period_of(reply.heartbeat_period_ms);
                     period.send_if_modified(|held| std::mem::replace(held, asked) != asked);
+                    self.masters.learn(None, &reply.masters);
                 }
                 Some(Heard::Redirect(redirect)) => {
                     let leader = Some(redirect.leader).filter(|leader| !leader.is_empty());

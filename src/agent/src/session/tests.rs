@@ -203,6 +203,25 @@ fn complete(term: u64, results_in: u64, upserts: Vec<AssignedObject>) -> Heard {
     Heard::Assignment(Assignment { term, complete: true, applies_to: 0, results_in, upserts, removals: vec![] })
 }
 
+/// Keeps out nodes that are lost with the only master that there was when their
+/// session began.
+#[tokio::test]
+async fn an_agent_finds_a_master_that_joined_during_its_session() {
+    let certificates = certificates();
+    let (first, mut first_heard, _first) = certificates.master().await;
+    let (later, mut later_heard, _later) = certificates.master().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let _node = start(&certificates, dir.path().into(), &[first], None);
+    let (talk, _) = conversation(&mut first_heard).await;
+    talk.welcome(1).await;
+    let masters = vec![first.to_string(), later.to_string()];
+    talk.say(Heard::Heartbeat(HeartbeatReply { sequence: 1, term: 1, heartbeat_period_ms: 50, masters })).await;
+    // It falls silent, and takes no other session.
+    drop(first_heard);
+    let (_, hello) = conversation(&mut later_heard).await;
+    assert_eq!(hello.node_name, "n");
+}
+
 #[tokio::test]
 async fn an_agent_finds_the_leader_obeys_reports_and_beats() {
     let certificates = certificates();
@@ -225,7 +244,8 @@ async fn an_agent_finds_the_leader_obeys_reports_and_beats() {
         match at_leader.next().await.expect("a message") {
             Say::Heartbeat(beat) => {
                 beats += 1;
-                let reply = HeartbeatReply { sequence: beat.sequence, term: 5, heartbeat_period_ms: 50 };
+                let reply =
+                    HeartbeatReply { sequence: beat.sequence, term: 5, heartbeat_period_ms: 50, masters: vec![] };
                 at_leader.say(Heard::Heartbeat(reply)).await;
             }
             Say::Statuses(statuses) => batch = Some(statuses),
@@ -337,7 +357,8 @@ async fn a_restored_cluster_is_not_told_of_deletions_before() {
     for _ in 0..3 {
         let said = talk.next().await;
         let Some(Say::Heartbeat(beat)) = said else { panic!("expected a heartbeat, got {said:?}") };
-        talk.say(Heard::Heartbeat(HeartbeatReply { sequence: beat.sequence, term, heartbeat_period_ms: 50 })).await;
+        let reply = HeartbeatReply { sequence: beat.sequence, term, heartbeat_period_ms: 50, masters: vec![] };
+        talk.say(Heard::Heartbeat(reply)).await;
     }
     talk.say(complete(term, 8, vec![pod("p1", "ReplicaSet"), pod("p2", "ReplicaSet")])).await;
     let batch = loop {

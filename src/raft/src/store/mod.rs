@@ -492,6 +492,15 @@ impl RaftStore {
         self.core.status()
     }
 
+    /// The members, by id. Unlike [`RaftStore::status`] it costs little, and never
+    /// waits for the state.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        let metrics = self.core.raft.server_metrics();
+        let server = metrics.borrow_watched();
+        server.membership_config.nodes().map(|(id, node)| Member::of(*id, node)).collect()
+    }
+
     /// The changes of leadership that this master saw since it started, the
     /// oldest first; a bounded number of them.
     #[must_use]
