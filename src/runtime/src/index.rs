@@ -4,17 +4,27 @@
 //! An index is a cache and a function of the log: before it answers it reads
 //! the changes up to the snapshot it is asked about, so it is never behind it,
 //! and whatever it names is looked up in the snapshot and checked again.
+//!
+//! Only a leader asks, so after an election an index has much or all to read.
+//! Who does that, and who waits for it, leaves the other tasks of its thread to
+//! another one: a few of them would hold up all duties.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use barque_store::{Event, EventKind, Key, ObjectName, Record, Revision, Snapshot, View};
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::panics::guard;
 
 /// Changes read from the history in one go.
 const CHANGES_PER_READ: usize = 4_096;
+/// An index that is more revisions behind may take long to catch up.
+const FAR_BEHIND: u64 = 1_024;
+/// Other tasks wait no longer for one that waits for an index.
+const SHORT_WAIT: Duration = Duration::from_micros(500);
 
 /// The keys under which an index finds an object.
 pub type Extract = fn(&Record) -> Vec<Arc<str>>;
@@ -36,6 +46,15 @@ struct State {
 /// The keys of an object; none if working them out panics.
 fn keys_of(extract: Extract, record: &Record) -> Vec<Arc<str>> {
     guard("index", record.key(), || extract(record)).unwrap_or_default()
+}
+
+/// Does what may take long, while the other tasks of this thread go on elsewhere
+/// if the runtime has more threads to give.
+fn aside<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current() {
+        Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
 }
 
 impl State {
@@ -76,7 +95,7 @@ impl Index {
     /// The objects of the snapshot that have a key, in LIST order. The
     /// snapshot must come from the same view.
     pub fn lookup(&self, view: &View, snapshot: &Snapshot, key: &str) -> Vec<Arc<Record>> {
-        let mut state = self.state.lock();
+        let mut state = self.state.try_lock_for(SHORT_WAIT).unwrap_or_else(|| aside(|| self.state.lock()));
         self.catch_up(&mut state, view, snapshot);
         let Some(names) = state.entries.get(key) else { return Vec::new() };
         // What is newer than the snapshot may have had another key in it.
@@ -98,6 +117,15 @@ impl Index {
             *known = target.max(*known);
             return;
         }
+        if state.revision.is_some_and(|known| target.0.saturating_sub(known.0) <= FAR_BEHIND) {
+            self.read(state, view, target);
+        } else {
+            aside(|| self.read(state, view, target));
+        }
+    }
+
+    /// Reads the changes up to a revision, or else all objects.
+    fn read(&self, state: &mut State, view: &View, target: Revision) {
         while let Some(after) = state.revision.filter(|revision| *revision < target) {
             let Ok((events, complete)) = view.changes(&self.resource, after, CHANGES_PER_READ) else {
                 // The history no longer reaches back to where we were.
@@ -180,6 +208,36 @@ mod tests {
         put(&mut replica, 3, "b", "none");
         put(&mut replica, 4, "a", "red");
         assert_eq!(names(&index, &replica, "red"), ["a"], "changes are read");
+    }
+
+    /// Keeps out a scheduler that stands still while the garbage collector reads
+    /// all objects.
+    #[test]
+    fn other_tasks_run_while_an_index_is_built_and_waited_for() {
+        static GATE: Mutex<()> = Mutex::new(());
+        const ASKERS: usize = 3;
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let mut replica = Replica::new(Limits::default());
+        put(&mut replica, 1, "a", "red");
+        let index = Arc::new(Index::new("pods", |record| {
+            let _open = GATE.lock();
+            by_color(record)
+        }));
+        let shut = GATE.lock();
+        let (begin, begun) = std::sync::mpsc::channel();
+        let mut askers = Vec::new();
+        for _ in 0..ASKERS {
+            let (index, view, begin) = (Arc::clone(&index), Arc::clone(replica.view()), begin.clone());
+            askers.push(runtime.spawn(async move {
+                begin.send(()).unwrap();
+                index.lookup(&view, &view.snapshot(), "red").len()
+            }));
+            begun.recv_timeout(Duration::from_mins(1)).expect("those before it hold up nobody");
+        }
+        drop(shut);
+        for asker in askers {
+            assert_eq!(runtime.block_on(asker).unwrap(), 1);
+        }
     }
 
     #[test]
