@@ -69,11 +69,14 @@ install: deps ## Build the program as for a release, and install it (PREFIX=/usr
 dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
 	exec $(BARQUE) dev $(ARGS)
 
-# What some tests use and are skipped without: a load balancer, a browser. nginx
-# is unpacked and not installed: its package would take port 80.
+# What some tests use and are skipped without: a load balancer, a browser.
 OPTIONAL := haproxy chromium chromium-driver
 
-clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, Chromium
+# Unpacks packages (2) into a directory (1) of the clients, if a command (3) works there. Installed, they would start services and take ports.
+unpack = [ -d $(BARQUE_CLIENTS)/$(1) ] || (rm -rf $(BARQUE_CLIENTS)/$(1).part && mkdir -p $(BARQUE_CLIENTS)/$(1).part && cd $(BARQUE_CLIENTS)/$(1).part && \
+  apt-get download -q $(2) && for p in *.deb; do dpkg-deb -x $$p . && rm $$p || exit 1; done && $(3) && mv ../$(1).part ../$(1))
+
+clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, promtool, Chromium
 	@for p in $(OPTIONAL); do dpkg -s $$p >/dev/null 2>&1 || \
 	  $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $$p || echo "not installed: tests with $$p are skipped"; done
 	@python3 -m pip --version >/dev/null 2>&1 || $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends python3-pip
@@ -82,9 +85,10 @@ clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the
 	  echo "not fetched: the test with Terraform's provider is skipped"
 	@[ -x $(BARQUE_CLIENTS)/argocd/bin/argocd ] || micromamba create -q -y -p $(BARQUE_CLIENTS)/argocd -c conda-forge argocd-cli=3.4.3 || \
 	  echo "not fetched: the test with an operator on controller-runtime is skipped"
-	@[ -d $(BARQUE_CLIENTS)/nginx ] || (rm -rf $(BARQUE_CLIENTS)/nginx.part && mkdir -p $(BARQUE_CLIENTS)/nginx.part && cd $(BARQUE_CLIENTS)/nginx.part && \
-	  apt-get download -q nginx libnginx-mod-stream && for p in *.deb; do dpkg-deb -x $$p . || exit 1; done && usr/sbin/nginx -v && \
-	  mv ../nginx.part ../nginx) || echo "not fetched: tests with nginx are skipped"
+	@$(call unpack,nginx,nginx libnginx-mod-stream,usr/sbin/nginx -v) || echo "not fetched: tests with nginx are skipped"
+	@# Since Debian 13 promtool has a package of its own.
+	@$(call unpack,promtool,$$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus),usr/bin/promtool --version) || \
+	  echo "not fetched: the check of alert rules is skipped"
 
 test: build clients ## Run every test
 	@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options, data, eventually, process, skip_unless, wait_for, workspace_root};
+use barque_tests::{
+    Cluster, Member, Options, data, eventually, kubectl, process, skip_unless, wait_for, workspace_root,
+};
 use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -143,7 +145,10 @@ async fn dashboard_and_alerts_name_what_masters_export() {
 /// only show an error.
 #[tokio::test]
 async fn prometheus_understands_alerts_and_dashboard() {
-    skip_unless!(process::on_path("promtool"), "promtool (it comes with Prometheus)");
+    // The system's, or the one that `make clients` unpacks.
+    let unpacked = kubectl::fetched().join("promtool/usr/bin/promtool");
+    let promtool = process::installed("promtool").or_else(|| unpacked.is_file().then_some(unpacked));
+    skip_unless!(promtool.is_some(), "promtool (it comes with Prometheus)");
     let directory = workspace_root().join("cluster-configs/monitoring");
     let dashboard = std::fs::read_to_string(directory.join("grafana-dashboard.json")).unwrap();
     // Grafana puts in how far a rate looks back.
@@ -155,7 +160,7 @@ async fn prometheus_understands_alerts_and_dashboard() {
     let scratch = tempfile::tempdir().unwrap();
     let queries = scratch.path().join("dashboard.yaml");
     std::fs::write(&queries, rules.to_string()).unwrap();
-    let mut command = tokio::process::Command::new("promtool");
+    let mut command = tokio::process::Command::new(promtool.unwrap());
     command.args(["check", "rules"]).arg(directory.join("barque-alerts.yaml")).arg(queries);
     let output = process::run(command, b"", barque_tests::wait::DEADLINE).await.unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -166,11 +171,19 @@ fn value(page: &str, start: &str) -> Option<f64> {
     page.lines().find(|line| line.starts_with(start))?.rsplit_once(' ')?.1.parse().ok()
 }
 
-/// Keeps out metrics that are exported and never change, and series that
-/// clients can make up.
+/// What a member with `log.json` has logged so far: nothing but JSON.
+fn logged(member: &Member) -> Vec<Value> {
+    let text = std::fs::read_to_string(member.data_dir.join("output.log")).unwrap();
+    // The last line may be under way.
+    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    lines.map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
+}
+
+/// Keeps out metrics that are exported and never change, series that clients
+/// can make up, and logs that programs cannot read.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_happens_is_counted() {
-    let cluster = Cluster::start(Options::simulated(2)).await;
+async fn what_happens_is_counted_and_logged() {
+    let cluster = Cluster::start(Options::simulated(2).config("log: {json: true}")).await;
     cluster.await_nodes(2).await;
     let client = cluster.client_of(&cluster.leader().await);
     let namespace = cluster.namespace("measured").await;
@@ -237,6 +250,18 @@ async fn what_happens_is_counted() {
         if leads == Some(0.0) { Ok(()) } else { Err(format!("{leads:?}")) }
     })
     .await;
+
+    let entries: Vec<Value> = cluster.members().iter().flat_map(logged).collect();
+    for entry in &entries {
+        assert!(["timestamp", "level", "target"].iter().all(|part| entry[*part].is_string()), "{entry}");
+    }
+    // What it is about stands in fields of its own, of masters and of agents.
+    let fields = |message: &str| {
+        let found = entries.iter().find(|entry| entry["fields"]["message"] == message);
+        found.unwrap_or_else(|| panic!("nobody says {message:?}"))["fields"].clone()
+    };
+    assert!(fields("leadership established, duties start")["term"].is_string());
+    assert_eq!(fields("simulated nodes start")["nodes"], 2);
 }
 
 /// A collector of spans: takes what is posted, and remembers it.
