@@ -11,8 +11,10 @@ use crate::names;
 use crate::object::Object;
 
 mod field;
+mod selectable;
 
 pub use field::{FieldRequirement, FieldSelector};
+pub use selectable::Selectable;
 
 /// How a label's value is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

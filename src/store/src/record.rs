@@ -4,8 +4,9 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use barque_api::selector::Selectable;
 use barque_api::typed::{self, Decode};
-use barque_api::{Object, json};
+use barque_api::{Object, Resource, json};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -110,6 +111,7 @@ pub struct Record {
     revision_at: u32,
     object: OnceLock<Arc<Object>>,
     typed: OnceLock<Box<dyn Any + Send + Sync>>,
+    selectable: OnceLock<Box<Selectable>>,
 }
 
 impl Record {
@@ -131,7 +133,8 @@ impl Record {
     /// Rebuilds a record from what was persisted.
     #[must_use]
     pub fn from_parts(key: Key, uid: String, bytes: Bytes, revision_at: u32, revision: Revision) -> Self {
-        Self { key, revision, uid, bytes, revision_at, object: OnceLock::new(), typed: OnceLock::new() }
+        let (object, typed, selectable) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
+        Self { key, revision, uid, bytes, revision_at, object, typed, selectable }
     }
 
     /// The object's full name.
@@ -195,6 +198,14 @@ impl Record {
             },
             Arc::clone,
         )
+    }
+
+    /// What selectors ask for, found at most once; the decoded object is not
+    /// kept for it. `resource` is a built-in row that shows objects as they are
+    /// stored.
+    #[must_use]
+    pub fn selectable(&self, resource: &Resource) -> &Selectable {
+        self.selectable.get_or_init(|| Box::new(Selectable::of(resource, &self.object_once())))
     }
 
     /// A typed view, decoded at most once for the first type asked for (each
@@ -366,6 +377,28 @@ mod tests {
         let value = json!({"data": {"managedFields": [1]}, "metadata": {"name": "a"}});
         let record = Record::seal(Key::new("x", "", "a"), &Draft::encode(&object(value)), Revision(7));
         assert_eq!(record.typed::<Value>().expect("JSON")["data"], json!({"managedFields": [1]}));
+    }
+
+    /// Keeps out that one list with a selector leaves every Pod decoded.
+    #[test]
+    fn selectors_leave_nothing_decoded() {
+        let registry = barque_api::kinds::builtin();
+        let pods = registry.by_storage("pods").expect("a row");
+        let metadata = json!({"name": "a", "namespace": "default", "labels": {"app": "web"}});
+        let pod = object(json!({"metadata": metadata, "spec": {"nodeName": "n1"}}));
+        let record = Record::seal(Key::new("pods", "default", "a"), &Draft::encode(&pod), Revision(1));
+        let kept = record.selectable(pods);
+        assert_eq!((kept.label("app"), kept.label("tier")), (Some("web"), None));
+        for (text, expected) in [
+            ("spec.nodeName=n1,metadata.name=a,metadata.namespace=default", true),
+            ("spec.host=n1,status.phase!=Failed", true),
+            ("spec.nodeName!=n1", false),
+            ("spec.nodeName=", false),
+        ] {
+            let selector = barque_api::selector::FieldSelector::parse(text).expect("valid");
+            assert_eq!(selector.matches_kept(pods, kept), expected, "{text}");
+        }
+        assert!(record.object.get().is_none());
     }
 
     #[test]

@@ -93,6 +93,11 @@ mod tests {
             assert_eq!((row.strategy.row)(&blank, now).len(), row.columns.len(), "{}", row.plural);
             let fields: Vec<&str> = (row.strategy.fields)(&blank).into_iter().map(|(name, _)| name).collect();
             assert_eq!(fields, row.strategy.field_names, "{}", row.plural);
+            // Rows that show objects as they are stored share what is kept for selectors.
+            let alike = registry.rows().iter().filter(|other| other.storage == row.storage);
+            for other in alike.filter(|other| other.conversion.is_none() && row.conversion.is_none()) {
+                assert_eq!(fields, other.strategy.field_names, "{}", row.plural);
+            }
             let mut object = blank.clone();
             (row.strategy.default)(&mut object);
             (row.strategy.prepare_create)(&mut object);

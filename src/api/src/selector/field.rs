@@ -1,5 +1,6 @@
 //! Field selectors: the few fields by which lists and watches can be narrowed.
 
+use super::Selectable;
 use crate::object::Object;
 use crate::resource::Resource;
 use crate::status::StatusError;
@@ -102,6 +103,12 @@ impl FieldSelector {
             };
             (value == requirement.value) != requirement.negated
         })
+    }
+
+    /// Whether an object of a built-in kind is selected, by what was kept of it.
+    #[must_use]
+    pub fn matches_kept(&self, resource: &Resource, kept: &Selectable) -> bool {
+        self.requirements.iter().all(|r| (kept.field(present_name(resource, &r.field)) == r.value) != r.negated)
     }
 
     /// The value that a field must have, if the selector says exactly one.

@@ -66,6 +66,11 @@ impl Presenter {
         self.is_plain() && self.format == Format::Json
     }
 
+    /// Whether whole objects are sent as Protobuf, which is made of decoded ones.
+    pub(super) fn is_protobuf(&self) -> bool {
+        self.shape == Shape::Own && self.format == Format::Protobuf
+    }
+
     fn object(&self, record: &Record) -> Arc<Object> {
         let object = record.object_once();
         if self.resource.conversion.is_none() {

@@ -41,6 +41,11 @@ impl Selector {
         if self.is_everything() {
             return true;
         }
+        if self.resource.conversion.is_none() && self.resource.custom().is_none() {
+            let kept = record.selectable(&self.resource);
+            return self.labels.matches_with(|key| kept.label(key)) && self.fields.matches_kept(&self.resource, kept);
+        }
+        // These have other fields from version to version.
         if !self.labels.matches_object(record.object()) {
             return false;
         }
