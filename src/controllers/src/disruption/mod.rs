@@ -69,7 +69,7 @@ impl Controller for DisruptionController {
                 let mut keys = self.indexes.selecting_pod(snapshot, BUDGETS, event);
                 let pod = decode::<Pod>(Arc::clone(&event.record));
                 let stale = pod.is_some_and(|pod| pods::condition(&pod.value, "DisruptionTarget").is_some());
-                if stale {
+                if stale || keys.len() > 1 {
                     keys.push(pod_key(&key.object));
                 }
                 keys
@@ -90,7 +90,9 @@ impl Controller for DisruptionController {
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         if let Some(pod) = key.name.strip_prefix(POD) {
-            return clear_stale_disruption(context, &key.namespace, pod);
+            let mut reconcile = clear_stale_disruption(context, &key.namespace, pod);
+            reconcile.events.extend(several_budgets(context, &self.indexes, &key.namespace, pod));
+            return reconcile;
         }
         let Some(record) = context.snapshot.find(BUDGETS, &key.namespace, &key.name) else { return Reconcile::done() };
         let Some(budget) = decode::<PodDisruptionBudget>(Arc::clone(record)) else { return Reconcile::done() };
@@ -98,7 +100,8 @@ impl Controller for DisruptionController {
     }
 }
 
-/// Prefix of the keys of Pods that may carry a stale condition.
+/// Prefix of the keys of Pods that may carry a stale condition, or have
+/// several budgets.
 const POD: &str = ":pod/";
 
 fn pod_key(pod: &ObjectName) -> ObjectName {
@@ -235,6 +238,16 @@ fn set_condition(
         Some(at) => conditions[at] = condition,
         None => conditions.push(condition),
     }
+}
+
+/// Warns of a Pod that cannot be evicted because several budgets select it.
+fn several_budgets(context: &ReconcileContext, indexes: &Indexes, namespace: &str, name: &str) -> Option<EventNote> {
+    let pod = decode::<Pod>(Arc::clone(context.snapshot.find("pods", namespace, name)?))?;
+    let budgets = indexes.selecting(context, BUDGETS, namespace, pod.value.metadata.labels.as_ref());
+    (budgets.len() > 1).then(|| {
+        let message = format!("Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.");
+        patch::note("pods", &pod.record, EventType::Warning, "MultiplePodDisruptionBudgets", message)
+    })
 }
 
 /// A Pod that was marked for disruption and lives on is no target any more.

@@ -50,6 +50,22 @@ fn numbers(cluster: &Cluster) -> [i64; 4] {
 }
 
 #[test]
+fn a_pod_hears_that_several_budgets_select_it() {
+    let mut cluster = cluster();
+    let text = r#"MultiplePodDisruptionBudgets: Pod "default"/"p0" matches multiple PodDisruptionBudgets."#;
+    budget(&mut cluster, json!({"minAvailable": 1}));
+    replica_set(&mut cluster, 1, 1);
+    cluster.settle();
+    assert!(!cluster.told().iter().any(|told| told == text));
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}});
+    cluster.create(BUDGETS, json!({"metadata": {"name": "other", "namespace": "default"}, "spec": spec}));
+    cluster.patch("pods", "default", "p0", json!({"metadata": {"labels": {"tier": "front"}}}));
+    cluster.settle();
+    assert!(cluster.told().iter().any(|told| told == text), "{:?}", cluster.told());
+    assert_eq!(numbers(&cluster), [0, 1, 1, 1]);
+}
+
+#[test]
 fn numbers_follow_the_spec() {
     for (spec, wanted, ready, expected) in [
         (json!({"minAvailable": 2}), 3, 3, [1, 3, 2, 3]),
