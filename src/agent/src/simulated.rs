@@ -45,6 +45,8 @@ const USAGE_WINDOW_MS: u32 = 10_000;
 const RUN_SECONDS: &str = "simulated.barque.io/run-seconds";
 /// Annotation of a Pod: with which code they end then.
 const EXIT_CODE: &str = "simulated.barque.io/exit-code";
+/// Annotation of a Pod: its readiness probes fail while this is `false`.
+const READY: &str = "simulated.barque.io/ready";
 
 /// See the module.
 pub struct SimulatedRuntime {
@@ -306,10 +308,10 @@ impl SimulatedPod {
                 record.end(at, code);
             }
         }
-        // Simulated probes always succeed.
+        // Other probes always succeed.
+        let ready = self.annotation(READY) != Some("false");
         for record in self.seen.containers.iter().filter(|record| record.running()) {
-            let results = ProbeResults { started: true, ready: true, failed: None };
-            self.memory.probes.entry(record.id.clone()).or_insert(results);
+            self.memory.probes.insert(record.id.clone(), ProbeResults { started: true, ready, failed: None });
         }
     }
 
