@@ -111,6 +111,7 @@ impl Story {
             about: String::new(),
             duties: Vec::new(),
             nodes: Nodes::default(),
+            scheduler: barque_scheduler::SchedulerOptions::default(),
             show: ["deployments", "replicasets", "statefulsets", "daemonsets", "jobs", "pods"].map(String::from).into(),
             steps: steps.chain(last).chain([Step::Wait(DELETION)]).collect(),
             end: Vec::new(),

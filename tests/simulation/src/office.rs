@@ -1,7 +1,7 @@
 //! What a master does besides keeping data: the API server's pipeline, the
 //! duties of a leader, and the sessions of nodes, which come through pipes.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +12,15 @@ use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_apiserver::{Pipeline, PipelineClient, PipelineOptions};
-use barque_controllers::{CertificateAuthority, PodNetwork, Signed};
+use barque_controllers::{CertificateAuthority, OutsideMetrics, PodNetwork, Signed};
 use barque_raft::RaftStore;
 use barque_runtime::{Client, Duty, DutyContext, run_duties};
+use barque_scheduler::SchedulerOptions;
 use barque_sessions::{Identity, SessionOptions, SessionServer};
 use barque_store::{MasterId, Store};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -53,6 +55,29 @@ pub struct Settings {
     pub switched_off: HashSet<String>,
     /// The endpoints of the API's Service.
     pub connected: Connected,
+    /// How Pods are placed.
+    pub scheduler: SchedulerOptions,
+    /// What autoscalers hear from other API servers.
+    pub measured: Arc<Measured>,
+}
+
+/// Stands for the API servers that offer metrics.
+#[derive(Default)]
+pub struct Measured(Mutex<BTreeMap<String, String>>);
+
+impl Measured {
+    /// A metric, `GROUP/PATH`, has this value from now on.
+    pub fn set(&self, metric: String, value: String) {
+        self.0.lock().insert(metric, value);
+    }
+}
+
+impl OutsideMetrics for Measured {
+    fn get(&self, group: &str, path: &str) -> Option<Result<Arc<Value>, String>> {
+        let value = self.0.lock().get(&format!("{group}/{path}")).cloned();
+        let document = value.map(|value| Arc::new(json!({"items": [{"value": value}]})));
+        Some(document.ok_or_else(|| "nobody measures this".to_owned()))
+    }
 }
 
 /// Where nodes come in.
@@ -119,7 +144,7 @@ impl Office {
         let router = tonic::transport::Server::builder().add_service(known);
         tokio::spawn(router.serve_with_incoming(UnboundedReceiverStream::new(connections)));
 
-        let mut duties = duties(&pipeline, &sessions, settings.pod_network, settings.connected);
+        let mut duties = duties(&pipeline, &sessions, &settings);
         duties.push(sessions.duty());
         let seeing = duties.into_iter().zip(outlooks.iter().cycle());
         let seeing = seeing.map(|(duty, outlook)| Arc::new(Seeing { duty, outlook: outlook.clone() }) as _).collect();
@@ -145,22 +170,19 @@ impl CertificateAuthority for Clerk {
     }
 }
 
-fn duties(
-    pipeline: &Arc<Pipeline>,
-    sessions: &SessionServer,
-    pod_network: Option<PodNetwork>,
-    connected: Connected,
-) -> Vec<Arc<dyn Duty>> {
+fn duties(pipeline: &Arc<Pipeline>, sessions: &SessionServer, settings: &Settings) -> Vec<Arc<dyn Duty>> {
     let mut options = barque_controllers::Options::new("a certificate".to_owned(), sessions.liveness());
     let kinds = Arc::clone(pipeline);
     options.registry = Arc::new(move || kinds.registry());
     options.usage = Some(sessions.usage());
     options.authority = Some(Arc::new(Clerk));
-    options.nodeipam.networks.extend(pod_network);
+    options.nodeipam.networks.extend(settings.pod_network);
+    options.outside_metrics = Arc::clone(&settings.measured) as _;
+    let connected = Arc::clone(&settings.connected);
     options.live_masters = Arc::new(move || connected.lock().iter().cloned().collect());
     options.sign_token = Some(Arc::new(|_: &str, account: &str, _: &str, _: &str| Some(format!("token of {account}"))));
     let mut duties = barque_controllers::duties(options);
-    duties.push(barque_scheduler::duty(barque_scheduler::SchedulerOptions::default()));
+    duties.push(barque_scheduler::duty(settings.scheduler.clone()));
     duties
 }
 

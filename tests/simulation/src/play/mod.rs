@@ -51,7 +51,7 @@ pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<S
     if !script.duties.iter().any(|duty| duty == RESTLESS) {
         switched_off.insert(RESTLESS.to_owned());
     }
-    let stage = Stage::set(script.nodes, switched_off, hardship).await;
+    let stage = Stage::set(script.nodes, script.scheduler, switched_off, hardship).await;
     let mut stage = stage.map_err(|error| error.to_string())?;
     let begun = Instant::now() + if hardship.is_some() { LONG_PRELUDE } else { PRELUDE };
     sleep_until(begun).await;
@@ -84,6 +84,11 @@ pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<S
             }
             Step::Read { object, field } => {
                 stage.read(&object, &field).map(|value| format!("{object}{field} is {value}"))
+            }
+            Step::Measure { metric, value } => {
+                let text = format!("{metric} is measured as {value}");
+                stage.measure(metric, value);
+                Ok(text)
             }
             Step::Delete { object, propagation, grace } => {
                 let done = stage.delete(&object, propagation.as_deref(), grace).await;

@@ -1,10 +1,13 @@
 //! What happens in a scenario, as people write it down.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::SignedDuration;
 use barque_api::networks::Network;
 use barque_controllers::PodNetwork;
+use barque_scheduler::SchedulerOptions;
+use barque_scheduler::config::Configuration;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -23,6 +26,9 @@ pub struct Script {
     /// Simulated nodes there are from the beginning: `node-0`, `node-1`, ...
     #[serde(default)]
     pub nodes: Nodes,
+    /// A `KubeSchedulerConfiguration`, if Pods are not placed as usual.
+    #[serde(default, deserialize_with = "scheduler")]
+    pub scheduler: SchedulerOptions,
     /// Kinds whose objects are followed.
     pub show: Vec<String>,
     /// What is done, one after the other.
@@ -104,10 +110,19 @@ pub enum Step {
     Evict(String),
     /// Shows a field that `kubectl get` has no column for.
     Read {
-        /// Such as `clusterroles/admin`.
+        /// Such as `clusterroles/admin`, or `endpointslices/web-*` where chance
+        /// has made the rest of the name.
         object: String,
-        /// Such as `/rules`.
+        /// Such as `/rules`, or `/rules/*/verbs` for each element of a list.
         field: String,
+    },
+    /// Another API server offers a metric from now on.
+    Measure {
+        /// Its group and path, such as
+        /// `external.metrics.k8s.io/namespaces/default/jobs`.
+        metric: String,
+        /// A quantity.
+        value: String,
     },
     /// Lets time pass: `30s`, `5m`, `2h`.
     #[serde(deserialize_with = "duration")]
@@ -127,6 +142,11 @@ pub enum Step {
 fn network<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PodNetwork>, D::Error> {
     let network = String::deserialize(from)?.parse::<Network>().map_err(serde::de::Error::custom)?;
     PodNetwork::new(network, NODE_PREFIX).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn scheduler<'de, D: Deserializer<'de>>(from: D) -> Result<SchedulerOptions, D::Error> {
+    let file = Configuration::parse(Value::deserialize(from)?).map_err(serde::de::Error::custom)?;
+    Ok(SchedulerOptions { profiles: Arc::new(file.profiles), backoff: file.backoff, ..SchedulerOptions::default() })
 }
 
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {

@@ -15,6 +15,8 @@ use barque_apiserver::{
     Target,
 };
 use barque_runtime::{Client, EventSource, Write};
+use barque_scheduler::SchedulerOptions;
+use barque_store::snapshot::range;
 use barque_store::{Key, Op, Record, RequestId, Store, Term, Txn, View};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -23,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::script::Nodes;
 use super::sight::{Former, Hardship, Refusals, Sight, Source};
 use crate::nodes::{self, Shape};
-use crate::office::{self, Connected, NODES, Office, Outlook, Settings};
+use crate::office::{self, Connected, Measured, NODES, Office, Outlook, Settings};
 
 /// Where nodes find the master that leads.
 const MASTER: &str = "master-0:1";
@@ -52,6 +54,7 @@ pub struct Stage {
     refusals: Option<Arc<Mutex<Refusals>>>,
     running: BTreeMap<String, CancellationToken>,
     connected: Connected,
+    measured: Arc<Measured>,
 }
 
 impl Stage {
@@ -61,12 +64,20 @@ impl Stage {
     /// When the cluster's first objects cannot be made.
     pub async fn set(
         about: Nodes,
+        scheduler: SchedulerOptions,
         switched_off: HashSet<String>,
         hardship: Option<Hardship>,
     ) -> Result<Self, StatusError> {
         let store = Arc::<Source>::default();
         let connected = Connected::default();
-        let settings = Settings { pod_network: about.pod_network, switched_off, connected: Arc::clone(&connected) };
+        let measured = Arc::<Measured>::default();
+        let settings = Settings {
+            pod_network: about.pod_network,
+            switched_off,
+            connected: Arc::clone(&connected),
+            scheduler,
+            measured: Arc::clone(&measured),
+        };
         let refusals = (hardship == Some(Hardship::Deposed)).then(|| {
             let (former, refusals) = Former::depose(&store);
             let former: Arc<dyn Store> = Arc::new(former);
@@ -95,7 +106,7 @@ impl Stage {
         let pipeline = Arc::clone(&office.pipeline);
         let masters = office::masters(vec![MASTER.to_owned()], None, move |_| Some(office.clone()));
         let running = BTreeMap::new();
-        let mut stage = Self { store, pipeline, about, masters, written, refusals, running, connected };
+        let mut stage = Self { store, pipeline, about, masters, written, refusals, running, connected, measured };
         for number in 0..stage.about.count {
             stage.start(&format!("{NODES}-{number}")).await?;
         }
@@ -126,7 +137,13 @@ impl Stage {
     fn find(&self, object: &str) -> Result<Arc<Record>, StatusError> {
         let Target { resource, namespace, name, .. } = self.target(object)?;
         let snapshot = self.view().snapshot();
-        let found = snapshot.find(&resource.storage, &namespace, &name).cloned();
+        let found = match name.strip_suffix('*') {
+            Some(prefix) => {
+                let all = snapshot.resource(&resource.storage);
+                range(&all, Some(namespace.as_str()), None).find(|it| it.key().object.name.starts_with(prefix)).cloned()
+            }
+            None => snapshot.find(&resource.storage, &namespace, &name).cloned(),
+        };
         found.ok_or_else(|| StatusError::bad_request(format!("there is no {object}")))
     }
 
@@ -136,7 +153,12 @@ impl Stage {
     /// When there is no such object.
     pub fn read(&self, object: &str, field: &str) -> Result<String, StatusError> {
         let whole = Value::Object(self.find(object)?.object().0.clone());
-        Ok(whole.pointer(field).unwrap_or(&Value::Null).to_string())
+        Ok(part_of(&whole, field).to_string())
+    }
+
+    /// Another API server offers a metric from now on.
+    pub fn measure(&self, metric: String, value: String) {
+        self.measured.set(metric, value);
     }
 
     /// Applies an object; gives what it is called. Its owners are known by their
@@ -295,6 +317,15 @@ impl Stage {
     pub fn change_leader(&self) {
         self.store.next_term();
     }
+}
+
+/// What a pointer leads to; `*` stands for each element of a list.
+fn part_of(whole: &Value, pointer: &str) -> Value {
+    let Some((list, rest)) = pointer.split_once("/*") else {
+        return whole.pointer(pointer).cloned().unwrap_or_default();
+    };
+    let elements = whole.pointer(list).and_then(Value::as_array).into_iter().flatten();
+    elements.map(|element| part_of(element, rest)).collect()
 }
 
 /// The kind that an object or a reference names, as in `Deployment.apps`.
