@@ -439,8 +439,8 @@ fn apply_with(live: Option<&Object>, config: &Object, write: &Write<'_>, force: 
 }
 
 /// Gives the entries of `new` the times that they have in `old`, if the two
-/// differ in nothing else. Whoever applies the same again then changes nothing,
-/// also where defaults had to be filled in anew.
+/// differ in nothing else. Whoever writes the same again then changes nothing,
+/// also where the server had to fill something in or put something back.
 pub fn keep_times(new: &mut Object, old: &Object) {
     const ENTRIES: &str = "managedFields";
     let (Some(now), Some(before)) = (new.metadata(), old.metadata()) else { return };

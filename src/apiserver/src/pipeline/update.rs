@@ -153,9 +153,7 @@ impl Pipeline {
         // After admission, which gets no more through a door than the client.
         let mut new = prepared(row, door, new, old, now);
         model::default(row, &mut new, now);
-        if ownership == Ownership::Settled {
-            managed::keep_times(&mut new, old);
-        }
+        managed::keep_times(&mut new, old);
         let mut errors = metadata::validate_update(row, &new, old);
         match door {
             Door::Main | Door::Scale => {

@@ -40,12 +40,31 @@ impl Clock for Minutes {
     }
 }
 
-#[tokio::test]
-async fn whoever_applies_the_same_again_changes_nothing() {
+async fn with_running_clock() -> Pipeline {
     let world = World { clock: Arc::new(Minutes(AtomicI64::new(1_795_000_000))), ..World::system() };
     let (store, registry) = (MemoryStore::new(Limits::default()), barque_api::kinds::builtin());
     let pipeline = Pipeline::new(Arc::new(store), Arc::new(registry), world, PipelineOptions::default());
     pipeline.bootstrap(&RequestContext::internal("test", None), None).await.expect("bootstrap");
+    pipeline
+}
+
+/// Keeps out controllers that wake themselves for ever with a write that does nothing.
+#[tokio::test]
+async fn a_change_that_the_server_takes_back_is_no_new_version() {
+    let (pipeline, context) = (with_running_clock().await, Cluster::context());
+    let namespace = json!({"metadata": {"name": "team", "labels": {"a": "b"}}});
+    let all = pipeline.target("namespaces", "", "").expect("served");
+    pipeline.create(&context, &all, parse(namespace)).await.expect("created");
+    let target = pipeline.target("namespaces", "", "team").expect("served");
+    let patch = Patch { kind: PatchType::Merge, body: json!({"spec": {"finalizers": ["example.com/a"]}}) };
+    let write = async || pipeline.patch(&context, &target, Door::Main, &patch).await.expect("patched");
+    let (first, second) = (write().await.record, write().await.record);
+    assert_eq!(first.bytes(), second.bytes());
+}
+
+#[tokio::test]
+async fn whoever_applies_the_same_again_changes_nothing() {
+    let pipeline = with_running_clock().await;
     // What is filled in of a claim's template is no part of the configuration,
     // and the list is replaced as a whole.
     let body = json!({
