@@ -7,6 +7,7 @@ use crate::resource::Resource;
 /// The labels and selectable fields of an object of a built-in kind.
 #[derive(Debug)]
 pub struct Selectable {
+    /// In the order of their keys, as the object has them.
     labels: Box<[(String, String)]>,
     fields: Box<[(&'static str, String)]>,
 }
@@ -26,12 +27,30 @@ impl Selectable {
     /// The value of a label.
     #[must_use]
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.labels.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
+        let at = self.labels.binary_search_by(|(name, _)| name.as_str().cmp(key)).ok()?;
+        Some(self.labels[at].1.as_str())
     }
 
     /// The value of a field, such as `spec.nodeName`; "" if there is none.
     #[must_use]
     pub fn field(&self, path: &str) -> &str {
         self.fields.iter().find(|(name, _)| *name == path).map_or("", |(_, value)| value.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn labels_are_found_in_whatever_order_they_were_written() {
+        let registry = crate::kinds::builtin();
+        let row = registry.by_path("", "v1", "pods").expect("a row");
+        let pod = json!({"metadata": {"labels": {"z": "1", "a": "2", "m": "3", "B": "4"}}});
+        let kept = Selectable::of(row, &Object::from_value(pod).expect("an object"));
+        let found = ["z", "a", "m", "B", "b"].map(|key| kept.label(key));
+        assert_eq!(found, [Some("1"), Some("2"), Some("3"), Some("4"), None]);
     }
 }
