@@ -70,7 +70,8 @@ impl Admission for PermissionEnforcement {
     }
 
     fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
-        request.operation.is_write() && request.subresource != "status" && !request.context.trusted
+        // Also a status: that of many kinds brings its metadata along.
+        request.operation.is_write() && !request.context.trusted
     }
 
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {

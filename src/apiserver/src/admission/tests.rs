@@ -397,6 +397,8 @@ fn owners_are_chosen_by_who_could_delete() {
     assert!(error.contains("cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set"));
     let error = ask(&nothing, &snapshot, update("configmaps", plain.clone(), owned(false))).expect_err("not deletable");
     assert!(error.contains("cannot set an ownerRef on a resource you can't delete: no rule"), "{error}");
+    let status = Ask { subresource: "status", ..update("replicasets.apps", plain.clone(), owned(false)) };
+    ask(&nothing, &snapshot, status).expect_err("nor through a status");
     let all = plugin(&[("delete", "configmaps", "c"), ("update", "deployments", "d")]);
     ask(&all, &snapshot, update("configmaps", plain, owned(true))).expect("allowed");
 }
