@@ -161,7 +161,7 @@ pub fn definition(bytes: &[u8]) {
         let once = one.clone();
         custom.default(&mut one);
         assert_eq!(one, once, "defaulting twice changes nothing");
-        let _ = custom.validate_create(&one);
+        let _ = custom.validate_create(&one, Vec::new());
         let _ = custom.validate_update(&one, &once, crd::Part::Main, &mut Vec::new());
         let _ = row.cells(&one, Timestamp::UNIX_EPOCH);
         if let Some(scale) = &custom.version().scale {
