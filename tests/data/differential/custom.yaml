@@ -74,3 +74,7 @@
 - match: '^definitions: fields .*x-embedded-resource.*/default/metadata/odd '
   why: Upstream's check of a default changes the definition that is stored. Barque stores what was sent; objects get the same from both.
 
+- match: '^lives: Plain POST \[\{metadata: 1\}\] \| /body/message '
+  why: Metadata that are no object are refused in the same words for all kinds, without the names of Go's types.
+- match: '^lives: Applied PATCH \S+ apply \[\{spec: \{\}\}\] \| /body/spec/free \| Barque: \{\}'
+  why: A map that somebody still owns stays when its last member goes. Upstream puts a null there, which it refuses where the schema has a type, and drops elsewhere.

@@ -39,8 +39,6 @@
   why: Barque shows class and capacity, upstream only the time of creation.
 - match: '^events.k8s.io/v1/events: .* \| /body/metadata/managedFields'
   why: &stored Writes through events.k8s.io are recorded in managedFields under the stored version, with its names of fields.
-- match: '^events.k8s.io/v1/events: apply .*Kubernetes: .*using events.k8s.io/v1'
-  why: *stored
 - match: '^v1/persistentvolumes: .*iscsi.*/causes \| Barque: \[.*starting with iqn, eui, or naa.*Kubernetes: \[.*must be valid format \('
   why: Barque says of a volume what upstream says only of a Pod, how a name of iSCSI begins.
 - match: '^networking.k8s.io/v1/networkpolicies: create .*[pP]ort = .*/causes \| Barque: \["[^"]*or equal to `port`[^"]*"\] \| Kubernetes: \["[^"]*or equal to `port`[^"]*"\]$'
@@ -85,8 +83,6 @@
   why: Upstream gives a writer these fields when it has not set them, as they are null there.
 - match: '^apps/v1/daemonsets: .*rollingUpdate = .\{\}. \| .*rollingUpdate/(\.|(f:)?max\w+) \| Barque: "<absent>" \| Kubernetes: (0|\{\})$'
   why: Beside OnDelete, where they mean nothing, upstream writes zeros for these.
-- match: '^apps/v1/daemonsets: status\..* \| /body/metadata/managedFields.*deprecated.daemonset.template.generation|^apps/v1/daemonsets: status\..*/f:metadata/f:annotations/\. '
-  why: A status that leaves out the number of the template does not change it. Upstream makes it the writer's all the same.
 - match: '^v1/pods: delete \| /body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds) '
   why: A Pod without a node goes in one write. Upstream first marks it as deleted.
 

@@ -38,5 +38,3 @@
   why: Later versions than 1.34 call these invalid, not missing.
 - match: '^claims: then /status .* \| /body/(details/(causes \| Barque: .*cannot unmarshal array|name|group|kind)|message \| Barque: " \\"\\"")'
   why: Data that are no object are refused when they are read; upstream refuses them in validation.
-- match: '^claims: then /status \{status: \{allocation: null, reservedFor: null\}\} \| /body/metadata/managedFields \|'
-  why: Nobody manages the status of devices that has been dropped. Upstream drops it after it has recorded the managers.

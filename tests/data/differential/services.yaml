@@ -30,3 +30,5 @@
   why: Barque also looks at the addresses that have not changed.
 - match: '^amounts: new .*(\| /body/spec/hard/.* \| Barque: "(1|1e3|9223372036854775807)" |\{cpu:Mi\}.* \| /status \| Barque: \[400)'
   why: Quantities are kept in canonical form and capped at 2^63 - 1, and a suffix alone is none.
+- match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
+  why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.

@@ -97,3 +97,5 @@
   why: Newer versions than the one at hand say that a budget could not be worked out.
 - match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
   why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
+- match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
+  why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
