@@ -109,7 +109,7 @@ impl Writers {
             let (stop, failures) = (stop.clone(), failures.clone());
             tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
-                    let object = configmap(&barque_tests::unique("gap"), 64);
+                    let object = configmap(&format!("gap-{:016x}", rand::random::<u64>()), 64);
                     let sent = Instant::now();
                     let request = client.request(Method::POST, &path).json(&object).timeout(ATTEMPT);
                     let failure = match request.send().await {
@@ -129,7 +129,7 @@ impl Writers {
             });
         }
         let mut writers = Self { stop, acknowledged, failures };
-        if writers.longest_pause(warm_up).await.1 == 0 {
+        if writers.go_on(warm_up).await.writes.is_empty() {
             return Err("no write succeeds even before anything happens".into());
         }
         Ok(writers)
@@ -140,18 +140,14 @@ impl Writers {
         std::mem::take(&mut self.failures.lock().expect("no panic while it is held"))
     }
 
-    /// Goes on for a while: the longest time without an acknowledgement, and
-    /// how many there were.
-    pub async fn longest_pause(&mut self, time: Duration) -> (Duration, usize) {
-        let end = Instant::now() + time;
-        let (mut last, mut longest, mut count) = (Instant::now(), Duration::ZERO, 0);
-        while let Ok(Some((_, answered))) = tokio::time::timeout_at(end, self.acknowledged.recv()).await {
-            // Answers may be noted out of order by a hair.
-            longest = longest.max(answered.saturating_duration_since(last));
-            last = last.max(answered);
-            count += 1;
+    /// Goes on for a while, and notes what is acknowledged.
+    pub async fn go_on(&mut self, time: Duration) -> Stretch {
+        let began = Instant::now();
+        let mut stretch = Stretch { began, ended: began + time, writes: Vec::new() };
+        while let Ok(Some(write)) = tokio::time::timeout_at(stretch.ended, self.acknowledged.recv()).await {
+            stretch.writes.push(write);
         }
-        (longest.max(end.saturating_duration_since(last)), count)
+        stretch
     }
 
     /// Waits for the first write that was sent at or after a moment.
@@ -165,6 +161,35 @@ impl Writers {
             None
         });
         first.await.ok().flatten().ok_or_else(|| format!("no write succeeds within {} s", GIVE_UP.as_secs()))
+    }
+}
+
+/// Some time of writing.
+pub struct Stretch {
+    began: Instant,
+    ended: Instant,
+    /// When each write was sent, and when acknowledged.
+    pub writes: Vec<(Instant, Instant)>,
+}
+
+impl Stretch {
+    /// The longest time without an acknowledgement.
+    pub fn longest_pause(&self) -> Duration {
+        self.longest_pause_until(self.ended)
+    }
+
+    /// The same until a write is acknowledged that was sent after a moment.
+    pub fn longest_pause_until(&self, moment: Instant) -> Duration {
+        let (mut last, mut longest) = (self.began, Duration::ZERO);
+        for (sent, answered) in &self.writes {
+            // Answers may be noted out of order by a hair.
+            longest = longest.max(answered.saturating_duration_since(last));
+            last = last.max(*answered);
+            if *sent >= moment {
+                return longest;
+            }
+        }
+        longest.max(self.ended.saturating_duration_since(last))
     }
 }
 
@@ -183,4 +208,20 @@ async fn gap(clients: &[Client], path: &str, pid: u32) -> Result<Duration, Strin
         return Err(format!("cannot kill process {pid}"));
     }
     Ok(writers.first_after(Instant::now()).await? - killed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_counts_until_a_later_write_is_acknowledged() {
+        let began = Instant::now();
+        let at = |millis| began + Duration::from_millis(millis);
+        let writes = [(0, 5), (4, 12), (5, 40), (41, 45), (45, 145)].map(|(sent, answered)| (at(sent), at(answered)));
+        let stretch = Stretch { began, ended: at(150), writes: writes.to_vec() };
+        assert_eq!(stretch.longest_pause_until(at(10)), Duration::from_millis(28));
+        assert_eq!(stretch.longest_pause(), Duration::from_millis(100));
+        assert_eq!(Stretch { ended: at(400), ..stretch }.longest_pause(), Duration::from_millis(255));
+    }
 }

@@ -79,9 +79,12 @@ impl std::fmt::Display for Spread {
 pub struct Takeovers {
     way: Way,
     rounds: usize,
-    /// Without an acknowledged write.
+    /// Without an acknowledged write; at a hand-over the longest such time from the
+    /// order until a write is acknowledged that was sent when it was done.
     write: Spread,
-    /// The same just before, with a leader: what the machine does by itself.
+    /// The longest such time in the whole second that begins with that order.
+    second: Option<Spread>,
+    /// The same in the second before, with a leader: what the machine does by itself.
     calm: Spread,
     /// From the election until new work was done: a Pod bound, and a Pod made
     /// for a ReplicaSet.
@@ -92,10 +95,11 @@ pub struct Takeovers {
 
 impl std::fmt::Display for Takeovers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { way, rounds, write, calm, duties, failed } = self;
+        let Self { way, rounds, write, second, calm, duties, failed } = self;
         write!(f, "takeover       {way:?}, {rounds} rounds\n  next write   {write}\n  before       {calm}")?;
         write!(f, "\n  duties       {duties}")?;
-        let Some(failed) = failed else { return Ok(()) };
+        let (Some(second), Some(failed)) = (second, failed) else { return Ok(()) };
+        write!(f, "\n  that second  {second}")?;
         write!(f, "\n  failed       {} requests", failed.len())?;
         failed.iter().take(SHOWN).try_for_each(|failure| write!(f, "\n    {failure}"))
     }
@@ -108,6 +112,7 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
     let path = namespace(&Targets::of(&cluster)).await?;
     await_account(&cluster.client(), &path).await;
     let (mut writes, mut calm, mut duties, mut failed) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut seconds = Vec::new();
     for round in 0..rounds {
         let leader = cluster.leader().await;
         let masters = cluster.masters();
@@ -121,7 +126,7 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
         let mut writers = Writers::start(&writing, &path, WARM_UP).await?;
         let elected = Arc::new(OnceLock::new());
         let work = tokio::spawn(work(others[round % others.len()].clone(), path.clone(), Arc::clone(&elected)));
-        calm.push(writers.longest_pause(LOOKED_AT).await.0);
+        calm.push(writers.go_on(LOOKED_AT).await.longest_pause());
         failed.extend(writers.failures().into_iter().map(|failure| format!("before round {round}: {failure}")));
         let mut gone = Instant::now();
         match way {
@@ -134,13 +139,14 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
             }
             Way::Transfer => {
                 let anybody = json!({"to": null});
-                let asked = others[0].post("/barque/v1/cluster/leader", &anybody);
-                let (answer, (longest, _)) = tokio::join!(asked, writers.longest_pause(LOOKED_AT));
+                let asked = async { (others[0].post("/barque/v1/cluster/leader", &anybody).await, Instant::now()) };
+                let ((answer, done), stretch) = tokio::join!(asked, writers.go_on(LOOKED_AT));
                 let answer = answer.map_err(|error| error.to_string())?;
                 if answer.status != 200 {
                     return Err(answer.text());
                 }
-                writes.push(longest);
+                writes.push(stretch.longest_pause_until(done));
+                seconds.push(stretch.longest_pause());
                 failed.extend(writers.failures().into_iter().map(|failure| format!("round {round}: {failure}")));
             }
         }
@@ -174,8 +180,9 @@ pub async fn run(way: Way, rounds: usize) -> Result<Takeovers, String> {
         .await;
     }
     let failed = (way == Way::Transfer).then_some(failed);
+    let second = (way == Way::Transfer).then(|| Spread::new(&seconds));
     let [write, calm, duties] = [writes, calm, duties].map(|durations| Spread::new(&durations));
-    Ok(Takeovers { way, rounds, write, calm, duties, failed })
+    Ok(Takeovers { way, rounds, write, second, calm, duties, failed })
 }
 
 /// Waits until each master is answered by all others, and has caught up. That one
@@ -371,7 +378,8 @@ pub async fn calm(time: Duration, burners: Option<usize>) -> Result<Calm, String
             })
         })
         .collect();
-    let (longest, writes) = writers.longest_pause(time).await;
+    let stretch = writers.go_on(time).await;
+    let (longest, writes) = (stretch.longest_pause(), stretch.writes.len());
     stop.store(true, Ordering::Relaxed);
     for thread in threads {
         thread.join().map_err(|_| "a busy thread panicked")?;
