@@ -185,7 +185,7 @@ pub struct Bounds {
     pub append_entries: u64,
     /// Recent log entries kept in memory, in bytes.
     pub log_cache_bytes: usize,
-    /// A snapshot is made after so many entries.
+    /// A snapshot is made after so many entries, or up to a quarter earlier.
     pub snapshot_entries: u64,
     /// Entries kept behind a snapshot for lagging peers.
     pub keep_entries: u64,
@@ -217,6 +217,12 @@ impl Default for Bounds {
 }
 
 impl Bounds {
+    /// Entries between a member's snapshots. Members differ in that: a snapshot
+    /// takes processor and disk, and writes wait if a majority makes one at once.
+    fn snapshot_period(&self, id: MasterId) -> u64 {
+        self.snapshot_entries - self.snapshot_entries / 16 * (id.0 % 5)
+    }
+
     fn check(&self) -> Result<(), OpenError> {
         let Self { entries_in_flight, prompt_entries, .. } = self;
         if (1..=*entries_in_flight).contains(prompt_entries) {
@@ -282,7 +288,7 @@ impl Options {
             install_snapshot_timeout: millis(timings.install_snapshot),
             max_payload_entries: bounds.append_entries,
             replication_lag_threshold: bounds.snapshot_entries.saturating_mul(2),
-            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(bounds.snapshot_entries),
+            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(bounds.snapshot_period(self.id)),
             max_in_snapshot_log_to_keep: keep_entries,
             // A witness stands by its own rules.
             enable_elect: !self.witness,
@@ -307,6 +313,12 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn five_members_make_their_snapshots_at_different_times() {
+        let periods = [1, 2, 3, 4, 5].map(|id| Bounds::default().snapshot_period(MasterId(id)));
+        assert_eq!(periods, [9_375, 8_750, 8_125, 7_500, 10_000]);
+    }
 
     #[test]
     fn some_entries_but_not_more_than_all_are_prompt() {
