@@ -202,8 +202,9 @@ pub trait Controller: Send + Sync + 'static {
         self.watches()
     }
 
-    /// Whether all resources matter, whatever [`Controller::watches`] names:
-    /// also those that come into being while the controller runs.
+    /// Whether changes of all resources matter, also of those that come into
+    /// being while the controller runs. At the start and at a resync it is told of
+    /// the objects that [`Controller::watches`] names; of all if that is none.
     fn watches_everything(&self) -> bool {
         false
     }

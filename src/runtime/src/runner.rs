@@ -177,16 +177,17 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
     }
 }
 
-/// Storage names of the resources that matter to the controller now.
-fn watched(controller: &dyn Controller, snapshot: &Snapshot) -> Vec<Arc<str>> {
-    if controller.watches_everything() {
+/// Storage names of the resources whose objects the controller is told of when
+/// it starts.
+pub fn surveyed(controller: &dyn Controller, snapshot: &Snapshot) -> Vec<Arc<str>> {
+    if controller.watches_everything() && controller.watches().is_empty() {
         snapshot.resources()
     } else {
         controller.watches().iter().map(|name| Arc::from(*name)).collect()
     }
 }
 
-/// Those of them that have changed since a revision: many are woken by every
+/// The watched resources that have changed since a revision: many are woken by every
 /// write, and few resources have changed then.
 fn changed<'a>(controller: &dyn Controller, snapshot: &'a Snapshot, since: Revision) -> Vec<&'a str> {
     if controller.watches_everything() {
@@ -208,7 +209,7 @@ async fn enqueue_everything(controller: &dyn Controller, context: &DutyContext, 
     let picture = Picture::of(context.store.view());
     let mut keys: HashSet<_> = controller.always().into_iter().collect();
     let (mut asked, mut seen) = (0_usize, picture.revision());
-    for resource in watched(controller, &picture) {
+    for resource in surveyed(controller, &picture) {
         for record in picture.list(&resource, None) {
             let event = Event::new(EventKind::Added, Arc::clone(record), None);
             keys.extend(keys_of(controller, &event, &picture));

@@ -40,6 +40,12 @@ impl Meta {
         {
             return Self::of_metadata(&pod.metadata);
         }
+        // Most objects have none of it, which is seen sooner than they are parsed; a
+        // new leader looks at all.
+        let fields = ["\"deletionTimestamp\"", "\"finalizers\"", "\"ownerReferences\""];
+        if str::from_utf8(record.bytes()).is_ok_and(|text| !fields.iter().any(|field| text.contains(field))) {
+            return Self::default();
+        }
         serde_json::from_slice::<Envelope>(record.bytes()).map(|envelope| envelope.metadata).unwrap_or_default()
     }
 

@@ -15,7 +15,7 @@ use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
 use barque_api::typed::Decode;
 use barque_api::world::{Clock, Entropy, World, format_time};
 use barque_api::{Object, Reason};
-use barque_runtime::runner::carry_out;
+use barque_runtime::runner::{carry_out, surveyed};
 use barque_runtime::{
     Client, Controller, DeleteOptions, Event, EventKind, EventNote, Liveness, ObjectName, Picture, ReconcileContext,
     Record, Revision, Snapshot, Term, Write, WriteKind,
@@ -184,7 +184,7 @@ impl Cluster {
             .into_iter()
             .map(|controller| {
                 let mut queue: BTreeSet<ObjectName> = controller.always().into_iter().collect();
-                for resource in watched(controller.as_ref(), &picture) {
+                for resource in surveyed(controller.as_ref(), &picture) {
                     for record in picture.list(&resource, None) {
                         let event = Event::new(EventKind::Added, Arc::clone(record), None);
                         queue.extend(controller.keys(&event, &picture));
