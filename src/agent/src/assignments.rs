@@ -201,7 +201,11 @@ impl Views {
                 Some(_) if !needs_changed => continue,
                 Some((_, desired)) => Arc::clone(&desired.pod),
                 None => match typed::from_slice::<Pod>(&held.json) {
-                    Ok(pod) if pod.spec.is_some() => Arc::new(pod),
+                    Ok(mut pod) if pod.spec.is_some() => {
+                        // Nobody asks for them here, and decoded they are most of a Pod.
+                        pod.metadata.managed_fields = None;
+                        Arc::new(pod)
+                    }
                     Ok(_) => {
                         unreadable.push(Unreadable::new(key, held, "a Pod without a spec"));
                         continue;

@@ -22,8 +22,8 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 
 pub use alike::alike;
-pub(crate) use check::{kind_of, normalize_struct};
 pub use check::{Findings, check, normalize, normalize_whole, undecodable};
+pub(crate) use check::{kind_of, normalize_struct};
 pub use complete::{complete, is_whole};
 pub(crate) use decode::MAX_DUPLICATES;
 pub use decode::{Decoded, Limits, decode_json};
