@@ -30,7 +30,7 @@
   retry: true
   body: *claim
   status: 201
-  expect: {spec: {storageClassName: <absent>}}
+  expect: {spec: {storageClassName: node-local}}
 
 - do: POST /apis/networking.k8s.io/v1/ingressclasses
   body:
