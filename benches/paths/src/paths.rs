@@ -1,6 +1,6 @@
 //! The paths: requests as they come out of HTTP, through authorization,
 //! admission and the state machine, to the bytes that go back; and an entry's
-//! way through the log. One thread, no sockets, no disk.
+//! way through the log. One thread, no sockets, one file.
 
 use std::sync::Arc;
 
@@ -8,9 +8,10 @@ use barque_api::Object;
 use barque_api::world::World;
 use barque_apiserver::http::PeerUser;
 use barque_apiserver::{Api, Pipeline, PipelineOptions, RequestContext, User, reconcile_rbac};
-use barque_raft::Vault;
-use barque_raft::state::db::{Changes, Meta};
+use barque_raft::state::changes::Changes;
+use barque_raft::state::db::Meta;
 use barque_raft::types::Batch;
+use barque_raft::{KeyRing, Vault};
 use barque_store::{Draft, Key, Limits, MemoryStore, Op, Precondition, Replica, RequestId, Store, Term, Txn, codec};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
@@ -222,22 +223,22 @@ fn pod(number: usize) -> Value {
 }
 
 /// The way of transactions in entries: encoded by the leader, decoded and
-/// applied by a follower, put together for the database.
+/// applied by a follower, written as a file for the database.
 fn entries(txns: usize) -> Work {
     let all: Vec<Txn> = (0..txns).map(|number| creation("default", &format!("new-{number}"), number as u128)).collect();
     let batches: Vec<Vec<Txn>> = all.chunks(ENTRY_TXNS).map(<[Txn]>::to_vec).collect();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let vault = Vault::new(&KeyRing::parse(&KeyRing::new_line()).expect("a key"));
     Box::new(move |_| {
-        let mut replica = Replica::new(Limits::default());
+        let (mut replica, mut changes) = (Replica::new(Limits::default()), Changes::default());
         for txns in batches {
             let sent = codec::encode(&Batch::new(txns));
             let received: Batch = codec::decode(&sent).expect("it was just encoded");
-            let txns = received.txns().expect("they were just encoded");
-            let applied = replica.apply(Term(1), &txns);
-            let mut changes = Changes::new(Vault::default(), true);
-            changes.add(&applied);
-            drop(changes.finish(&Meta::default()));
+            let txns = received.take_txns().expect("they were just encoded");
+            changes.add(replica.apply(Term(1), &txns));
             replica.publish();
         }
+        changes.close(&replica, Meta::default()).write(file.path(), &vault).expect("written");
     })
 }
 

@@ -52,7 +52,7 @@ pub struct TooNew {
     pub reads: u32,
 }
 
-fn key() -> Key {
+pub(crate) fn key() -> Key {
     Key::new(FEATURES, "", LEVEL)
 }
 

@@ -192,7 +192,8 @@ pub struct Bounds {
     /// Below so much free space, in bytes, only deletes are accepted. Small
     /// file systems get an eighth of their size instead.
     pub disk_reserve_bytes: u64,
-    /// Memory for writes in each database, in bytes.
+    /// Memory for writes in the log's database, in bytes. That of the state is
+    /// written whenever twice as much has been applied, and for each snapshot.
     pub write_buffer_bytes: usize,
 }
 

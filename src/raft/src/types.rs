@@ -7,6 +7,7 @@ use std::sync::Arc;
 use barque_store::codec::{self, CodecError};
 use barque_store::{Op, Txn, TxnOutcome};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::features::{COMPRESSED_ENTRIES, FIRST_LEVEL};
@@ -168,7 +169,9 @@ pub(crate) fn size_of(txn: &Txn) -> usize {
 #[derive(Clone)]
 pub struct Batch {
     encoded: Bytes,
-    decoded: Option<Arc<Vec<Txn>>>,
+    /// For the proposer's `apply`, which takes them out of all copies: the log's
+    /// cache counts only what is encoded, and that may be compressed.
+    decoded: Option<Arc<Mutex<Option<Vec<Txn>>>>>,
 }
 
 impl Batch {
@@ -183,18 +186,16 @@ impl Batch {
     pub fn at_level(txns: Vec<Txn>, level: u32) -> Self {
         let encoded = codec::encode_sized(&txns, txns.iter().map(size_of).sum());
         let encoded = if level >= COMPRESSED_ENTRIES { codec::compress(encoded) } else { encoded };
-        Self { encoded: encoded.into(), decoded: Some(Arc::new(txns)) }
+        Self { encoded: encoded.into(), decoded: Some(Arc::new(Mutex::new(Some(txns)))) }
     }
 
-    /// The transactions.
+    /// The transactions; from the second time on they are decoded.
     ///
     /// # Errors
     /// When they were encoded by a newer version, or are damaged.
-    pub fn txns(&self) -> Result<Arc<Vec<Txn>>, CodecError> {
-        match &self.decoded {
-            Some(txns) => Ok(Arc::clone(txns)),
-            None => Ok(Arc::new(codec::decode(&self.encoded)?)),
-        }
+    pub fn take_txns(&self) -> Result<Vec<Txn>, CodecError> {
+        let at_hand = self.decoded.as_ref().and_then(|decoded| decoded.lock().take());
+        at_hand.map_or_else(|| codec::decode(&self.encoded), Ok)
     }
 
     /// Length of the encoding, in bytes.
@@ -260,6 +261,20 @@ mod tests {
         let expected = size_of(&txn);
         let taken = Batch::new(vec![txn]).len();
         assert!((taken..taken * 5 / 4).contains(&expected), "{taken} bytes, {expected} were expected");
+    }
+
+    /// Keeps out a log cache that holds many times the bytes that it counts.
+    #[test]
+    fn no_copy_of_an_entry_keeps_transactions_that_were_applied() {
+        let key = Key::new("configmaps", "default", "a");
+        let name = Arc::clone(&key.object.name);
+        let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: vec![], ops: vec![Op::Delete(key)] };
+        let batch = Batch::new(vec![txn]);
+        let cached = batch.clone();
+        let applied = batch.take_txns().expect("at hand");
+        assert_eq!(cached.take_txns().expect("decoded"), applied);
+        drop(applied);
+        assert_eq!(Arc::strong_count(&name), 1);
     }
 
     #[test]

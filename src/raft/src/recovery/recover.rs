@@ -226,7 +226,7 @@ fn read(options: &Options) -> Result<Survivor, RecoveryError> {
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(batch) => {
-                let txns = batch.txns().map_err(|error| OpenError::damaged(&paths.database, error.to_string()))?;
+                let txns = batch.take_txns().map_err(|error| OpenError::damaged(&paths.database, error.to_string()))?;
                 replica.apply(Term(term_of(&id)), &txns);
                 changes = describe(&txns);
             }

@@ -1,7 +1,7 @@
-//! The state's database. One batch holds everything that applying some
-//! entries changed, with the index of the last one: after a crash the
-//! database is the state at some earlier index, and the log leads on from
-//! there. It therefore needs no log of its own and no syncs; it is flushed
+//! The state's database. It grows by whole files, each with everything that
+//! applying some entries changed and with the index of the last one: after a
+//! crash the database is the state at some earlier index, and the log leads on
+//! from there. It therefore needs no log of its own; it is brought up to date
 //! before a snapshot counts as durable and before the Raft log is purged.
 
 use std::collections::HashMap;
@@ -9,10 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use barque_faults::Bug;
-use barque_store::{Applied, Event, EventKind, Key, Record, Remembered, Restored, Revision};
+use barque_store::{Event, EventKind, Key, Record, Remembered, Restored, Revision};
 use rocksdb::{
-    BlockBasedOptions, DB, DBCompressionType, FlushOptions, IteratorMode, MemtableFactory, Options, WriteBatch,
-    WriteOptions,
+    BlockBasedOptions, DB, DBCompressionType, FlushOptions, IngestExternalFileOptions, IteratorMode, MemtableFactory,
+    Options, WriteBatch, WriteOptions,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,16 +25,13 @@ use crate::state::digest::Digest;
 use crate::types::{LogId, Membership};
 use crate::vault::Vault;
 
-const META_KEY: &[u8] = b"meta";
+pub(super) const META_KEY: &[u8] = b"meta";
 const OBJECT_PREFIX: u8 = b'o';
-const HISTORY_PREFIX: u8 = b'h';
-const REMEMBERED_PREFIX: u8 = b'r';
+pub(super) const HISTORY_PREFIX: u8 = b'h';
+pub(super) const REMEMBERED_PREFIX: u8 = b'r';
 const FLOOR_PREFIX: u8 = b'f';
 /// Bytes of values that are encrypted anew in one write.
 const RENEW_BYTES: usize = 4 << 20;
-/// Room for most batches, so that they need not grow: for more than a dozen new
-/// objects of 1 KiB, and what is written beside them.
-const USUAL_BATCH_BYTES: usize = 32 << 10;
 /// Size of the blocks in files. They are read one after the other, when the
 /// database is opened: large ones have less around them.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -61,7 +58,7 @@ pub struct Meta {
 /// object before its next change, or as the live object. That halves what a
 /// new object writes; see [`Successors`].
 #[derive(Serialize, Deserialize)]
-enum HistoryRow {
+pub(super) enum HistoryRow {
     Added(Arc<Record>, Option<Arc<Record>>),
     Modified(Arc<Record>, Option<Arc<Record>>),
     Deleted(Arc<Record>, Option<Arc<Record>>),
@@ -71,7 +68,7 @@ enum HistoryRow {
 }
 
 impl HistoryRow {
-    fn of(event: &Event, lean: bool) -> Self {
+    pub fn of(event: &Event, lean: bool) -> Self {
         let record = || Arc::clone(&event.record);
         match (event.kind, &event.previous) {
             (EventKind::Added, None) if lean => Self::LeanAdded(event.record.key().clone()),
@@ -125,7 +122,7 @@ impl Successors<'_> {
     }
 }
 
-fn object_key(key: &Key) -> Vec<u8> {
+pub(super) fn object_key(key: &Key) -> Vec<u8> {
     let parts = [&key.resource, &key.object.namespace, &key.object.name];
     let mut out = Vec::with_capacity(3 + parts.iter().map(|p| p.len()).sum::<usize>());
     out.push(OBJECT_PREFIX);
@@ -137,73 +134,16 @@ fn object_key(key: &Key) -> Vec<u8> {
     out
 }
 
-fn number_key(prefix: u8, number: u64) -> [u8; 9] {
+pub(super) fn number_key(prefix: u8, number: u64) -> [u8; 9] {
     let mut key = [prefix; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
-fn floor_key(resource: &str) -> Vec<u8> {
+pub(super) fn floor_key(resource: &str) -> Vec<u8> {
     let mut key = vec![FLOOR_PREFIX];
     key.extend_from_slice(resource.as_bytes());
     key
-}
-
-/// Changes to be written together.
-pub struct Changes {
-    vault: Vault,
-    batch: WriteBatch,
-    floors: HashMap<Arc<str>, Revision>,
-    lean: bool,
-}
-
-impl Changes {
-    /// No changes yet. Lean ones can be read from `features::LEAN_HISTORY` on.
-    pub fn new(vault: Vault, lean: bool) -> Self {
-        Self { vault, batch: WriteBatch::with_capacity_bytes(USUAL_BATCH_BYTES), floors: HashMap::new(), lean }
-    }
-
-    /// Adds what one entry changed.
-    pub fn add(&mut self, applied: &Applied) {
-        for event in &applied.events {
-            let record = &event.record;
-            let key = object_key(record.key());
-            if event.kind == EventKind::Deleted {
-                self.batch.delete(&key);
-            } else {
-                self.batch.put(&key, self.vault.seal(&key, record));
-            }
-            let key = number_key(HISTORY_PREFIX, event.revision().0);
-            self.batch.put(key, self.vault.seal(&key, &HistoryRow::of(event, self.lean)));
-        }
-        for event in &applied.dropped_events {
-            self.batch.delete(number_key(HISTORY_PREFIX, event.revision().0));
-            let floor = self.floors.entry(Arc::clone(&event.record.key().resource)).or_default();
-            *floor = (*floor).max(event.revision());
-        }
-        for remembered in &applied.remembered {
-            let key = number_key(REMEMBERED_PREFIX, remembered.sequence);
-            self.batch.put(key, self.vault.seal(&key, remembered));
-        }
-        for sequence in &applied.forgotten {
-            self.batch.delete(number_key(REMEMBERED_PREFIX, *sequence));
-        }
-    }
-
-    /// Bytes gathered so far.
-    pub fn bytes(&self) -> usize {
-        self.batch.size_in_bytes()
-    }
-
-    /// The batch, with what it leads to.
-    pub fn finish(mut self, meta: &Meta) -> WriteBatch {
-        for (resource, floor) in &self.floors {
-            let key = floor_key(resource);
-            self.batch.put(&key, seal(&key, floor));
-        }
-        self.batch.put(META_KEY, seal(META_KEY, meta));
-        self.batch
-    }
 }
 
 /// The rows of a state that is written from scratch.
@@ -247,8 +187,22 @@ impl Rows {
     }
 }
 
-fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
+/// How the database's files look.
+pub(super) fn file_options(vault: &Vault) -> Options {
     let mut options = Options::default();
+    // What is encrypted does not get smaller.
+    let compression = if vault.encrypts() { DBCompressionType::None } else { DBCompressionType::Lz4 };
+    options.set_compression_type(compression);
+    let mut table = BlockBasedOptions::default();
+    table.set_block_size(BLOCK_BYTES);
+    // No block is read twice.
+    table.disable_cache();
+    options.set_block_based_table_factory(&table);
+    options
+}
+
+fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
+    let mut options = file_options(vault);
     options.create_if_missing(true);
     options.set_paranoid_checks(true);
     options.set_write_buffer_size(write_buffer_bytes);
@@ -256,19 +210,13 @@ fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
     options.set_max_background_jobs(2);
     options.set_keep_log_file_num(2);
     options.set_max_open_files(256);
-    // What is encrypted does not get smaller.
-    let compression = if vault.encrypts() { DBCompressionType::None } else { DBCompressionType::Lz4 };
-    options.set_compression_type(compression);
-    let mut table = BlockBasedOptions::default();
-    table.set_block_size(BLOCK_BYTES);
-    options.set_block_based_table_factory(&table);
     // What is written is read again only when the database is opened or copied:
     // it is sorted when it goes to disk, and not as it comes.
     options.set_memtable_factory(MemtableFactory::Vector);
     options.set_allow_concurrent_memtable_write(false);
     // For the same reason many files may lie beside each other before they are
     // written once more, as one.
-    options.set_level_zero_file_num_compaction_trigger(16);
+    options.set_level_zero_file_num_compaction_trigger(8);
     options.set_level_zero_slowdown_writes_trigger(40);
     options.set_level_zero_stop_writes_trigger(64);
     options
@@ -297,6 +245,14 @@ pub(crate) fn read_resting_meta(path: &Path) -> Result<Meta, OpenError> {
         DB::open_for_read_only(&Options::default(), path, false).map_err(|error| OpenError::database(path, error))?;
     let stored = db.get(META_KEY).map_err(|error| OpenError::database(path, error))?;
     stored.map_or_else(|| Ok(Meta::default()), |stored| value(path, META_KEY, &stored))
+}
+
+/// Makes a file of rows a part of the database: all of them or none, durably.
+/// The file is moved.
+pub fn ingest(db: &DB, file: &Path) -> Result<(), rocksdb::Error> {
+    let mut options = IngestExternalFileOptions::default();
+    options.set_move_files(true);
+    db.ingest_external_file_opts(&options, vec![file])
 }
 
 /// Writes a batch. It is in memory then, and on disk after [`flush`].
@@ -407,67 +363,15 @@ pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<(Meta, Restored), Ope
 mod tests {
     use barque_api::Object;
     use barque_store::{Draft, Limits, Op, Replica, RequestId, Term, Txn};
-    use proptest::prelude::*;
     use serde_json::json;
 
     use super::*;
 
-    fn txn(number: usize, name: u8, put: bool) -> Txn {
-        let key = Key::new(if name > 3 { "pods" } else { "configmaps" }, "default", format!("n{name}"));
+    fn txn(number: usize) -> Txn {
+        let key = Key::new("configmaps", "default", "a");
         let object = Object::from_value(json!({"metadata": {"uid": "u"}, "data": number})).expect("an object");
-        let op = if put { Op::Put(key, Draft::encode(&object)) } else { Op::Delete(key) };
+        let op = Op::Put(key, Draft::encode(&object));
         Txn { request_id: RequestId(number as u128), actor_term: None, preconditions: vec![], ops: vec![op] }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(24))]
-        #[test]
-        fn the_history_is_read_as_it_was_whatever_was_left_out(
-            steps in prop::collection::vec((0u8..6, any::<bool>(), any::<bool>()), 1..60)
-        ) {
-            let dir = tempfile::tempdir().expect("a directory");
-            let db = open(dir.path(), 1 << 20, &Vault::default()).expect("opened");
-            let limits = Limits { history_events_per_resource: 7, ..Limits::default() };
-            let mut replica = Replica::new(limits);
-            let (mut digest, mut kept) = (Digest::default(), Vec::new());
-            for (number, (name, put, lean)) in steps.into_iter().enumerate() {
-                let applied = replica.apply(Term(1), &[txn(number, name, put)]);
-                for event in &applied.events {
-                    digest.change(event);
-                    kept.push(Arc::clone(event));
-                }
-                kept.retain(|event| !applied.dropped_events.iter().any(|gone| gone.revision() == event.revision()));
-                let mut changes = Changes::new(Vault::default(), lean);
-                changes.add(&applied);
-                let meta = Meta { revision: replica.state().revision(), digest, ..Meta::default() };
-                write(&db, changes.finish(&meta)).expect("written");
-            }
-            let (_, restored) = load(&db, dir.path(), &Vault::default()).expect("loaded");
-            let mut history = restored.history;
-            history.sort_by_key(|event| event.revision());
-            prop_assert_eq!(history.len(), kept.len());
-            for (read, event) in history.iter().zip(&kept) {
-                prop_assert_eq!((read.kind, &read.record, &read.previous), (event.kind, &event.record, &event.previous));
-            }
-        }
-    }
-
-    /// Keeps the content of a new object from being written twice.
-    #[test]
-    fn a_new_object_is_written_once() {
-        let value = "x".repeat(1024);
-        let object = Object::from_value(json!({"metadata": {"name": "a"}, "data": value})).expect("an object");
-        let op = Op::Put(Key::new("configmaps", "default", "a"), Draft::encode(&object));
-        let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: vec![], ops: vec![op] };
-        let applied = Replica::new(Limits::default()).apply(Term(1), &[txn]);
-        let bytes = |lean| {
-            let mut changes = Changes::new(Vault::default(), lean);
-            changes.add(&applied);
-            changes.bytes()
-        };
-        let (whole, lean) = (bytes(false), bytes(true));
-        println!("a new object of 1 KiB writes {lean} bytes, {whole} with the whole history");
-        assert!(lean < 1024 + 512 && whole > 2048, "{lean} {whole}");
     }
 
     #[test]
@@ -479,8 +383,8 @@ mod tests {
             previous: Option<Arc<Record>>,
         }
         let mut replica = Replica::new(Limits::default());
-        replica.apply(Term(1), &[txn(1, 1, true)]);
-        let event = replica.apply(Term(1), &[txn(2, 1, true)]).events.remove(0);
+        replica.apply(Term(1), &[txn(1)]);
+        let event = replica.apply(Term(1), &[txn(2)]).events.remove(0);
         let row = First { kind: event.kind, record: Arc::clone(&event.record), previous: event.previous.clone() };
         let row: HistoryRow = envelope::open(b"k", &seal(b"k", &row)).expect("read");
         assert!(

@@ -2,6 +2,7 @@
 //! in a database, checkpoints of that as snapshots.
 
 pub(crate) mod awaited;
+pub mod changes;
 pub mod db;
 pub mod digest;
 pub mod snapshot;
@@ -21,17 +22,18 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{DB, WriteBatch};
+use rocksdb::DB;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, trace, warn};
 
 use crate::disk::DiskGuard;
 use crate::error::{OpenError, io_error};
-use crate::features::{self, LEAN_HISTORY};
-use crate::log::flusher::is_no_space;
+use crate::features;
 use crate::state::awaited::Awaited;
-use crate::state::db::{Changes, Meta};
+use crate::state::changes::{Changes, Increment};
+use crate::state::db::{Meta, Rows};
 use crate::state::digest::Digest;
 use crate::state::snapshot::SnapshotDir;
 use crate::types::{Entry, LogId, Membership, Reply, SnapshotMeta, TypeConfig, term_of};
@@ -39,10 +41,11 @@ use crate::vault::Vault;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 
-/// Changes written in one batch, in bytes.
+/// Bytes and entries that are applied before they are made visible.
 const BATCH_BYTES: usize = 4 << 20;
-/// Entries applied before they are made visible.
 const BATCH_ENTRIES: usize = 1024;
+/// An increment stands for so many times `write_buffer_bytes` of the log.
+const BUFFERS_IN_INCREMENT: usize = 2;
 /// The digest is remembered at log indexes divisible by this.
 const DIGEST_INTERVAL: u64 = 64;
 /// Digests remembered.
@@ -91,6 +94,10 @@ struct Database {
 /// What others may know of the state machine.
 pub struct StateShared {
     database: Database,
+    /// What is to go into the database, the oldest first.
+    unwritten: Mutex<VecDeque<Arc<Increment>>>,
+    /// Held by whoever changes the database.
+    writing: Mutex<()>,
     snapshots: PathBuf,
     current: Mutex<Option<Snapshot>>,
     applied: watch::Sender<AppliedPoint>,
@@ -151,32 +158,48 @@ impl StateShared {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    async fn write(&self, batch: WriteBatch) -> io::Result<()> {
-        let data = batch.data().to_vec();
-        let mut batch = Some(batch);
+    /// Brings the database up to date with all increments. One that fails stays
+    /// the next.
+    fn write(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
         loop {
-            let attempt = batch.take().unwrap_or_else(|| WriteBatch::from_data(&data));
-            let result = match &*self.database.db.read() {
-                // Only memory is written, so this does not wait.
-                Some(db) => db::write(db, attempt),
-                None => return Err(io::Error::other("the state is closed")),
-            };
-            match result {
-                Ok(()) => return Ok(()),
-                Err(error) if is_no_space(&error) && !self.stopping.load(Ordering::Relaxed) => {
-                    // RocksDB resumes by itself when there is room.
+            let Some(increment) = self.unwritten.lock().front().cloned() else { return Ok(()) };
+            barque_faults::check(Place::ApplyWrite)?;
+            let database = self.database.db.read();
+            let db = database.as_ref().ok_or_else(|| io::Error::other("the state is closed"))?;
+            let file = self.new_snapshot_path("increment");
+            let written = increment.write(&file, &self.vault).and_then(|()| db::ingest(db, &file));
+            if let Err(error) = written {
+                // It may not have come into being; the next start removes it, too.
+                let _ = fs::remove_file(&file);
+                return Err(io_error(error));
+            }
+            barque_faults::reach(Place::ApplyWritten);
+            self.unwritten.lock().pop_front();
+        }
+    }
+
+    /// Does some work with the disk on a thread that may wait, and again until
+    /// there is room for it: a replica does not end for want of space.
+    async fn with_room<T: Send + 'static>(self: Arc<Self>, work: fn(&Self) -> io::Result<T>) -> io::Result<T> {
+        loop {
+            let shared = Arc::clone(&self);
+            let done = tokio::task::spawn_blocking(move || work(&shared)).await;
+            match done.map_err(|error| io::Error::other(error.to_string())).flatten() {
+                Err(error) if is_out_of_space(&error) && !self.stopping.load(Ordering::Relaxed) => {
                     warn!(%error, "no space for the state: waiting");
                     self.disk.write_failed();
                     tokio::time::sleep(FULL_RETRY).await;
                 }
-                Err(error) => return Err(io_error(error)),
+                done => return done,
             }
         }
     }
 
-    /// Makes a snapshot of the state as it is.
+    /// Makes a snapshot of the state as of the last increment.
     fn build(&self) -> io::Result<Snapshot> {
         barque_faults::check(Place::SnapshotBuild)?;
+        self.write()?;
         let path = self.new_snapshot_path("built");
         let (meta, dir) = match &*self.database.db.read() {
             Some(db) => snapshot::build(db, path).map_err(io_error)?,
@@ -201,11 +224,12 @@ impl StateShared {
             let meta = db::read_checkpoint_meta(dir.path()).map_err(io_error)?;
             let db = db::open(&new, self.write_buffer_bytes, &self.vault).map_err(io_error)?;
             let meta = Meta { revision: Revision::default(), digest: Digest::default(), ..meta };
-            let batch = Changes::new(self.vault.clone(), false).finish(&meta);
+            let batch = Rows::new(self.vault.clone()).finish(&meta);
             db::write(&db, batch).and_then(|()| db::flush(&db)).map_err(io_error)?;
         } else {
             snapshot::materialize(dir.path(), &new)?;
         }
+        let _writing = self.writing.lock();
         let mut slot = self.database.db.write();
         // Look before leaping: a snapshot that cannot be read replaces nothing.
         let db = db::open(&new, self.write_buffer_bytes, &self.vault).map_err(io_error)?;
@@ -214,6 +238,7 @@ impl StateShared {
         db::renew(&db, &new, &self.vault).map_err(io_error)?;
         drop(db);
         *slot = None;
+        self.unwritten.lock().clear();
         let old = path.with_extension("old");
         remove(&old)?;
         fs::rename(path, &old)?;
@@ -280,6 +305,15 @@ pub(crate) fn settle(path: &Path) -> Result<(), OpenError> {
 pub struct StateMachine {
     replica: Replica,
     meta: Meta,
+    /// What has been applied since the last increment.
+    changes: Changes,
+    /// Whether anything has been applied since then.
+    is_ahead: bool,
+    /// Whether it is in the middle of some entries or of a snapshot. If it stops
+    /// there, memory is not the state at any log index, and must not be written.
+    is_torn: bool,
+    /// Writes increments behind the back of `apply`.
+    writer: Option<JoinHandle<io::Result<()>>>,
     shared: Arc<StateShared>,
 }
 
@@ -310,6 +344,8 @@ impl StateMachine {
         db::renew(&db, &path, &vault)?;
         let shared = Arc::new(StateShared {
             database: Database { db: RwLock::new(Some(db)), path },
+            unwritten: Mutex::default(),
+            writing: Mutex::default(),
             snapshots,
             current: Mutex::new(None),
             applied: watch::Sender::new(AppliedPoint::of(meta.applied.as_ref())),
@@ -325,7 +361,8 @@ impl StateMachine {
             hollow,
             reads,
         });
-        Ok(Self { replica, meta, shared })
+        let changes = Changes::since(meta.revision);
+        Ok(Self { replica, meta, changes, is_ahead: false, is_torn: false, writer: None, shared })
     }
 
     /// What others may know.
@@ -338,34 +375,53 @@ impl StateMachine {
         Arc::clone(self.replica.view())
     }
 
-    /// No changes yet, in the form that the group is at: snapshots go from one
-    /// member to another.
-    fn changes(&self) -> Changes {
-        let lean = features::feature_level(self.replica.state()) >= LEAN_HISTORY;
-        Changes::new(self.shared.vault.clone(), lean)
+    /// Hands what has been applied to whoever writes the database next.
+    fn close_increment(&mut self) {
+        if !self.is_torn && std::mem::take(&mut self.is_ahead) {
+            let increment = self.changes.close(&self.replica, self.meta.clone());
+            self.shared.unwritten.lock().push_back(Arc::new(increment));
+        }
     }
 
-    fn apply_entry(&mut self, entry: &Entry, changes: &mut Changes, answers: &mut Answers) -> io::Result<Reply> {
+    /// Has the database written when it lacks enough. A disk that has not even
+    /// taken the last increment by then holds `apply` up: memory stays bounded.
+    async fn write_behind(&mut self) -> io::Result<()> {
+        let is_due = self.changes.bytes() >= self.shared.write_buffer_bytes * BUFFERS_IN_INCREMENT;
+        if let Some(writer) = self.writer.take_if(|writer| is_due || writer.is_finished()) {
+            writer.await.map_err(|error| io::Error::other(error.to_string())).flatten()?;
+        }
+        if is_due {
+            self.close_increment();
+            self.writer = Some(tokio::spawn(Arc::clone(&self.shared).with_room(StateShared::write)));
+        }
+        Ok(())
+    }
+
+    fn apply_entry(&mut self, entry: &Entry, answers: &mut Answers) -> io::Result<Reply> {
+        (self.is_ahead, self.is_torn) = (true, true);
         barque_faults::check(Place::ApplyEntry)?;
         let id = entry.log_id();
         let reply = match &entry.payload {
             EntryPayload::Blank => Reply::default(),
             EntryPayload::Normal(_) if self.shared.hollow => Reply::default(),
             EntryPayload::Normal(batch) => {
-                let txns = batch.txns().map_err(io_error)?;
-                let applied = self.replica.apply(Term(term_of(&id)), &txns);
+                let txns = batch.take_txns().map_err(io_error)?;
+                let mut applied = self.replica.apply(Term(term_of(&id)), &txns);
                 if applied.events.iter().any(|event| features::is_level(event.record.key())) {
                     features::check(self.replica.state(), self.shared.reads).map_err(io_error)?;
                 }
                 for event in &applied.events {
                     self.meta.digest.change(event);
                 }
-                changes.add(&applied);
                 for (txn, outcome) in txns.iter().zip(&applied.outcomes) {
                     let caller = self.shared.awaited.take(txn.request_id);
                     answers.callers.extend(caller.map(|caller| (caller, outcome.clone())));
                 }
-                Reply { outcomes: applied.outcomes }
+                let outcomes = std::mem::take(&mut applied.outcomes);
+                if !barque_faults::rarely(Bug::SplitBatch) {
+                    self.changes.add(applied);
+                }
+                Reply { outcomes }
             }
             EntryPayload::Membership(membership) => {
                 self.meta.membership = Membership::new(Some(id), membership.clone());
@@ -391,19 +447,16 @@ impl StateMachine {
         Ok(reply)
     }
 
-    async fn commit(&mut self, changes: Changes, answers: Answers) -> io::Result<()> {
-        barque_faults::check(Place::ApplyWrite)?;
-        let changes = if barque_faults::rarely(Bug::SplitBatch) { self.changes() } else { changes };
-        self.shared.write(changes.finish(&self.meta)).await?;
-        barque_faults::reach(Place::ApplyWritten);
+    async fn commit(&mut self, answers: Answers) -> io::Result<()> {
         self.replica.publish();
+        self.is_torn = false;
         barque_faults::reach(Place::ApplyPublished);
         self.shared.advance(&self.meta, answers.callers);
         // Last: they look at how far the state is, and need not wait for it then.
         for (responder, reply) in answers.responders {
             responder.send(reply);
         }
-        Ok(())
+        self.write_behind().await
     }
 }
 
@@ -421,11 +474,12 @@ struct Answers {
 
 impl Drop for StateMachine {
     fn drop(&mut self) {
+        // Saves replaying the log; a crash does without.
+        self.close_increment();
+        if let Err(error) = self.shared.write() {
+            warn!(%error, "cannot write the state");
+        }
         if let Some(db) = self.shared.database.db.write().take() {
-            // Saves replaying the log; a crash does without.
-            if let Err(error) = db::flush(&db) {
-                warn!(%error, "cannot flush the state");
-            }
             db.cancel_all_background_work(true);
         }
         self.shared.closed.cancel();
@@ -444,24 +498,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut changes = self.changes();
         let mut answers = Answers::default();
-        let mut applied = 0;
+        let (mut applied, mut before) = (0, self.changes.bytes());
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let reply = self.apply_entry(&entry, &mut changes, &mut answers)?;
+            let reply = self.apply_entry(&entry, &mut answers)?;
             applied += 1;
             if let Some(responder) = responder {
                 answers.responders.push((responder, reply));
             }
-            if applied >= BATCH_ENTRIES || changes.bytes() >= BATCH_BYTES {
-                let full = std::mem::replace(&mut changes, self.changes());
-                self.commit(full, std::mem::take(&mut answers)).await?;
-                applied = 0;
+            if applied >= BATCH_ENTRIES || self.changes.bytes() - before >= BATCH_BYTES {
+                self.commit(std::mem::take(&mut answers)).await?;
+                (applied, before) = (0, self.changes.bytes());
             }
         }
         if applied > 0 {
-            self.commit(changes, answers).await?;
+            self.commit(answers).await?;
         }
         Ok(())
     }
@@ -475,10 +527,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.close_increment();
         SnapshotBuilder { shared: Arc::clone(&self.shared) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotDir) -> Result<(), io::Error> {
+        // Whatever becomes of this, the notes may not fit the database any more.
+        self.is_torn = true;
         let shared = Arc::clone(&self.shared);
         let dir = snapshot.clone();
         let hollow = shared.hollow;
@@ -499,6 +554,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         info!(applied = ?inside.applied, revision = %inside.revision, "installed a snapshot");
         self.meta = inside;
         self.replica.restore(restored);
+        self.changes = Changes::since(self.meta.revision);
+        (self.is_ahead, self.is_torn) = (false, false);
         self.shared.digests.lock().clear();
         if !hollow {
             *self.shared.current.lock() = Some(Snapshot { meta: meta.clone(), snapshot });
@@ -523,19 +580,6 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        loop {
-            let shared = Arc::clone(&self.shared);
-            let built = tokio::task::spawn_blocking(move || shared.build()).await;
-            let built = built.map_err(|error| io::Error::other(error.to_string())).flatten();
-            match built {
-                // A replica does not end for want of space.
-                Err(error) if is_out_of_space(&error) && !self.shared.stopping.load(Ordering::Relaxed) => {
-                    warn!(%error, "no space for a snapshot: waiting");
-                    self.shared.disk.write_failed();
-                    tokio::time::sleep(FULL_RETRY).await;
-                }
-                built => return built,
-            }
-        }
+        Arc::clone(&self.shared).with_room(StateShared::build).await
     }
 }

@@ -1,0 +1,273 @@
+//! What the state's database lacks. Applying an entry only takes notes here;
+//! many entries later they become one sorted file, on another thread. An
+//! object that changed ten times meanwhile is written once, and an event that
+//! has left the history again is never written. Until then the log has it all.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+
+use barque_store::{Applied, Event, Key, Remembered, Replica, Revision, Snapshot};
+use rocksdb::SstFileWriter;
+
+use crate::envelope::seal;
+use crate::features::{LEAN_HISTORY, feature_level};
+use crate::state::db::{
+    self, HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, floor_key, number_key, object_key,
+};
+use crate::vault::Vault;
+
+/// What a transaction counts for besides its objects, in bytes.
+const TXN_BYTES: usize = 128;
+
+/// Notes on what was applied. They hold no objects: former versions may have
+/// been decoded, which takes many times their bytes.
+#[derive(Default)]
+pub struct Changes {
+    /// The revision at which they begin.
+    since: Revision,
+    /// Objects that changed, some of them several times.
+    keys: Vec<Key>,
+    /// Events of before that have left the history.
+    dropped: Vec<Revision>,
+    floors: BTreeMap<Arc<str>, Revision>,
+    remembered: VecDeque<Remembered>,
+    /// Answers of before that are forgotten, the oldest first.
+    forgotten: Vec<u64>,
+    bytes: usize,
+}
+
+impl Changes {
+    /// None yet, for a database that has everything up to a revision.
+    pub fn since(revision: Revision) -> Self {
+        Self { since: revision, ..Self::default() }
+    }
+
+    /// Takes note of what one entry changed.
+    pub fn add(&mut self, applied: Applied) {
+        for event in &applied.events {
+            self.keys.push(event.record.key().clone());
+            self.bytes += event.record.bytes().len();
+        }
+        for event in &applied.dropped_events {
+            self.floors.insert(Arc::clone(&event.record.key().resource), event.revision());
+            if event.revision() <= self.since {
+                self.dropped.push(event.revision());
+            }
+        }
+        self.bytes += applied.remembered.len() * TXN_BYTES;
+        self.remembered.extend(applied.remembered);
+        for sequence in applied.forgotten {
+            if self.remembered.pop_front_if(|oldest| oldest.sequence == sequence).is_none() {
+                self.forgotten.push(sequence);
+            }
+        }
+    }
+
+    /// About how many bytes of the log they stand for.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Ends these notes and begins new ones. The replica has published all that
+    /// it has applied, and `meta` says how far that is.
+    pub fn close(&mut self, replica: &Replica, meta: Meta) -> Increment {
+        let (state, view) = (replica.state().clone(), replica.view());
+        let changes = std::mem::replace(self, Self::since(state.revision()));
+        let mut history = Vec::new();
+        for resource in state.changed_since(changes.since) {
+            let kept = view.changes(resource, changes.since.max(view.floor(resource)), usize::MAX);
+            history.extend(kept.expect("what is above the floor and published can be told").0);
+        }
+        Increment { changes, state, history, meta }
+    }
+}
+
+/// Everything that leads the database from one log index to a later one.
+pub struct Increment {
+    changes: Changes,
+    state: Snapshot,
+    /// The new events that are still in the history.
+    history: Vec<Arc<Event>>,
+    meta: Meta,
+}
+
+impl Increment {
+    /// Writes it as a synced file for [`db::ingest`], which needs the rows in
+    /// the order of their keys.
+    pub fn write(&self, path: &Path, vault: &Vault) -> Result<(), rocksdb::Error> {
+        let options = db::file_options(vault);
+        let mut file = SstFileWriter::create(&options);
+        file.open(path)?;
+        for (resource, floor) in &self.changes.floors {
+            let key = floor_key(resource);
+            file.put(&key, seal(&key, floor))?;
+        }
+        self.write_history(&mut file, vault)?;
+        file.put(META_KEY, seal(META_KEY, &self.meta))?;
+        self.write_objects(&mut file, vault)?;
+        for sequence in &self.changes.forgotten {
+            file.delete(number_key(REMEMBERED_PREFIX, *sequence))?;
+        }
+        for remembered in &self.changes.remembered {
+            let key = number_key(REMEMBERED_PREFIX, remembered.sequence);
+            file.put(key, vault.seal(&key, remembered))?;
+        }
+        file.finish()
+    }
+
+    fn write_history(&self, file: &mut SstFileWriter<'_>, vault: &Vault) -> Result<(), rocksdb::Error> {
+        let mut dropped = self.changes.dropped.clone();
+        dropped.sort_unstable();
+        for revision in dropped {
+            file.delete(number_key(HISTORY_PREFIX, revision.0))?;
+        }
+        // In the form that the group is at: snapshots go from one member to another.
+        let lean = feature_level(&self.state) >= LEAN_HISTORY;
+        let mut events: Vec<_> = self.history.iter().map(|event| (event.revision(), event)).collect();
+        events.sort_unstable_by_key(|(revision, _)| *revision);
+        for (revision, event) in events {
+            let key = number_key(HISTORY_PREFIX, revision.0);
+            file.put(key, vault.seal(&key, &HistoryRow::of(event, lean)))?;
+        }
+        Ok(())
+    }
+
+    fn write_objects(&self, file: &mut SstFileWriter<'_>, vault: &Vault) -> Result<(), rocksdb::Error> {
+        let mut objects: Vec<_> = self.changes.keys.iter().map(|name| (object_key(name), name)).collect();
+        objects.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        objects.dedup_by(|(one, _), (other, _)| one == other);
+        for (key, name) in objects {
+            match self.state.get(name) {
+                Some(record) => file.put(&key, vault.seal(&key, record))?,
+                None => file.delete(&key)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::Object;
+    use barque_store::{Draft, Limits, Op, RequestId, Restored, Term, Txn};
+    use proptest::prelude::*;
+    use rocksdb::DB;
+    use serde_json::{Value, json};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::features;
+
+    const RESOURCES: [&str; 3] = ["configmaps", "pods", "features.barque"];
+
+    /// A replica and its database.
+    struct Both {
+        replica: Replica,
+        changes: Changes,
+        meta: Meta,
+        db: DB,
+        dir: TempDir,
+        requests: u128,
+    }
+
+    impl Both {
+        fn new(limits: Limits) -> Self {
+            let dir = tempfile::tempdir().expect("a directory");
+            let db = db::open(&dir.path().join("state"), 1 << 20, &Vault::default()).expect("opened");
+            let replica = Replica::new(limits);
+            Self { replica, changes: Changes::default(), meta: Meta::default(), db, dir, requests: 0 }
+        }
+
+        fn apply(&mut self, op: Op) {
+            self.requests += 1;
+            let request_id = RequestId(self.requests);
+            let txn = Txn { request_id, actor_term: None, preconditions: vec![], ops: vec![op] };
+            let applied = self.replica.apply(Term(1), &[txn]);
+            for event in &applied.events {
+                self.meta.digest.change(event);
+            }
+            self.meta.revision = self.replica.state().revision();
+            self.changes.add(applied);
+            self.replica.publish();
+        }
+
+        fn turn_lean(&mut self) {
+            self.apply(put(features::key(), json!({"level": LEAN_HISTORY})));
+        }
+
+        /// Gives the size of the file.
+        fn write(&mut self) -> u64 {
+            let path = self.dir.path().join("increment");
+            self.changes.close(&self.replica, self.meta.clone()).write(&path, &Vault::default()).expect("written");
+            let bytes = path.metadata().expect("it is there").len();
+            db::ingest(&self.db, &path).expect("taken in");
+            bytes
+        }
+
+        fn load(&self) -> Restored {
+            db::load(&self.db, self.dir.path(), &Vault::default()).expect("loaded").1
+        }
+    }
+
+    fn put(key: Key, content: Value) -> Op {
+        Op::Put(key, Draft::encode(&Object::from_value(content).expect("an object")))
+    }
+
+    /// Everything that a replica tells its readers.
+    fn told(replica: &Replica) -> String {
+        let (state, view) = (replica.state(), replica.view());
+        let of = |resource: &str| {
+            let floor = view.floor(resource);
+            let events = view.changes(resource, floor, usize::MAX).expect("from the floor on").0;
+            let bytes = |event: &Arc<Event>| {
+                (event.kind, event.record.bytes().clone(), event.previous.as_ref().map(|record| record.bytes().clone()))
+            };
+            let objects: Vec<_> = state.list(resource, None).map(|record| record.bytes().clone()).collect();
+            (floor, events.iter().map(bytes).collect::<Vec<_>>(), objects)
+        };
+        format!("{:?}", (state.revision(), RESOURCES.map(of), view.remembered(state.revision())))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn a_state_is_read_as_it_was_however_seldom_it_is_written(
+            steps in prop::collection::vec((0usize..6, any::<bool>(), prop::bool::weighted(0.1)), 1..100),
+            lean_from in 0usize..100,
+        ) {
+            let limits = Limits { history_events_per_resource: 5, remembered_requests: 9, ..Limits::default() };
+            let mut both = Both::new(limits.clone());
+            let last = steps.len() - 1;
+            for (number, (name, puts, writes)) in steps.into_iter().enumerate() {
+                if number == lean_from {
+                    both.turn_lean();
+                }
+                let key = Key::new(RESOURCES[name / 4], "default", format!("n{name}"));
+                both.apply(if puts { put(key, json!({"data": number})) } else { Op::Delete(key) });
+                if writes || number == last {
+                    both.write();
+                    let mut read = Replica::new(limits.clone());
+                    read.restore(both.load());
+                    prop_assert_eq!(told(&read), told(&both.replica));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_what_is_left_of_many_changes_is_written_and_a_new_object_once() {
+        const OBJECT_BYTES: u64 = 64 << 10;
+        let mut both = Both::new(Limits { history_events_per_resource: 1, ..Limits::default() });
+        both.turn_lean();
+        // Files are compressed.
+        let noise = || (0..OBJECT_BYTES).map(|_| rand::random_range('a'..='z')).collect::<String>();
+        let key = Key::new("configmaps", "default", "a");
+        both.apply(put(key.clone(), json!({"data": noise()})));
+        assert_eq!(both.write() / OBJECT_BYTES, 1);
+        for _ in 0..10 {
+            both.apply(put(key.clone(), json!({"data": noise()})));
+        }
+        assert_eq!(both.write() / OBJECT_BYTES, 2, "the object, and the version before it for the history");
+    }
+}
