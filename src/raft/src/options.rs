@@ -189,6 +189,9 @@ pub struct Bounds {
     pub snapshot_entries: u64,
     /// Entries kept behind a snapshot for lagging peers.
     pub keep_entries: u64,
+    /// A log of so many bytes is halved, behind a snapshot, however few entries it
+    /// has. Not that of a witness, which has nothing else to give.
+    pub log_bytes: usize,
     /// Below so much free space, in bytes, only deletes are accepted. Small
     /// file systems get an eighth of their size instead.
     pub disk_reserve_bytes: u64,
@@ -211,6 +214,7 @@ impl Default for Bounds {
             log_cache_bytes: 32 << 20,
             snapshot_entries: 10_000,
             keep_entries: 2_000,
+            log_bytes: 1 << 30,
             disk_reserve_bytes: 64 << 20,
             write_buffer_bytes: 16 << 20,
         }

@@ -10,6 +10,7 @@ use tracing::info;
 
 use crate::envelope;
 use crate::error::OpenError;
+use crate::log::cache::size_of;
 use crate::log::tail::{Tail, TailMark};
 use crate::records;
 use crate::types::{Entry, LogId, Vote, term_of};
@@ -46,6 +47,8 @@ pub(crate) struct Contents {
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
     pub first_index: u64,
+    /// Of each entry, in bytes.
+    pub sizes: Vec<usize>,
 }
 
 /// Where the files are.
@@ -72,7 +75,7 @@ fn options(write_buffer_bytes: usize, create: bool) -> Options {
     options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_write_buffer_number(3);
     options.set_max_background_jobs(2);
-    options.set_keep_log_file_num(2);
+    records::bound(&mut options);
     options.set_max_open_files(128);
     // Most entries are gone before so many files are there: what is left is
     // then written once more, and the rest never. Large ones are compressed
@@ -187,6 +190,7 @@ fn check(db: &DB, path: &Path, vault: &Vault) -> Result<Contents, OpenError> {
                     return Err(OpenError::damaged(path, format!("entry {index} does not follow the one before it")));
                 }
                 first.get_or_insert(index);
+                contents.sizes.push(size_of(&entry));
                 contents.last = Some(entry.log_id());
             }
             _ => return Err(OpenError::damaged(path, format!("unknown key {key:?}"))),

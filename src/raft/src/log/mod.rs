@@ -5,6 +5,7 @@
 pub(crate) mod cache;
 pub(crate) mod db;
 pub(crate) mod flusher;
+mod milestones;
 pub mod tail;
 
 use std::fmt::Debug;
@@ -33,6 +34,7 @@ use crate::error::{OpenError, io_error};
 use crate::log::cache::{Cache, size_of};
 use crate::log::db::{Paths, VoteRow, entry_key};
 use crate::log::flusher::Command;
+use crate::log::milestones::Milestones;
 use crate::measure::{Measured, Smoothed};
 use crate::options::Bounds;
 use crate::types::{Entry, LogId, TypeConfig, Vote, term_of};
@@ -45,6 +47,7 @@ struct Memory {
     committed: Option<LogId>,
     synced_next: u64,
     cache: Cache,
+    milestones: Milestones,
 }
 
 impl Memory {
@@ -120,6 +123,11 @@ impl LogShared {
     /// One more than the index of the last entry that is known to be synced.
     pub fn synced_next(&self) -> u64 {
         self.memory.read().synced_next
+    }
+
+    /// Of a log that has outgrown its bytes: the last entry that should go.
+    pub fn excess(&self) -> Option<u64> {
+        self.memory.read().milestones.excess()
     }
 
     /// The epoch of what is here.
@@ -251,6 +259,10 @@ impl LogStore {
         let paths = Paths::new(data_dir);
         let (database, tail, contents) = db::open(&paths, bounds.write_buffer_bytes, may_create, &vault)?;
         let next = contents.last.as_ref().map_or(0, |last| last.index + 1);
+        let mut milestones = Milestones::within(bounds.log_bytes);
+        for (index, bytes) in (contents.first_index..).zip(contents.sizes) {
+            milestones.append(index, bytes);
+        }
         let shared = Arc::new(LogShared {
             database: RwLock::new(Some(database)),
             memory: RwLock::new(Memory {
@@ -261,6 +273,7 @@ impl LogStore {
                 committed: contents.committed.min(contents.last),
                 synced_next: next,
                 cache: Cache::starting_at(next),
+                milestones,
             }),
             disk,
             path: paths.database.clone(),
@@ -403,6 +416,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 let id = entry.log_id();
                 trace!(index = id.index, term = term_of(&id), content = content_of(entry), "appended");
                 memory.cache.push(entry.clone());
+                memory.milestones.append(id.index, size_of(entry));
                 memory.last = Some(entry.log_id());
             }
             let term = memory.vote.map_or(0, |row| row.vote.leader_id.term);
@@ -421,6 +435,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 return Ok(());
             }
             memory.cache.truncate_from(from);
+            memory.milestones.truncate_from(from);
             memory.last = last_log_id;
             memory.synced_next = memory.synced_next.min(from);
             (from, next - 1)
@@ -441,6 +456,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 memory.last = Some(upto);
             }
             memory.cache.purge_to(upto.index);
+            memory.milestones.purge_to(upto.index);
             memory.synced_next = memory.synced_next.max(upto.index + 1);
             from
         };

@@ -208,7 +208,7 @@ fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
     options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_write_buffer_number(4);
     options.set_max_background_jobs(2);
-    options.set_keep_log_file_num(2);
+    records::bound(&mut options);
     options.set_max_open_files(256);
     // What is written is read again only when the database is opened or copied:
     // it is sorted when it goes to disk, and not as it comes.

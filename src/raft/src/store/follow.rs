@@ -17,7 +17,8 @@ use tracing::{error, info, warn};
 use crate::epoch::Epoch;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
-use crate::store::Core;
+use crate::store::{Core, STOPPED_CHECK};
+use crate::types::LogId;
 
 /// How often a leader makes sure that it still reaches a quorum.
 const QUORUM_CHECK: Duration = Duration::from_millis(100);
@@ -76,6 +77,11 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             core.leadership.send_replace(now);
         }
         let awaits_barrier = now.leader == Some(core.id) && !now.established;
+        let pause = match (now.leader == Some(core.id), now.established) {
+            (true, false) => FIRST_CHECK,
+            (true, true) => QUORUM_CHECK,
+            (false, _) => STOPPED_CHECK,
+        };
         tokio::select! {
             changed = server.changed() => if changed.is_err() {
                 break;
@@ -83,7 +89,7 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             changed = applied.changed(), if awaits_barrier => if changed.is_err() {
                 break;
             },
-            () = sleep(if awaits_barrier { FIRST_CHECK } else { QUORUM_CHECK }) => {}
+            () = sleep(pause) => {}
         }
         if let Err(failure) = &core.raft.metrics().borrow_watched().running_state {
             error!(%failure, "raft has stopped");
@@ -115,6 +121,18 @@ pub(crate) async fn follow_links(core: Arc<Core>, mut events: mpsc::UnboundedRec
     }
 }
 
+/// Has a log that is too large purged, after a snapshot if it needs one.
+async fn shorten_log(core: &Core) {
+    let Some(last) = core.log.excess().filter(|_| !core.own.witness) else { return };
+    let covers = |id: Option<LogId>| id.is_some_and(|id| id.index >= last);
+    // A Raft that has stopped writes no more.
+    if covers(core.state.snapshot()) {
+        let _ = core.raft.trigger().purge_log(last).await;
+    } else if covers(core.state.summary().applied) {
+        let _ = core.raft.trigger().snapshot().await;
+    }
+}
+
 /// Looks after the disk's space.
 pub(crate) async fn watch_disk(core: Arc<Core>) {
     let mut tick = interval(DISK_CHECK);
@@ -125,6 +143,7 @@ pub(crate) async fn watch_disk(core: Arc<Core>) {
         if tokio::task::spawn_blocking(move || disk.check()).await.is_err() {
             return;
         }
+        shorten_log(&core).await;
     }
 }
 

@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -65,8 +65,9 @@ const GOSSIP_CAPACITY: usize = 256;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// For the databases to be closed at the end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How soon it is noticed that Raft has stopped.
-const STOPPED_CHECK: Duration = Duration::from_millis(50);
+/// How soon it is noticed that Raft has stopped, if its task does not end: it may
+/// wait for a disk that hangs.
+const STOPPED_CHECK: Duration = Duration::from_millis(500);
 /// For one gossip message.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -607,20 +608,19 @@ impl RaftStore {
     }
 
     async fn raft_stopped(&self) -> Option<String> {
-        // Looked at now and then: the metrics change with every message, and
-        // each change would wake whoever waits here.
-        let mut look = tokio::time::interval(STOPPED_CHECK);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut metrics = self.core.raft.metrics();
+        // The full metrics change with every message, and would wake whoever
+        // waits for them each time. These change seldom, and end with Raft.
+        let mut server = self.core.raft.server_metrics();
+        let metrics = self.core.raft.metrics();
         loop {
-            look.tick().await;
+            let has_ended = matches!(timeout(STOPPED_CHECK, server.changed()).await, Ok(Err(_)));
             if let Err(failure) = &metrics.borrow_watched().running_state {
                 return match failure {
                     openraft::errors::Fatal::Stopped => None,
                     other => Some(chain(other)),
                 };
             }
-            if let Some(Err(_)) = metrics.changed().now_or_never() {
+            if has_ended {
                 return None;
             }
         }
