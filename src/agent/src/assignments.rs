@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use barque_api::json::without_managed_fields;
 use barque_api::k8s_openapi::api::core::v1::{
     ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
@@ -15,8 +16,6 @@ use barque_api::node_volumes::FINALIZER;
 use barque_api::typed::{self, Decode};
 use barque_proto::v1::{AssignedObject, Assignment, ObjectRef};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::pods::model::{Desired, claims, ephemeral, references};
 use crate::services::Services;
@@ -395,21 +394,7 @@ impl Unreadable {
 /// An object without its `managedFields`: nobody asks for them here, and they
 /// would be most of the work and of the memory.
 fn decode<T: Decode>(json: &[u8]) -> Result<T, serde_json::Error> {
-    #[derive(Deserialize)]
-    struct Outline<'a> {
-        #[serde(borrow)]
-        metadata: Metadata<'a>,
-    }
-    #[derive(Deserialize)]
-    struct Metadata<'a> {
-        #[serde(borrow, rename = "managedFields")]
-        managed_fields: Option<&'a RawValue>,
-    }
-    let found = serde_json::from_slice::<Outline<'_>>(json).ok().and_then(|outline| outline.metadata.managed_fields);
-    let Some(fields) = found.map(RawValue::get) else { return typed::from_slice(json) };
-    // The text is borrowed, so it lies within `json`.
-    let start = fields.as_ptr().addr() - json.as_ptr().addr();
-    typed::from_slice(&[&json[..start], b"null".as_slice(), &json[start + fields.len()..]].concat())
+    typed::from_slice(without_managed_fields(json).as_deref().unwrap_or(json))
 }
 
 /// Brings the views of one resource up to date; gives whether any changed.

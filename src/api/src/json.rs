@@ -2,6 +2,8 @@
 //! Clients compare such bytes. By those of a ControllerRevision, upstream's
 //! controllers of StatefulSets and DaemonSets, and others made like them,
 //! recognize what they have written.
+//!
+//! And the way to a part of such a text, for those who need not read the rest.
 
 use serde_json::Value;
 
@@ -110,6 +112,72 @@ fn special_in(word: u64) -> Option<usize> {
     (tops != 0).then_some(tops.trailing_zeros() as usize / 8)
 }
 
+/// The text of a member's value in that of an object. Nothing is checked, and
+/// what comes after the member is not looked at.
+#[must_use]
+pub fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let (_, value) = find(object, name)?;
+    value.get(..length(value)?)
+}
+
+/// The text of a stored object without `metadata.managedFields`, if it has them:
+/// decoded they take ten times the memory of everything else.
+#[must_use]
+pub fn without_managed_fields(object: &[u8]) -> Option<Vec<u8>> {
+    let (_, metadata) = find(object, "metadata")?;
+    let (from, list) = find(metadata, "managedFields").filter(|(_, value)| value.starts_with(b"["))?;
+    // What follows is at least the revision, so there is a comma.
+    let rest = past(&list[length(list)?..], b',')?;
+    Some([&object[..object.len() - from.len()], rest].concat())
+}
+
+/// A text that begins with an object: from the name of a member on, and from its
+/// value on.
+fn find<'a>(object: &'a [u8], name: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let mut from = past(object, b'{')?;
+    loop {
+        let (quoted, rest) = from.split_at(length(from)?);
+        let value = past(rest, b':')?;
+        if quoted.strip_prefix(b"\"")?.strip_suffix(b"\"")? == name.as_bytes() {
+            return Some((from, value));
+        }
+        from = past(&value[length(value)?..], b',')?;
+    }
+}
+
+/// What follows the sign with which a text begins.
+fn past(text: &[u8], sign: u8) -> Option<&[u8]> {
+    let (first, rest) = text.trim_ascii_start().split_first()?;
+    (*first == sign).then_some(rest.trim_ascii_start())
+}
+
+/// Length of the value with which the rest of an object begins.
+fn length(text: &[u8]) -> Option<usize> {
+    if !matches!(*text.first()?, b'"' | b'[' | b'{') {
+        return text.iter().position(|byte| matches!(*byte, b',' | b'}'));
+    }
+    let (mut depth, mut bytes) = (0_usize, text.iter());
+    loop {
+        match *bytes.next()? {
+            b'"' => loop {
+                match *bytes.next()? {
+                    b'"' => break,
+                    b'\\' => {
+                        bytes.next();
+                    }
+                    _ => {}
+                }
+            },
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            _ => {}
+        }
+        if depth == 0 {
+            return Some(text.len() - bytes.as_slice().len());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -126,6 +194,24 @@ mod tests {
         let expected = r#"{"\u003ckey\u003e":["a \u0026\u0026 b","\u2028\u2029","“é”","\\u0026\n",1,null]}"#;
         assert_eq!(std::str::from_utf8(json), Ok(expected));
         assert_eq!(serde_json::from_slice::<Value>(json).expect("JSON"), value);
+    }
+
+    #[test]
+    fn a_member_is_found_behind_all_that_looks_like_it() {
+        let value = json!({
+            "a": {"status": 1}, "b": "\"status\":}\\", "c": [["]"], {"status": {}}], "d": -1.5, "e": null,
+            "status": {"phase": "{"}, "z": true,
+        });
+        for text in [value.to_string(), format!("{value:#}")] {
+            for (name, expected) in value.as_object().expect("an object") {
+                let found = member(text.as_bytes(), name).expect("it is there");
+                assert_eq!(&serde_json::from_slice::<Value>(found).expect("JSON"), expected, "{name}");
+            }
+            assert_eq!(member(text.as_bytes(), "phase"), None);
+        }
+        for text in ["", "{}", "[1]", r#"{"a""#, r#"{"a":"#, r#"{"a":[1"#, r#"{"a":"\"#] {
+            assert_eq!(member(text.as_bytes(), "a"), None, "{text}");
+        }
     }
 
     /// What Go does not write as `serde_json` does.

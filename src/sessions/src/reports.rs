@@ -12,7 +12,6 @@ use barque_runtime::{
     DeleteOptions, EventNote, EventSource, EventType, ObjectName, Outline, Record, Snapshot, Write, WriteKind,
 };
 use parking_lot::Mutex;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use tracing::{debug, warn};
 
@@ -136,9 +135,8 @@ async fn attempt(
 
 /// `status` of a Pod, empty if absent; the rest is only skipped over.
 fn stored_status(record: &Record) -> Map<String, Value> {
-    let members: BTreeMap<String, &RawValue> =
-        serde_json::from_slice(record.bytes()).expect("the store holds only JSON that it encoded itself");
-    members.get("status").and_then(|status| serde_json::from_str(status.get()).ok()).unwrap_or_default()
+    let status = barque_api::json::member(record.bytes(), "status");
+    status.and_then(|status| serde_json::from_slice(status).ok()).unwrap_or_default()
 }
 
 fn is_stale(error: &StatusError) -> bool {

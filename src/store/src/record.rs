@@ -221,7 +221,7 @@ impl Record {
         if let Some(Ok(view)) = self.typed.get().map(|any| Arc::clone(any).downcast::<T>()) {
             return Ok(view);
         }
-        let shorter = self.without_managed_fields();
+        let shorter = json::without_managed_fields(&self.bytes);
         let view = Arc::new(typed::from_slice::<T>(shorter.as_deref().unwrap_or(&self.bytes))?);
         // Losing the race, or a second type, only costs a decode.
         let _ = self.typed.set(Arc::clone(&view) as _);
@@ -251,47 +251,6 @@ impl Record {
             Self::from_parts(self.key.clone(), self.uid.clone(), self.bytes.clone(), self.revision_at, self.revision);
         Some(Arc::new(Self { typed: self.typed.clone(), outline: self.outline.clone(), ..bare }))
     }
-
-    /// The JSON without `metadata.managedFields`, if it has them.
-    fn without_managed_fields(&self) -> Option<Vec<u8>> {
-        const METADATA: &str = "\"metadata\":{";
-        const NAME: &str = "\"managedFields\":";
-        // Within a text the quotation marks would be escaped; the revision comes
-        // last in the metadata.
-        let head = std::str::from_utf8(self.bytes.get(..self.revision_at as usize)?).ok()?;
-        let metadata = head.rfind(METADATA)?;
-        // What comes before may have a field of this name, too.
-        let start = metadata + head[metadata..].rfind(NAME)?;
-        let list = start + NAME.len();
-        let length = length_of_list(&self.bytes[list..])?;
-        // What follows is at least the revision, so there is a comma.
-        let rest = self.bytes.get(list + length + 1..)?;
-        Some([&self.bytes[..start], rest].concat())
-    }
-}
-
-/// Length of the JSON list with which a text begins.
-fn length_of_list(text: &[u8]) -> Option<usize> {
-    let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
-    if text.first() != Some(&b'[') {
-        return None;
-    }
-    for (at, byte) in text.iter().enumerate() {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' if quoted => escaped = true,
-            b'"' => quoted = !quoted,
-            b'[' if !quoted => depth += 1,
-            b']' if !quoted => {
-                depth -= 1;
-                if depth == 0 {
-                    return Some(at + 1);
-                }
-            }
-            _ => {}
-        }
-    }
-    None
 }
 
 impl fmt::Debug for Record {
