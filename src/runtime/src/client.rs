@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::{Object, Reason, StatusError};
-use barque_store::{Record, Term};
+use barque_store::{Record, Revision, Term};
 use serde_json::Value;
 
 /// Who owns a write: shown as field manager, user and event source.
@@ -61,6 +61,14 @@ pub enum WriteKind {
     Update(Object),
     /// As `Update`, for `status` only.
     UpdateStatus(Object),
+    /// As `UpdateStatus` of a stored object with another `status`, for who has
+    /// not decoded it. Only for built-in kinds.
+    ReplaceStatus {
+        /// The version that is meant; Conflict if that is not the current one.
+        version: Revision,
+        /// Its new `status`.
+        status: Value,
+    },
     /// Merge patch (RFC 7386) of the main resource. `metadata.resourceVersion`
     /// or `metadata.uid` in the patch are preconditions.
     Patch(Value),

@@ -103,6 +103,12 @@ impl Client for FakeClient {
                 let condition = Precondition::Revision(key.clone(), record.revision());
                 self.commit(Op::Put(key, Draft::encode(&object)), vec![condition]).await
             }
+            WriteKind::ReplaceStatus { version, status } => {
+                let mut object = Object::clone(found()?.object());
+                object.set(&["status"], status);
+                let condition = Precondition::Revision(key.clone(), version);
+                self.commit(Op::Put(key, Draft::encode(&object)), vec![condition]).await
+            }
             WriteKind::Patch(patch) => {
                 let record = found()?;
                 let mut value = Value::Object(record.object().0.clone());

@@ -99,14 +99,11 @@ async fn attempt(
             finished(&update, record, gone_for_good);
             continue;
         }
-        // The pipeline compares with the decoded version, and finds it decoded.
-        let mut object = Object::clone(record.object());
-        object.set(&["status"], Value::Object(merged));
         writes.push(Write {
             resource: PODS,
             namespace: update.namespace.clone(),
             name: update.name.clone(),
-            kind: WriteKind::UpdateStatus(object),
+            kind: WriteKind::ReplaceStatus { version: record.revision(), status: Value::Object(merged) },
         });
         updates.push((uid, update));
     }

@@ -192,8 +192,9 @@ pub fn update(live: Option<&Object>, new: &mut Object, write: &Write<'_>) {
     if !ignore_given && live.is_some() && given.as_ref().is_some_and(is_reset) {
         return;
     }
-    let given = given.filter(|given| !ignore_given && !is_reset(given));
-    let untouched = given.as_ref().is_none_or(|given| Some(given) == stored());
+    // A status mostly comes with the entries that are stored, which saves a copy.
+    let given = given.filter(|given| if ignore_given { Some(given) == stored() } else { !is_reset(given) });
+    let untouched = ignore_given || given.as_ref().is_none_or(|given| Some(given) == stored());
     let changes = write.changes(live.map(|live| &live.0), &new.0);
     if changes.is_empty() && untouched {
         if let Some(stored) = given.or_else(|| stored().cloned()) {

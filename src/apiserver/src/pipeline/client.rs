@@ -43,6 +43,9 @@ impl PipelineClient {
             WriteKind::Create(object) => pipeline.create(&context, &target, object).await?,
             WriteKind::Update(object) => pipeline.update(&context, &target, Door::Main, object).await?,
             WriteKind::UpdateStatus(object) => pipeline.update(&context, &target, Door::Status, object).await?,
+            WriteKind::ReplaceStatus { version, status } => {
+                pipeline.replace_status(&context, &target, version, &status).await?
+            }
             WriteKind::Patch(body) => patch(Door::Main, PatchType::Merge, body).await?,
             WriteKind::PatchStatus(body) => patch(Door::Status, PatchType::Merge, body).await?,
             WriteKind::StrategicPatchStatus(body) => patch(Door::Status, PatchType::Strategic, body).await?,

@@ -5,7 +5,8 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::status::FieldErrorKind;
 use barque_api::validation::{self, metadata};
 use barque_api::{FieldError, Object, Resource, StatusError, managed};
-use barque_store::{Precondition, Record, Snapshot};
+use barque_store::{Precondition, Record, Revision, Snapshot};
+use serde_json::Value;
 
 use super::execute::{Plan, Planned};
 use super::{
@@ -102,6 +103,35 @@ impl Pipeline {
         let mut written = written.map_err(|error| error.after_warnings(&warnings))?;
         warnings.append(&mut written.warnings);
         self.shown_written(&target, Written { warnings, ..written }).await
+    }
+
+    /// As [`Pipeline::update`] of the status, with a version of a built-in
+    /// object that differs in nothing else. Nothing decoded outlives the plan: it
+    /// would wait for the commit, and be left in the history for `apply` to free.
+    pub(super) async fn replace_status(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        version: Revision,
+        status: &Value,
+    ) -> Result<Written, StatusError> {
+        let context = &context.for_one_operation();
+        self.authorize_target(context, "update", target, "status")?;
+        let row = &target.resource;
+        self.execute(context, target, &mut |snapshot, notes| {
+            let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
+            if record.revision() != version {
+                return Err(StatusError::modified(&row.group, &row.plural, &target.name));
+            }
+            let current = record.object_once();
+            let mut new = Object::clone(&current);
+            new.set(&["status"], status.clone());
+            meta::match_target(target, &mut new, true)?;
+            notes.warn_all(model::check(context, row, &mut new)?);
+            let old = model::completed(&current);
+            self.plan_change_as(context, target, Door::Status, snapshot, notes, record, &old, new, Ownership::Update)
+        })
+        .await
     }
 
     /// The transaction that gives a record a new content, both in the stored

@@ -110,6 +110,10 @@ impl TestClient {
                 Self::check(current, new.get(&["metadata"]))?;
                 object.set(&["status"], new.get(&["status"]).cloned().unwrap_or_default());
             }
+            WriteKind::ReplaceStatus { version, status } => {
+                Self::check(current, Some(&json!({"resourceVersion": version.to_string()})))?;
+                object.set(&["status"], status.clone());
+            }
             WriteKind::Patch(patch) => {
                 Self::check(current, patch.get("metadata"))?;
                 let mut patch = patch.clone();

@@ -1,6 +1,7 @@
 //! Binding and eviction.
 
 use barque_api::Reason;
+use barque_store::Store as _;
 use serde_json::{Value, json};
 
 use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, RequestContext};
@@ -76,6 +77,45 @@ async fn a_pod_is_bound_once() {
     );
     assert_eq!(error.reason, Reason::Conflict);
     assert_eq!(bind(&cluster, "zz", "n2").await.expect_err("absent").code(), 404);
+}
+
+#[tokio::test]
+async fn a_status_alone_is_written_as_with_its_pod() {
+    let cluster = Cluster::start().await;
+    cluster.create("pods", pod("a")).await.expect("created");
+    bind(&cluster, "a", "n1").await.expect("bound");
+    let (context, target) = (RequestContext::internal("kubelet", None), cluster.target("pods", "default", "a"));
+    let version = cluster.store.view().snapshot().get(&target.key()).expect("there").revision();
+    let mut whole = cluster.find("pods", "default", "a").expect("there");
+    whole["status"]["phase"] = json!("Running");
+    whole["status"]["podIP"] = json!("10.0.0.1");
+    whole["status"]["hostIPs"] = json!([]);
+    let status = whole["status"].clone();
+    let rehearsal = RequestContext { dry_run: true, ..context.clone() };
+    let expected = cluster.pipeline.update(&rehearsal, &target, Door::Status, parse(whole)).await.expect("in order");
+
+    for (field, value, code) in [("podIP", "none", 422), ("unknown", "x", 400)] {
+        let mut wrong = status.clone();
+        wrong[field] = json!(value);
+        let error = cluster.pipeline.replace_status(&context, &target, version, &wrong).await.expect_err("refused");
+        assert_eq!(error.code(), code, "{error}");
+    }
+    let written = cluster.pipeline.replace_status(&context, &target, version, &status).await.expect("written");
+    let [written, expected] = [written, expected].map(|written| {
+        let mut pod = Value::Object(written.record.object().0.clone());
+        pod["metadata"]["resourceVersion"] = Value::Null;
+        // The clock goes on, and the order of the entries follows it.
+        let entries = pod["metadata"]["managedFields"].as_array_mut().expect("entries");
+        for entry in &mut *entries {
+            entry["time"] = Value::Null;
+        }
+        entries.sort_by_key(|entry| entry["manager"].to_string());
+        pod
+    });
+    assert_eq!(written, expected);
+    assert_eq!(written["metadata"]["managedFields"][0]["manager"], "kubelet");
+    let late = cluster.pipeline.replace_status(&context, &target, version, &status).await.expect_err("too late");
+    assert_eq!(late.reason, Reason::Conflict);
 }
 
 #[tokio::test]
