@@ -23,6 +23,8 @@ const MAX_BATCH_EVENTS: usize = 100;
 const MAX_BATCH_VOLUMES: usize = 100;
 /// Events kept while there is no leader; the oldest go first.
 const MAX_EVENTS: usize = 500;
+/// Reason of the event that a container has started.
+const STARTED: &str = "Started";
 /// Fields of a Pod's status that the masters set, or keep as they were first.
 const MASTER_FIELDS: [&str; 6] = [
     "qosClass",
@@ -219,12 +221,15 @@ impl Outbox {
             sent.push((uid.clone(), *version));
             pods.push(update.clone());
         }
-        let events: Vec<_> = inner.events.iter().take(MAX_BATCH_EVENTS).cloned().collect();
         let gone = inner.emptied.iter().filter(|(uid, _)| !inner.deferred.contains(*uid)).take(MAX_BATCH_VOLUMES);
         let (emptied, emptied_volumes): (Vec<_>, Vec<_>) = gone.map(|(uid, v)| (uid.clone(), v.clone())).unzip();
-        if pods.is_empty() && events.is_empty() && emptied.is_empty() {
+        // That a container has started goes with the status that says so: one batch and
+        // one commit for both.
+        let can_wait = |event: &AgentEvent| event.reason == STARTED && inner.deferred.contains(&event.uid);
+        if pods.is_empty() && emptied.is_empty() && inner.events.iter().all(can_wait) {
             return None;
         }
+        let events: Vec<_> = inner.events.iter().take(MAX_BATCH_EVENTS).cloned().collect();
         inner.sequence += 1;
         let sequence = inner.sequence;
         inner.in_flight = Some(InFlight { sequence, pods: sent, events: events.len(), emptied });
@@ -453,6 +458,35 @@ mod tests {
         assert_eq!(statuses(&outbox.next_batch().expect("something")), [("slow".into(), starting.into())]);
         let failing = r#"{"phase":"Pending","containerStatuses":[{"state":{"waiting":{"reason":"ErrImagePull"}}}]}"#;
         assert!(!only_starts(&update("a", failing)) && !only_starts(&update("a", r#"{"phase":"Pending"}"#)));
+    }
+
+    #[test]
+    fn that_a_container_has_started_is_told_with_the_status() {
+        let outbox = Outbox::default();
+        let starting =
+            r#"{"phase":"Pending","containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}"#;
+        let tell = |uid: &str, reason: &str| {
+            outbox.event(AgentEvent { uid: uid.into(), reason: reason.into(), ..Default::default() });
+        };
+        let sent = || {
+            let batch = outbox.next_batch()?;
+            outbox.receipt(&receipt(batch.sequence, vec![]));
+            Some((batch.pods.len(), batch.events.len()))
+        };
+        outbox.report(update("quick", starting));
+        tell("quick", STARTED);
+        assert_eq!(sent(), None);
+        outbox.report(update("quick", r#"{"phase":"Running"}"#));
+        assert_eq!(sent(), Some((1, 1)));
+        tell("quick", STARTED);
+        assert_eq!(sent(), Some((0, 1)), "no status waits");
+        outbox.report(update("slow", starting));
+        tell("slow", "Pulling");
+        assert_eq!(sent(), Some((0, 1)), "other events do not wait");
+        tell("slow", STARTED);
+        assert_eq!(sent(), None);
+        outbox.retry();
+        assert_eq!(sent(), Some((1, 1)));
     }
 
     #[test]
