@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use barque_api::json;
 use barque_api::k8s_openapi::api::core::v1::{ContainerState, PodStatus};
 use barque_api::typed::{self, Decode, Encode};
 use barque_proto::v1::{AgentEvent, ObjectRef, PodStatusUpdate, StatusBatch, StatusReceipt};
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::sync::Notify;
 
 use crate::pods::status::OWN_CONDITIONS;
@@ -182,7 +183,7 @@ impl Outbox {
             return;
         }
         let mut hasher = DefaultHasher::new();
-        (Value::Object(own).to_string(), Value::Object(own_shown).to_string()).hash(&mut hasher);
+        (own, own_shown).hash(&mut hasher);
         let attempt = hasher.finish();
         if inner.repeated.insert(uid.to_owned(), attempt) == Some(attempt) {
             return;
@@ -317,14 +318,16 @@ impl Outbox {
 /// Whether a status says no more than that a Pod's containers are about to be
 /// started. Most run a moment later, and then that is all there is to write.
 fn only_starts(update: &PodStatusUpdate) -> bool {
+    if json::member(&update.status, "phase") != Some(br#""Pending""#.as_slice()) {
+        return false;
+    }
     let Ok(status) = PodStatus::decode(&update.status) else { return false };
     let containers = [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten();
     let is_created = |state: &ContainerState| {
         let reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
         matches!(reason, Some("ContainerCreating" | "PodInitializing"))
     };
-    status.phase.as_deref() == Some("Pending")
-        && status.reason.is_none()
+    status.reason.is_none()
         && status.container_statuses.is_some()
         && containers.map(|container| &container.state).all(|state| state.as_ref().is_some_and(is_created))
 }
@@ -333,28 +336,28 @@ fn is_own(condition: &Value) -> bool {
     condition.get("type").and_then(Value::as_str).is_some_and(|kind| OWN_CONDITIONS.contains(&kind))
 }
 
-/// What the node decides in a status, given what the leader shows.
-fn own_part(status: &Value, shown: &Value) -> Map<String, Value> {
-    let mut own = status.as_object().cloned().unwrap_or_default();
+/// Members of a JSON object, borrowed.
+type Members<'a> = Vec<(&'a String, &'a Value)>;
+
+/// What the node decides in a status, given what the leader shows: its conditions
+/// by their types, and the rest.
+fn own_part<'a>(status: &'a Value, shown: &Value) -> (Vec<Members<'a>>, Members<'a>) {
     let ended = matches!(shown.get("phase").and_then(Value::as_str), Some("Succeeded" | "Failed"));
-    own.retain(|field, value| {
-        let foreign = MASTER_FIELDS.contains(&field.as_str()) || ended && FINAL_FIELDS.contains(&field.as_str());
-        !foreign && !value.is_null()
+    let rest = members_but(status, |field| {
+        field == "conditions" || MASTER_FIELDS.contains(&field) || ended && FINAL_FIELDS.contains(&field)
     });
-    if let Some(Value::Array(conditions)) = own.get_mut("conditions") {
-        conditions.retain(is_own);
-        for condition in conditions.iter_mut().filter_map(Value::as_object_mut) {
-            // The leader keeps the times it has.
-            condition.retain(|field, value| {
-                !matches!(field.as_str(), "lastTransitionTime" | "lastProbeTime") && !value.is_null()
-            });
-        }
-        conditions.sort_by_cached_key(ToString::to_string);
-    }
-    if own.get("conditions").and_then(Value::as_array).is_some_and(Vec::is_empty) {
-        own.remove("conditions");
-    }
-    own
+    let conditions = status.get("conditions").and_then(Value::as_array).into_iter().flatten();
+    let mut own: Vec<&Value> = conditions.filter(|condition| is_own(condition)).collect();
+    own.sort_by(|a, b| a["type"].as_str().cmp(&b["type"].as_str()));
+    // The leader keeps the times it has.
+    let is_time = |field: &str| matches!(field, "lastTransitionTime" | "lastProbeTime");
+    (own.into_iter().map(|condition| members_but(condition, is_time)).collect(), rest)
+}
+
+/// The members that are neither null nor left aside.
+fn members_but(object: &Value, aside: impl Fn(&str) -> bool) -> Members<'_> {
+    let members = object.as_object().into_iter().flatten();
+    members.filter(|(field, value)| !value.is_null() && !aside(field.as_str())).collect()
 }
 
 /// A report with the conditions of others as they are shown now: sent again, it

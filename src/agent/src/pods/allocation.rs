@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 
-use barque_api::k8s_openapi::api::core::v1::{Node, PodCondition, PodSpec, ResourceRequirements};
+use barque_api::k8s_openapi::api::core::v1::{Container, Node, PodCondition, PodSpec, ResourceRequirements};
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::kinds::resources::pod_requests;
@@ -178,7 +178,19 @@ impl Allocation {
 
 impl Amount {
     fn requested(spec: &PodSpec) -> Self {
-        let requests = pod_requests(&to_value(spec));
+        // Only what counts is made JSON.
+        let brief = |container: &Container| Container {
+            resources: container.resources.clone(),
+            restart_policy: container.restart_policy.clone(),
+            ..Container::default()
+        };
+        let requests = pod_requests(&to_value(&PodSpec {
+            containers: spec.containers.iter().map(brief).collect(),
+            init_containers: spec.init_containers.as_ref().map(|all| all.iter().map(brief).collect()),
+            resources: spec.resources.clone(),
+            overhead: spec.overhead.clone(),
+            ..PodSpec::default()
+        }));
         let amount = |name: &str| requests.get(name).copied().unwrap_or_default();
         Self {
             cpu: amount("cpu").milli_value(),
@@ -336,6 +348,18 @@ mod tests {
 
     fn row(uid: &str, cpu: i64, reason: &str) -> (String, i64, String) {
         (uid.to_owned(), cpu, reason.to_owned())
+    }
+
+    #[test]
+    fn a_pod_requests_what_all_its_parts_do() {
+        let pod = pod("a", 100, |pod| {
+            let resources = json!({"requests": {"cpu": "20m"}});
+            pod["spec"]["initContainers"] = json!([{"name": "s", "restartPolicy": "Always", "resources": resources}]);
+            pod["spec"]["resources"] = json!({"requests": {"memory": "1Ki"}});
+            pod["spec"]["overhead"] = json!({"cpu": "3m"});
+        });
+        let asked = Amount::requested(pod.spec());
+        assert_eq!((asked.cpu, asked.memory), (123, 1024));
     }
 
     #[test]
