@@ -131,10 +131,15 @@ impl Controller for GarbageCollector {
         let before = event.previous.as_deref().map(Meta::of).unwrap_or_default();
         let mut keys = Vec::new();
         let gone = event.kind == EventKind::Deleted;
+        // Most objects need no pass: when such an owner goes, its own change tells.
+        let stays = |owner: &OwnerReference| {
+            let found = find_owner(&(self.registry)(), snapshot, &key.object.namespace, owner);
+            matches!(found, Owner::Present(record) if !awaits_collector(&record))
+        };
         if gone {
             keys.push(Subject::dependents_key(event.record.uid()));
         } else if (now.is_terminating() && now.has_own_finalizer())
-            || (!now.owners().is_empty() && (event.kind == EventKind::Added || now != before))
+            || ((event.kind == EventKind::Added || now != before) && !now.owners().iter().all(stays))
         {
             keys.push(Subject::object_key(&key.resource, &key.object));
         }
@@ -144,7 +149,7 @@ impl Controller for GarbageCollector {
             let registry = (self.registry)();
             for owner in before.owners().iter().chain(now.owners()) {
                 if let Owner::Present(owner) = find_owner(&registry, snapshot, &key.object.namespace, owner)
-                    && Meta::if_finalized(&owner).is_some_and(|state| state.has_own_finalizer())
+                    && awaits_collector(&owner)
                 {
                     keys.push(Subject::object_key(&owner.key().resource, &owner.key().object));
                 }
@@ -390,6 +395,11 @@ impl Pass<'_> {
         }
         notes
     }
+}
+
+/// Whether the collector has to act before an owner can go.
+fn awaits_collector(owner: &Record) -> bool {
+    Meta::if_finalized(owner).is_some_and(|state| state.has_own_finalizer())
 }
 
 fn row_of<'a>(registry: &'a Registry, reference: &OwnerReference) -> Option<&'a Arc<Resource>> {

@@ -56,6 +56,20 @@ fn background_dependents_follow_their_owner() {
 }
 
 #[test]
+fn a_new_dependent_is_looked_at_only_if_its_owner_is_in_doubt() {
+    let mut cluster = cluster();
+    family(&mut cluster);
+    let registry = Arc::new(barque_api::kinds::builtin());
+    let source: RegistrySource = Arc::new(move || Arc::clone(&registry));
+    let collector = GarbageCollector::new(source, Arc::default(), Arc::new(NothingOutside));
+    let pod = Arc::clone(cluster.snapshot().find("pods", "default", "a").unwrap());
+    let added = Event::new(EventKind::Added, pod, None);
+    assert!(collector.keys(&added, &cluster.context().picture).is_empty());
+    cluster.delete("replicasets.apps", "default", "web", DeleteOptions::default());
+    assert_eq!(collector.keys(&added, &cluster.context().picture), [ObjectName::new("default", "pods/a")]);
+}
+
+#[test]
 fn background_works_for_what_was_deleted_while_nobody_led() {
     let mut cluster = cluster();
     family(&mut cluster);
