@@ -14,5 +14,6 @@ mod members;
 mod partition;
 mod rebuild;
 mod recovery;
+mod steady;
 mod suite;
 mod writes;

@@ -1,0 +1,77 @@
+//! Few objects that are replaced again and again: the disk holds what is there,
+//! not what there was.
+
+use std::fs;
+use std::path::Path;
+
+use barque_store::{Op, Store, Txn};
+
+use crate::group::{Group, PATIENCE, eventually, key, put, revision_of, value_of};
+
+const OBJECTS: u64 = 8;
+const VALUE_BYTES: u64 = 16 << 10;
+const WRITES: u64 = 2_000;
+const SNAPSHOT_ENTRIES: u64 = 50;
+/// For each database: a third of the values that went through it, and room for as
+/// many files as may wait for a compaction.
+const MOST_BYTES: u64 = WRITES * VALUE_BYTES / 3;
+
+/// Another for each number, and one that cannot be compressed.
+fn value(number: u64) -> String {
+    let words = VALUE_BYTES / 16;
+    let mut text = String::new();
+    for word in number * words..(number + 1) * words {
+        text.push_str(&format!("{:016x}", word.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+    }
+    text
+}
+
+/// Creates an object, and deletes the oldest one.
+fn replacement(number: u64) -> Txn {
+    let mut txn = put(&format!("o{number}"), &value(number));
+    txn.ops.extend(number.checked_sub(OBJECTS).map(|oldest| Op::Delete(key(&format!("o{oldest}")))));
+    txn
+}
+
+/// Of a database that is in use, without RocksDB's text about its own work.
+fn bytes(database: &Path) -> u64 {
+    let files = fs::read_dir(database).unwrap().flatten().filter(|file| file.file_name() != "LOG");
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// Keeps out a log that is not purged, a history or deleted objects that stay on
+/// disk, and snapshots that pile up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_and_state_do_not_grow_with_the_number_of_writes() {
+    let mut group = Group::start_with(1, |options| {
+        options.bounds.snapshot_entries = SNAPSHOT_ENTRIES;
+        options.bounds.keep_entries = 10;
+        options.bounds.write_buffer_bytes = 128 << 10;
+        options.limits.history_events_per_resource = 16;
+        options.limits.remembered_requests = 64;
+    })
+    .await;
+    for number in 0..WRITES {
+        revision_of(group.write(1, replacement(number)).await.unwrap());
+        eventually("the log is purged", || {
+            let status = group.store(1).status();
+            (status.last_log_index? <= status.purged_index.unwrap_or(0) + 2 * SNAPSHOT_ENTRIES).then_some(())
+        })
+        .await;
+    }
+    let data = group.dir(1);
+    eventually("the log is compacted", || (bytes(&data.join("log")) <= MOST_BYTES).then_some(())).await;
+    eventually("the state is compacted", || (bytes(&data.join("state")) <= MOST_BYTES).then_some(())).await;
+    let snapshots = || fs::read_dir(data.join("snapshots")).unwrap().count();
+    eventually("one snapshot is left", || (snapshots() == 1).then_some(())).await;
+
+    // Nothing went that is still needed.
+    group.kill(1).await;
+    group.run(1).await;
+    group.leader().await;
+    group.store(1).read_barrier(PATIENCE).await.unwrap();
+    assert_eq!(group.store(1).view().snapshot().count("configmaps") as u64, OBJECTS);
+    for number in WRITES - OBJECTS..WRITES {
+        assert_eq!(value_of(group.store(1), &format!("o{number}")), Some(value(number)));
+    }
+}
