@@ -74,6 +74,7 @@ const STEPS: &[(u8, &str, Step)] = &[
     (7, "10,000 nodes", |plan, report| steps::quiet_nodes(plan, report).boxed_local()),
     (7, "100,000 nodes", |plan, report| steps::most_nodes(plan, report).boxed_local()),
     (8, "very many objects", |plan, report| steps::objects(plan, report).boxed_local()),
+    (8, "a week of writes", |plan, report| steps::week(plan, report).boxed_local()),
     (8, "idle masters", |_, report| steps::idle_masters(report).boxed_local()),
     (9, "overload", |plan, report| steps::overloaded(plan, report).boxed_local()),
 ];
@@ -83,7 +84,6 @@ const UNMEASURED: &[(u8, &str, &str)] = &[
     (1, "instructions of a request, by layer (`barque-paths count` under callgrind has a part)", "told"),
     (4, "gzip (a matter for tests)", "only if asked for"),
     (6, "quality of placements (a matter for tests)", "as a brute-force oracle's"),
-    (8, "log and state under a week of updates", "a steady state"),
 ];
 
 /// Runs the plan to its end and prints the table. A missed aim is a result; a

@@ -182,12 +182,23 @@ async fn run(directory: &Path, id: u64, bounds: Bounds) {
 
 /// Opens a replica and waits until its group has come into being.
 pub async fn open(directory: &Path, id: u64, members: &[Member], listener: TcpListener, bounds: Bounds) -> RaftStore {
+    open_with(directory, id, members, listener, |options| options.bounds = bounds).await
+}
+
+/// The same with any options.
+pub async fn open_with(
+    directory: &Path,
+    id: u64,
+    members: &[Member],
+    listener: TcpListener,
+    tune: impl FnOnce(&mut Options),
+) -> RaftStore {
     let read = |name: String| std::fs::read(directory.join(name)).expect("issued before");
     let tls = PeerTls::from_pem(&read("ca.crt".to_owned()), &read(format!("{id}.crt")), &read(format!("{id}.key")))
         .expect("certificates");
     let mut options =
         Options::new(MasterId(id), format!("m{id}"), "store", directory.join(id.to_string()), tls.clone());
-    options.bounds = bounds;
+    tune(&mut options);
     options.peers = members.iter().filter(|member| member.id.0 != id).cloned().collect();
     let store = RaftStore::open(options).await.expect("a replica");
     let server = tonic::transport::Server::builder().add_service(store.peer_service());

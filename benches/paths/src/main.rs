@@ -6,6 +6,7 @@
 //!   `tests/instructions.rs` of this package.
 //! - `barque-paths store` measures three replicas in processes of their own.
 //! - `barque-paths size` fills a replica, and opens it again.
+//! - `barque-paths week` gives a replica a week's worth of writes.
 //! - `barque-paths fan-out` has many watchers see every write.
 //! - `barque-paths list` sends lists to a socket from one thread, without TLS.
 //! - `barque-paths schedule` has Pods placed and bound.
@@ -17,6 +18,7 @@ mod list;
 mod paths;
 mod schedule;
 mod size;
+mod week;
 
 /// As in a master.
 #[global_allocator]
@@ -29,6 +31,8 @@ fn main() {
         ["store", ref options @ ..] => group::measure(options),
         ["size", ref options @ ..] => size::measure(options),
         ["size-step", ref options @ ..] => size::step(options),
+        ["week", ref options @ ..] => week::measure(options),
+        ["week-step", ref options @ ..] => week::step(options),
         ["fan-out", ref options @ ..] => fan_out::measure(options),
         ["list", ref options @ ..] => list::measure(options),
         ["schedule", ref options @ ..] => schedule::measure(options),
@@ -36,8 +40,8 @@ fn main() {
         _ => {
             eprintln!(
                 "usage: barque-paths count | store [WRITERS [SECONDS [DIRECTORY [PROMPT_ENTRIES...]]]] | \
-                 size [OBJECTS [DIRECTORY]] | fan-out [WATCHERS [WRITES]] | list [OBJECTS [SECONDS]] | \
-                 schedule [PODS [NODES]]"
+                 size [OBJECTS [DIRECTORY]] | week [PERCENT [DIRECTORY]] | fan-out [WATCHERS [WRITES]] | \
+                 list [OBJECTS [SECONDS]] | schedule [PODS [NODES]]"
             );
             std::process::exit(2);
         }

@@ -97,7 +97,8 @@ async fn create(store: &Arc<RaftStore>, objects: usize) {
     }
 }
 
-async fn write(store: &RaftStore, txn: Txn) {
+/// One that must be committed.
+pub async fn write(store: &RaftStore, txn: Txn) {
     let outcome = store.propose(txn, PATIENCE).await.expect("written");
     assert!(matches!(outcome, TxnOutcome::Committed { .. }), "{outcome:?}");
 }
@@ -115,7 +116,8 @@ async fn latencies(store: &RaftStore, round: u128) -> u64 {
     all.get(all.len() * 99 / 100).copied().unwrap_or_default()
 }
 
-fn resident_mib() -> u64 {
+/// Of this process.
+pub fn resident_mib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or_default() / 1024

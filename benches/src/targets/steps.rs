@@ -275,6 +275,34 @@ pub async fn objects(plan: &Plan, report: &mut Report) -> Rows {
     Ok(rows.into_iter().map(|row| row.sized(count, OBJECTS, "objects")).collect())
 }
 
+pub async fn week(plan: &Plan, report: &mut Report) -> Rows {
+    const WHOLE: usize = 100;
+    let percent = plan.size(WHOLE);
+    let lines = from_inside(&["week", &percent.to_string()], report).await?;
+    let start = format!("{:.2} s", number(&lines, "/8/start_seconds")?);
+    let rows = [
+        steady(&lines, "log_mib", "the log on disk")?,
+        steady(&lines, "state_mib", "state and snapshots on disk")?,
+        steady(&lines, "resident_mib", "memory")?,
+        Row::new("start from disk after that week", "–", &start, Verdict::Shown),
+    ];
+    Ok(rows.into_iter().map(|row| row.sized(percent, WHOLE, "% of the cluster and of the bounds")).collect())
+}
+
+/// Holds the last two days of a week against the two after the first, on which
+/// histories and caches fill.
+fn steady(days: &Value, figure: &str, what: &str) -> Result<Row, String> {
+    /// Peaks differ by how far compactions are behind. What grows evenly from
+    /// nothing comes to 7/3.
+    const STEADY: f64 = 1.25;
+    let peak = |day: usize| number(days, &format!("/{}/{figure}", day - 1));
+    let (early, late) = (peak(2)?.max(peak(3)?), peak(6)?.max(peak(7)?));
+    let clause = format!("a week of writes to a lone replica, {what}: peak of days 6 and 7");
+    let mut row = Row::at_most(&clause, STEADY, late / early, "× days 2 and 3");
+    row.measured.push_str(&format!(" ({:.0} MB)", late * MB_PER_MIB));
+    Ok(row)
+}
+
 pub async fn idle_masters(report: &mut Report) -> Rows {
     let cluster = Cluster::start(Options::default()).await;
     let mib = memory::settled(&cluster).await;
@@ -303,4 +331,20 @@ pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
         Row::at_most("agents meanwhile", 0.0, number(result, "/sessions_opened")?, "sessions opened anew"),
         Row::new("memory of the largest master afterwards", "bounded", &largest, Verdict::Shown),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_week_is_steady_if_its_peaks_do_not_rise_after_the_first_day() {
+        let verdict = |peaks: [u32; 7]| {
+            let days = json!(peaks.map(|mib| json!({"mib": mib})));
+            steady(&days, "mib", "a disk").unwrap().verdict
+        };
+        assert_eq!(verdict([10, 90, 100, 95, 100, 110, 90]), Verdict::Met);
+        assert_eq!(verdict([500, 100, 110, 120, 130, 140, 150]), Verdict::NotMet);
+        assert_eq!(verdict([0; 7]), Verdict::NotMet, "nothing was found on the disk");
+    }
 }
