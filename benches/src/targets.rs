@@ -60,12 +60,14 @@ type Step = for<'a> fn(&'a Plan, &'a mut Report) -> LocalBoxFuture<'a, Rows>;
 /// Target, name and measurement; each starts what it needs and stops it again.
 const STEPS: &[(u8, &str, Step)] = &[
     (1, "creates and patches", |plan, report| steps::writes(plan, report).boxed_local()),
+    (1, "instructions", |_, _| steps::instructions().boxed_local()),
     (2, "the store, many writers", |plan, report| steps::many_writers(plan, report).boxed_local()),
     (2, "the store, one writer", |plan, report| steps::one_writer(plan, report).boxed_local()),
     (3, "gets", |plan, report| steps::reads(plan, report).boxed_local()),
     (4, "lists without TLS", |plan, report| steps::plain_lists(plan, report).boxed_local()),
     (4, "lists over TLS", |plan, report| steps::lists(plan, report).boxed_local()),
     (4, "a slow list of Pods", |plan, report| steps::slow_list(plan, report).boxed_local()),
+    (4, "gzip", |_, _| steps::gzip().boxed_local()),
     (5, "idle watchers", |plan, report| steps::idle_watchers(plan, report).boxed_local()),
     (5, "fan-out in one process", |plan, report| steps::fan_out(plan, report).boxed_local()),
     (5, "watches under load", |plan, report| steps::busy_watchers(plan, report).boxed_local()),
@@ -79,12 +81,16 @@ const STEPS: &[(u8, &str, Step)] = &[
     (9, "overload", |plan, report| steps::overloaded(plan, report).boxed_local()),
 ];
 
-/// Clauses that no step measures: target, clause, aim.
-const UNMEASURED: &[(u8, &str, &str)] = &[
-    (1, "instructions of a request, by layer (`barque-paths count` under callgrind has a part)", "told"),
-    (4, "gzip (a matter for tests)", "only if asked for"),
-    (6, "quality of placements (a matter for tests)", "as a brute-force oracle's"),
-];
+/// The property test that holds placements against the oracle.
+const ORACLE: &str = "a_pod_is_placed_exactly_when_a_node_admits_it";
+
+/// Clauses that no step measures, and what answers them instead.
+fn elsewhere() -> [Row; 2] {
+    let split = Row::new("a request by layer", "told", "by hand: `perf` and `benches/split.py`", Verdict::NotMeasured);
+    let test = format!("`{ORACLE}` in `src/scheduler/src/oracle_tests.rs`");
+    let oracle = Row::new("quality of placements", "as a brute-force oracle's", &test, Verdict::Tested);
+    [Row { target: 1, ..split }, Row { target: 6, ..oracle }]
+}
 
 /// Runs the plan to its end and prints the table. A missed aim is a result; a
 /// measurement that failed is an error.
@@ -107,9 +113,7 @@ pub async fn run(plan: &Plan, report: &mut Report) -> Result<(), String> {
             rows.push(row);
         }
     }
-    for &(target, clause, aim) in UNMEASURED.iter().filter(|clause| plan.has(clause.0)) {
-        rows.push(Row { target, ..Row::new(clause, aim, "–", Verdict::NotMeasured) });
-    }
+    rows.extend(elsewhere().into_iter().filter(|row| plan.has(row.target)));
     rows.sort_by_key(|row| row.target);
     report.line(&format!("\nRates are medians of {} × {} s.\n", plan.rounds(), plan.time().as_secs()));
     report.line(table::HEAD);
@@ -118,4 +122,14 @@ pub async fn run(plan: &Plan, report: &mut Report) -> Result<(), String> {
     }
     report.add("targets", json!(rows));
     if failed.is_empty() { Ok(()) } else { Err(format!("not measured: {}", failed.join("; "))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_test_that_is_named_exists() {
+        assert!(include_str!("../../src/scheduler/src/oracle_tests.rs").contains(&format!("fn {ORACLE}(")));
+    }
 }

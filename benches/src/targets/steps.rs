@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use barque_tests::{Cluster, Options};
+use http::Method;
+use http::header::CONTENT_ENCODING;
 use serde_json::{Value, json};
 
 use super::table::{Row, Verdict};
@@ -73,6 +75,18 @@ pub async fn writes(plan: &Plan, report: &mut Report) -> Rows {
         rows.extend([row, Row::at_most(&format!("{}, p99", operation.name()), 30.0, medians.p99_ms, "ms")]);
     }
     Ok(rows)
+}
+
+/// From the record, against which `make instructions` holds the code.
+pub async fn instructions() -> Rows {
+    const RECORD: &str = include_str!("../../paths/instructions.txt");
+    let row = |path: &str| -> Result<Row, String> {
+        let count = RECORD.lines().find_map(|line| line.strip_prefix(path)?.strip_prefix(' '));
+        let count = count.ok_or_else(|| format!("no instructions of {path} are recorded"))?;
+        let clause = format!("instructions of a {path}, without TLS, sockets, Raft and disk");
+        Ok(Row::new(&clause, "told", &format!("{}, as recorded", count.trim()), Verdict::Shown))
+    };
+    Ok(vec![row("create")?, row("patch")?])
 }
 
 pub async fn many_writers(plan: &Plan, report: &mut Report) -> Rows {
@@ -149,6 +163,23 @@ pub async fn slow_list(plan: &Plan, report: &mut Report) -> Rows {
         rows.push(row.sized(pods, PODS, "Pods"));
     }
     Ok(rows)
+}
+
+pub async fn gzip() -> Rows {
+    let cluster = Cluster::start(Options::default()).await;
+    let targets = Targets::of(&cluster);
+    // Large enough to be compressed.
+    let path = kube::stage(&targets, Operation::List, BYTES).await?;
+    let list = || targets.client(0).request(Method::GET, &path);
+    let plain = list().send().await.map_err(|error| error.to_string())?;
+    let asked = list().header("accept-encoding", "gzip").send().await.map_err(|error| error.to_string())?;
+    faultless(u64::from(plain.status != 200) + u64::from(asked.status != 200))?;
+    let is_plain = !plain.headers.contains_key(CONTENT_ENCODING) && plain.body.starts_with(b"{");
+    let is_gzip = asked.headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip")
+        && asked.body.starts_with(b"\x1f\x8b");
+    let measured = format!("a list of {} bytes, {} if asked for", plain.body.len(), asked.body.len());
+    let verdict = if is_plain && is_gzip { Verdict::Met } else { Verdict::NotMet };
+    Ok(vec![Row::new("gzip", "only if asked for", &measured, verdict)])
 }
 
 pub async fn idle_watchers(plan: &Plan, report: &mut Report) -> Rows {
@@ -336,6 +367,13 @@ pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_record_has_the_instructions_that_are_shown() {
+        for row in instructions().await.unwrap() {
+            assert!(row.measured.strip_suffix(", as recorded").unwrap().parse::<u64>().is_ok(), "{row}");
+        }
+    }
 
     #[test]
     fn a_week_is_steady_if_its_peaks_do_not_rise_after_the_first_day() {

@@ -19,6 +19,8 @@ pub enum Verdict {
     NeedsKubernetes,
     /// The clause names no figure to compare with.
     Shown,
+    /// A test holds the clause; it is not run here.
+    Tested,
     NotMeasured,
     Failed,
 }
@@ -82,6 +84,7 @@ impl std::fmt::Display for Row {
             Verdict::Smaller => "unknown at full size",
             Verdict::NeedsKubernetes => "see `make bench-kubernetes`",
             Verdict::Shown => "–",
+            Verdict::Tested => "see `make test`",
             Verdict::NotMeasured => "not measured",
             Verdict::Failed => "**failed**",
         };
