@@ -92,6 +92,14 @@ impl Departure {
         // Whether it comes or not: afterwards the connection ends.
         let _ = timeout(FIRST_REQUEST, self.first.cancelled()).await;
     }
+
+    /// Completes if nothing is ever asked on a connection that was told to go: a
+    /// client that has not even begun its HTTP/2 cannot be told.
+    pub(super) async fn unused(&self) {
+        if timeout(FIRST_REQUEST, self.first.cancelled()).await.is_ok() {
+            std::future::pending::<()>().await;
+        }
+    }
 }
 
 fn hits(chance: f64, world: &World) -> bool {

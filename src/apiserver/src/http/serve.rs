@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use arc_swap::ArcSwap;
 use futures::FutureExt;
 use http::Request;
 use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -29,6 +31,7 @@ use super::{Api, PeerAddress, PeerProxy, PeerUser};
 use crate::auth::User;
 use crate::auth::authn::user_of_certificate;
 use crate::auth::front_proxy::Standing;
+use crate::options::ServerOptions;
 
 /// Pause after an accept that failed for want of resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -166,6 +169,29 @@ fn is_of_resources(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE | ENOBUFS))
 }
 
+/// The stream is boxed: it is large, and every future that it passes through
+/// would keep room for it.
+async fn handshake(
+    stream: TcpStream,
+    acceptor: TlsAcceptor,
+    api: &Api,
+) -> Option<Box<TlsStream<StallGuard<TcpStream>>>> {
+    let options = &api.options;
+    if let Err(error) = stream.set_nodelay(true) {
+        debug!(%error, "cannot switch off Nagle's algorithm");
+    }
+    let accepting = acceptor.accept(StallGuard::new(stream, options.write_stall_timeout));
+    match tokio::time::timeout(options.handshake_timeout, accepting).await {
+        Ok(Ok(stream)) => return Some(Box::new(stream)),
+        Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
+        Err(_) => debug!("TLS handshake took too long"),
+    }
+    api.metrics.handshake_failures.inc();
+    None
+}
+
+/// A task keeps room for the largest of its stages as long as it lives, so the
+/// stages are boxed: the handshake, and either protocol.
 async fn connection(
     stream: TcpStream,
     address: SocketAddr,
@@ -174,29 +200,13 @@ async fn connection(
     everybody: &CancellationToken,
 ) {
     let options = &api.options;
-    if let Err(error) = stream.set_nodelay(true) {
-        debug!(%error, "cannot switch off Nagle's algorithm");
-    }
-    let handshake = acceptor.accept(StallGuard::new(stream, options.write_stall_timeout));
-    let stream = match tokio::time::timeout(options.handshake_timeout, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => {
-            api.metrics.handshake_failures.inc();
-            debug!(%error, "TLS handshake failed");
-            return;
-        }
-        Err(_) => {
-            api.metrics.handshake_failures.inc();
-            debug!("TLS handshake took too long");
-            return;
-        }
-    };
+    let Some(stream) = Box::pin(handshake(stream, acceptor, api)).await else { return };
     let (_, session) = stream.get_ref();
     let chain = session.peer_certificates().unwrap_or_default();
     let standing = standing(api, chain);
     let user: Option<Arc<User>> = chain.first().filter(|_| standing.client).and_then(user_of_certificate).map(Arc::new);
-    let http2 = session.alpn_protocol() == Some(b"h2");
-    let departure = Departure::new(everybody, &api.draining, options, http2, api.pipeline.world());
+    let is_http2 = session.alpn_protocol() == Some(b"h2");
+    let departure = Departure::new(everybody, &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
     let (answering, asked) = (Arc::clone(api), Arc::clone(&departure));
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -215,22 +225,32 @@ async fn connection(
             Ok::<_, std::convert::Infallible>(response)
         }
     });
-    let builder = builder(api, http2);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-    tokio::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => Some(ended),
-        () = departure.due() => None,
-    };
-    let ended = match ended {
-        Some(ended) => ended,
-        None => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
+    let socket = TokioIo::new(stream);
+    let ended = if is_http2 {
+        let served = Box::pin(http2_builder(options).serve_connection(socket, service));
+        see_off(served, &departure, |served| served.graceful_shutdown()).await
+    } else {
+        let served = Box::pin(http1_builder(options).serve_connection(socket, service).with_upgrades());
+        see_off(served, &departure, |served| served.graceful_shutdown()).await
     };
     if let Err(error) = ended {
         debug!(%error, "connection ended");
+    }
+}
+
+/// Serves a connection to its end, and tells it to go when that is due.
+async fn see_off<C>(mut served: Pin<Box<C>>, departure: &Departure, tell: fn(Pin<&mut C>)) -> hyper::Result<()>
+where
+    C: Future<Output = hyper::Result<()>>,
+{
+    tokio::select! {
+        ended = served.as_mut() => return ended,
+        () = departure.due() => {}
+    }
+    tell(served.as_mut());
+    tokio::select! {
+        ended = served.as_mut() => ended,
+        () = departure.unused() => Ok(()),
     }
 }
 
@@ -242,21 +262,20 @@ fn standing(api: &Api, chain: &[CertificateDer<'_>]) -> Standing {
     proxy.standing(chain, UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
 }
 
-/// The protocol is known from ALPN, so that nothing waits for a first byte
-/// to guess it.
-fn builder(api: &Api, http2: bool) -> auto::Builder<TokioExecutor> {
-    let options = &api.options;
-    let builder = auto::Builder::new(TokioExecutor::new());
-    let mut builder = if http2 { builder.http2_only() } else { builder.http1_only() };
+fn http1_builder(options: &ServerOptions) -> http1::Builder {
+    let mut builder = http1::Builder::new();
     builder
-        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(options.header_read_timeout)
         .max_buf_size(MAX_HEAD_BYTES)
         .max_headers(MAX_HEADERS)
         .half_close(false);
     builder
-        .http2()
+}
+
+fn http2_builder(options: &ServerOptions) -> http2::Builder<TokioExecutor> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(options.stream_window_bytes)
         .initial_connection_window_size(options.stream_window_bytes.saturating_mul(4))
@@ -266,4 +285,20 @@ fn builder(api: &Api, http2: bool) -> auto::Builder<TokioExecutor> {
         .keep_alive_interval(PING_PERIOD)
         .keep_alive_timeout(PING_TIMEOUT);
     builder
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keeps out: room for a handshake, or for the other protocol, in every open
+    /// connection.
+    #[test]
+    fn the_future_of_a_connection_is_small() {
+        fn size<A, B, C, D, E, F>(_: impl FnOnce(A, B, C, D, E) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = size(connection);
+        assert!(bytes <= 1_024, "{bytes}");
+    }
 }

@@ -179,6 +179,24 @@ async fn heads_that_never_end_are_cut() {
     assert!(text.is_empty() || text.starts_with("HTTP/1.1 408"), "{text}");
 }
 
+/// Keeps out waiting, without a limit, for a first byte that tells the protocol.
+#[tokio::test]
+async fn heads_that_never_begin_are_cut() {
+    let options = ServerOptions { header_read_timeout: Duration::from_millis(200), ..ServerOptions::default() };
+    let server = Server::start(options).await;
+    let mut silent = server.connect(None, b"http/1.1").await.expect("connected");
+    tokio::time::timeout(DEADLINE, silent.read_to_end(&mut Vec::new())).await.expect("cut in time").ok();
+}
+
+#[tokio::test]
+async fn silent_connections_do_not_hold_up_a_stop() {
+    let server = Server::start(ServerOptions { drain_timeout: DEADLINE * 10, ..ServerOptions::default() }).await;
+    let _first = server.connect(None, b"h2").await.expect("connected");
+    let _second = server.connect(None, b"http/1.1").await.expect("connected");
+    server.shutdown.cancel();
+    tokio::time::timeout(DEADLINE, server.task).await.expect("in time").expect("no panic").expect("a clean end");
+}
+
 #[tokio::test]
 async fn idle_connections_do_not_keep_others_out() {
     let options = ServerOptions { max_connections: 20, ..ServerOptions::default() };
