@@ -179,6 +179,19 @@ async fn heads_that_never_end_are_cut() {
     assert!(text.is_empty() || text.starts_with("HTTP/1.1 408"), "{text}");
 }
 
+#[tokio::test]
+async fn a_request_may_have_a_hundred_headers() {
+    let server = Server::start(ServerOptions::default()).await;
+    for (headers, expected) in [(100, b"HTTP/1.1 200"), (101, b"HTTP/1.1 431")] {
+        let mut socket = server.connect(Some("jane"), b"http/1.1").await.expect("connected");
+        let head = format!("GET /version HTTP/1.1\r\nHost: localhost\r\n{}\r\n", "X-More: 1\r\n".repeat(headers - 1));
+        socket.write_all(head.as_bytes()).await.expect("sent");
+        let mut status = [0; 12];
+        tokio::time::timeout(DEADLINE, socket.read_exact(&mut status)).await.expect("in time").expect("an answer");
+        assert_eq!(&status, expected, "{headers} headers");
+    }
+}
+
 /// Keeps out waiting, without a limit, for a first byte that tells the protocol.
 #[tokio::test]
 async fn heads_that_never_begin_are_cut() {
