@@ -2,6 +2,7 @@
 //! before reading, so nothing falls between; ended, never skipped, when the
 //! reader is too slow or the history no longer reaches back.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,7 +92,13 @@ struct Watcher {
     target: Target,
     presenter: Presenter,
     selector: Selector,
+    /// Wakes for changes that may concern it, and when the state is replaced.
+    lookout: Lookout,
+    /// Of a custom kind: tells of changes of any definition.
+    definitions: Option<tokio::sync::watch::Receiver<Revision>>,
+    generation: tokio::sync::watch::Receiver<u64>,
     bookmarks: bool,
+    bookmark_period: Duration,
     sender: mpsc::Sender<Bytes>,
     stall: Duration,
     world: World,
@@ -136,14 +143,18 @@ impl Api {
         let start = self.watch_start(&options).await?;
         let (sender, receiver) = mpsc::channel(CHANNEL_FRAMES);
         let resource = &target.resource;
-        let watcher = Watcher {
+        let mut watcher = Watcher {
             view: Arc::clone(view),
             pipeline: Arc::clone(&self.pipeline),
             sent: self.metrics.watch_events(&resource.group, &resource.plural),
             target,
             presenter,
             selector,
+            lookout,
+            definitions,
+            generation,
             bookmarks: options.bookmarks,
+            bookmark_period: self.options.watch_bookmark_period,
             sender,
             stall: self.options.watch_stall_timeout,
             world: self.pipeline.world().clone(),
@@ -152,11 +163,10 @@ impl Api {
             started: false,
             defined,
         };
-        let period = self.options.watch_bookmark_period;
         tokio::spawn(async move {
             let _held = permit;
             // A reader that is gone needs no farewell.
-            let _ = watcher.run(start, lookout, definitions, generation, period).await;
+            let _ = watcher.run(start).await;
         });
         let mut response = Response::new(Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, std::io::Error>)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -202,29 +212,26 @@ impl Api {
 }
 
 impl Watcher {
-    async fn run(
-        mut self,
-        start: Start,
-        lookout: Lookout,
-        mut definitions: Option<tokio::sync::watch::Receiver<Revision>>,
-        mut generation: tokio::sync::watch::Receiver<u64>,
-        bookmark_period: Duration,
-    ) -> Result<(), Gone> {
+    /// Most watchers are idle, and keep room for all that they might do here: what
+    /// is large and seldom done is boxed.
+    async fn run(&mut self, start: Start) -> Result<(), Gone> {
         let mut after = match start {
             Start::After(revision) => revision,
-            Start::Initial(snapshot, announce_end) => self.initial(&snapshot, announce_end).await?,
+            Start::Initial(snapshot, announce_end) => Box::pin(self.initial(&snapshot, announce_end)).await?,
         };
         barque_faults::reach(Place::WatchStart);
-        let mut next_bookmark = Instant::now() + bookmark_period;
+        // These outlast the rounds, so that no event pays for registering them anew.
+        let mut alarm = pin!(sleep_until(self.next_alarm()));
+        let mut stopped = pin!(self.stopping.clone().cancelled_owned());
         loop {
-            if generation.has_changed().unwrap_or(true) {
+            if self.generation.has_changed().unwrap_or(true) {
                 // The state was replaced under this watch: its history is
                 // another one now. The client lists again.
                 return Ok(());
             }
             // Looked at first: what it was the end of is read below.
             let redefined_now = self.defined.as_ref().is_some_and(|defined| !defined.holds(&self.view.snapshot()));
-            after = lookout.pass_over(after);
+            after = self.lookout.pass_over(after);
             let (events, complete) = match self.view.changes(&self.target.resource.storage, after, CHANGES_PER_READ) {
                 Ok(read) => read,
                 Err(error) => return self.expired(&error).await,
@@ -234,7 +241,7 @@ impl Watcher {
             for event in events {
                 self.event(&event).await?;
             }
-            after = lookout.pass_over(complete);
+            after = self.lookout.pass_over(complete);
             if self.is_over() {
                 return self.farewell(after).await;
             }
@@ -247,18 +254,27 @@ impl Watcher {
                 return self.farewell(after).await;
             }
             tokio::select! {
-                () = lookout.changed() => {}
-                _ = generation.changed() => return Ok(()),
-                () = redefined(&mut definitions) => {}
-                () = sleep_until(self.end) => return self.farewell(lookout.pass_over(after)).await,
-                () = self.stopping.cancelled() => return self.farewell(lookout.pass_over(after)).await,
-                () = self.sender.closed() => return Err(Gone),
-                () = sleep_until(next_bookmark), if self.bookmarks => {
-                    next_bookmark = Instant::now() + bookmark_period;
-                    self.bookmark(lookout.pass_over(after), false).await?;
+                // The alarm first, or a busy watch would get no bookmarks.
+                biased;
+                () = alarm.as_mut() => {
+                    let seen = self.lookout.pass_over(after);
+                    if alarm.deadline() >= self.end {
+                        return self.farewell(seen).await;
+                    }
+                    alarm.as_mut().reset(self.next_alarm());
+                    self.bookmark(seen, false).await?;
                 }
+                () = self.lookout.changed() => {}
+                () = redefined(&mut self.definitions) => {}
+                () = stopped.as_mut() => return self.farewell(self.lookout.pass_over(after)).await,
+                () = self.sender.closed() => return Err(Gone),
             }
         }
+    }
+
+    /// When the next bookmark is due, or else the end.
+    fn next_alarm(&self) -> Instant {
+        if self.bookmarks { self.end.min(Instant::now() + self.bookmark_period) } else { self.end }
     }
 
     async fn initial(&mut self, snapshot: &Snapshot, announce_end: bool) -> Result<Revision, Gone> {
@@ -310,7 +326,7 @@ impl Watcher {
             return Ok(());
         }
         if self.target.resource.custom().is_some() {
-            return self.custom_event(event).await;
+            return Box::pin(self.custom_event(event)).await;
         }
         if self.selector.is_everything() && self.presenter.is_stored() {
             self.sent.inc();
@@ -417,16 +433,37 @@ impl Watcher {
         match self.sender.try_send(frame) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Gone),
-            // Whoever reads slowly still has to leave in time.
-            Err(mpsc::error::TrySendError::Full(frame)) => tokio::select! {
-                sent = self.sender.send_timeout(frame, self.stall) => sent.map_err(|_| Gone),
-                () = sleep_until(self.end) => Err(Gone),
-                () = self.stopping.cancelled() => Err(Gone),
-            },
+            Err(mpsc::error::TrySendError::Full(frame)) => Box::pin(self.push_slowly(frame)).await,
+        }
+    }
+
+    /// Waits for the reader, which still has to leave in time.
+    async fn push_slowly(&self, frame: Bytes) -> Result<(), Gone> {
+        let limit = self.end.min(Instant::now() + self.stall);
+        tokio::select! {
+            biased;
+            sent = self.sender.send(frame) => sent.map_err(|_| Gone),
+            () = sleep_until(limit) => Err(Gone),
+            () = self.stopping.cancelled() => Err(Gone),
         }
     }
 
     fn is_over(&self) -> bool {
         self.stopping.is_cancelled() || Instant::now() >= self.end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keeps out: room in every idle watcher for a first list or a conversion.
+    #[test]
+    fn the_future_of_a_watcher_is_small() {
+        fn size<A, B, F>(_: impl FnOnce(A, B) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = size(Watcher::run);
+        assert!(bytes <= 2_048, "{bytes}");
     }
 }
