@@ -46,6 +46,7 @@ pub(super) struct Call {
     pub permission: Option<Permission>,
     pub method: Method,
     pub uri: Uri,
+    pub version: Version,
     pub headers: HeaderMap,
     pub query: Query,
     pub body: Bytes,
@@ -235,8 +236,8 @@ impl Api {
         subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
-        let Parts { method, uri, headers, .. } = parts;
-        let call = Call { user, permission, method, uri, headers, query, body: bytes };
+        let Parts { method, uri, version, headers, .. } = parts;
+        let call = Call { user, permission, method, uri, version, headers, query, body: bytes };
         let private = matches!(route, Route::Own(_));
         if let Some(trail) = trail.filter(|trail| trail.wants_body() && !call.body.is_empty() && !private) {
             trail.body(self.recorded_body(&call));

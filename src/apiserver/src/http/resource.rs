@@ -160,7 +160,7 @@ impl Api {
         let accepted = accepted(&call.headers, &call.query, Offer::of(&row, options.watch).of_list())?;
         let presenter = self.presenter(call, &row, &accepted)?;
         if options.watch {
-            return self.watch(target, options, selector, presenter).await;
+            return self.watch(target, options, selector, presenter, call.version).await;
         }
         let page = self.page(&target, &options, &selector).await?;
         self.list_response(page, presenter, &accepted).await

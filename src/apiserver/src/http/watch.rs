@@ -4,6 +4,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,9 +13,9 @@ use barque_api::{StatusError, crd};
 use barque_faults::{Bug, Place};
 use barque_store::{Event, EventKind, HistoryError, Key, Lookout, ObjectName, Record, Revision, Snapshot, View};
 use bytes::Bytes;
-use futures::StreamExt;
-use http::Response;
+use futures::{Stream, StreamExt};
 use http::header::{CONTENT_TYPE, HeaderValue};
+use http::{Response, Version};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,6 +38,8 @@ const PROTOBUF_STREAM: &str = "application/vnd.kubernetes.protobuf;stream=watch"
 
 /// Frames that wait for a slow reader, besides what the connection buffers.
 const CHANNEL_FRAMES: usize = 16;
+/// Frames are put together up to this size: with HTTP/2's own head, one TLS record.
+const PIECE_BYTES: usize = (16 << 10) - 9;
 /// Changes read from the history in one go.
 const CHANGES_PER_READ: usize = 128;
 
@@ -85,6 +88,32 @@ async fn redefined(definitions: &mut Option<tokio::sync::watch::Receiver<Revisio
     }
 }
 
+/// Frames that wait go as one piece; none waits for others. Over HTTP/2 each
+/// piece costs a TLS record and a system call.
+fn gathered(mut frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
+    let mut left_over: Option<Bytes> = None;
+    futures::stream::poll_fn(move |context| {
+        let first = if left_over.is_some() { left_over.take() } else { ready!(frames.poll_recv(context)) };
+        let Some(first) = first else { return Poll::Ready(None) };
+        let mut bytes = first.len();
+        let mut parts: Vec<Bytes> = Vec::new();
+        while let Ok(frame) = frames.try_recv() {
+            bytes += frame.len();
+            if bytes > PIECE_BYTES {
+                left_over = Some(frame);
+                break;
+            }
+            parts.push(frame);
+        }
+        if parts.is_empty() {
+            return Poll::Ready(Some(first));
+        }
+        parts.insert(0, first);
+        let piece: Vec<u8> = parts.concat();
+        Poll::Ready(Some(Bytes::from(piece)))
+    })
+}
+
 /// One running watch.
 struct Watcher {
     view: Arc<View>,
@@ -123,6 +152,7 @@ impl Api {
         options: ListOptions,
         selector: Selector,
         presenter: Presenter,
+        version: Version,
     ) -> Result<Response<Body>, StatusError> {
         let permit = {
             let (group, resource) = (&*target.resource.group, &*target.resource.plural);
@@ -168,7 +198,12 @@ impl Api {
             // A reader that is gone needs no farewell.
             let _ = watcher.run(start).await;
         });
-        let mut response = Response::new(Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, std::io::Error>)));
+        // Over HTTP/1 hyper gathers by itself, and a WebSocket wants the events one by one.
+        let mut response = Response::new(if version == Version::HTTP_2 {
+            Body::from_stream(gathered(receiver).map(Ok::<_, std::io::Error>))
+        } else {
+            Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, std::io::Error>))
+        });
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         Ok(response)
     }
@@ -455,7 +490,27 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn frames_that_wait_go_together_and_large_ones_alone() {
+        let (sender, receiver) = mpsc::channel(CHANNEL_FRAMES);
+        let mut pieces = pin!(gathered(receiver));
+        let mut next = || pieces.next().now_or_never();
+        let text = |text: &'static str| Bytes::from(text);
+        let large = Bytes::from(vec![b'x'; PIECE_BYTES]);
+        sender.try_send(text("a")).expect("room");
+        assert_eq!((next(), next()), (Some(Some(text("a"))), None), "one alone does not wait");
+        for frame in [text("b"), text("c"), large.clone(), text("d"), text("e")] {
+            sender.try_send(frame).expect("room");
+        }
+        drop(sender);
+        for expected in [Some(text("bc")), Some(large), Some(text("de")), None] {
+            assert_eq!(next(), Some(expected));
+        }
+    }
 
     /// Keeps out: room in every idle watcher for a first list or a conversion.
     #[test]
