@@ -107,6 +107,9 @@ enum Command {
         /// Watchers, spread over all masters.
         #[arg(long, default_value_t = 1_000)]
         watchers: usize,
+        /// So many share an HTTP/2 connection; with 0, each has one of HTTP/1.
+        #[arg(long, default_value_t = 0)]
+        sharing: usize,
         /// Seconds of each measurement.
         #[arg(long, default_value_t = 4.0)]
         seconds: f64,
@@ -281,8 +284,8 @@ pub async fn run(cli: Cli) -> Result<(), String> {
         Command::Bulk { objects, bytes, clients, seconds } => {
             bulk::run(objects, bytes, &clients, Duration::from_secs_f64(seconds), &mut report).await?;
         }
-        Command::IdleWatchers { watchers, seconds } => {
-            watchers::run(watchers, Duration::from_secs_f64(seconds), &mut report).await?;
+        Command::IdleWatchers { watchers, sharing, seconds } => {
+            watchers::run(watchers, sharing, Duration::from_secs_f64(seconds), &mut report).await?;
         }
         Command::Nodes { nodes, pods } => nodes::run(nodes, pods, &mut report).await?,
         Command::Overload { seconds, rounds } => {

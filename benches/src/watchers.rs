@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use barque_tests::client::HeldWatches;
 use barque_tests::{Client, Cluster, Options, process};
 use serde_json::json;
 
@@ -25,9 +26,19 @@ async fn open(clients: &[Client], path: &str, count: usize) -> Result<Vec<barque
     Ok(watches)
 }
 
-/// Opens watches of single objects, each with its connection, on all masters:
-/// one alone takes fewer than 10,000 connections.
-pub async fn run(watchers: usize, time: Duration, report: &mut Report) -> Result<(), String> {
+/// The same with so many on each HTTP/2 connection.
+async fn open_shared(clients: &[Client], path: &str, count: usize, each: usize) -> Result<Vec<HeldWatches>, String> {
+    let mut held = Vec::new();
+    for (first, client) in (0..count).step_by(each).zip(clients.iter().cycle()) {
+        held.push(client.hold_watches(path, each.min(count - first)).await.map_err(|error| error.to_string())?);
+    }
+    Ok(held)
+}
+
+/// Opens watches of single objects on all masters: one alone takes fewer than
+/// 10,000 connections. So many are `sharing` an HTTP/2 connection; with 0, each
+/// has one of its own and speaks HTTP/1.
+pub async fn run(watchers: usize, sharing: usize, time: Duration, report: &mut Report) -> Result<(), String> {
     let cluster = Cluster::start(Options::default()).await;
     let targets = Targets::of(&cluster);
     let path = namespace(&targets).await?;
@@ -36,17 +47,24 @@ pub async fn run(watchers: usize, time: Duration, report: &mut Report) -> Result
     settled(&cluster).await;
     let before = resident();
     let path = format!("{path}?fieldSelector=metadata.name%3Dnobody");
-    let watches = open(&cluster.clients(), &path, watchers).await?;
+    let clients = cluster.clients();
+    let (watches, how) = if sharing == 0 {
+        ((open(&clients, &path, watchers).await?, Vec::new()), "each with its connection".to_owned())
+    } else {
+        let held = open_shared(&clients, &path, watchers, sharing).await?;
+        ((Vec::new(), held), format!("{sharing} on each HTTP/2 connection"))
+    };
     settled(&cluster).await;
     let each = (resident() - before) / watchers.max(1) as f64 / 1024.0;
     let watched = measure(&targets, Operation::Create, 64, time, 1024).await?;
     drop(watches);
     let cost = |sample: &crate::measure::Sample| sample.cost.as_ref().map_or(0.0, |cost| cost.processor_us);
     report.line(&format!(
-        "idle watchers  {watchers:>6} on all masters: {each:.1} KiB each; a create costs the masters {:.0} µs with them, {:.0} µs without",
+        "idle watchers  {watchers:>6} on all masters, {how}: {each:.1} KiB each; a create costs the masters {:.0} µs with them, {:.0} µs without",
         cost(&watched),
         cost(&alone),
     ));
-    report.add("idle watchers", json!({"watchers": watchers, "kib_each": each, "with": watched, "without": alone}));
+    let result = json!({"watchers": watchers, "sharing": sharing, "kib_each": each, "with": watched, "without": alone});
+    report.add("idle watchers", result);
     Ok(())
 }

@@ -10,7 +10,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -158,6 +159,12 @@ pub struct Request {
     timeout: Duration,
 }
 
+/// Watches on one HTTP/2 connection that nobody reads; dropping this ends them.
+pub struct HeldWatches {
+    _bodies: Vec<Incoming>,
+    _connection: http2::SendRequest<Full<Bytes>>,
+}
+
 /// What [`Client`] sends a request or raw bytes over.
 pub trait Stream: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send {}
 impl<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send> Stream for T {}
@@ -206,11 +213,15 @@ impl Client {
     /// # Errors
     /// When nobody answers or the handshake fails.
     pub async fn open(&self) -> Result<Box<dyn Stream>, ClientError> {
+        self.open_with(self.shared.tls.clone()).await
+    }
+
+    async fn open_with(&self, tls: Option<Arc<rustls::ClientConfig>>) -> Result<Box<dyn Stream>, ClientError> {
         let tcp = TcpStream::connect((self.shared.host.as_str(), self.shared.port)).await.map_err(unsent)?;
         tcp.set_nodelay(true).map_err(unsent)?;
-        let Some(tls) = &self.shared.tls else { return Ok(Box::new(tcp)) };
+        let Some(tls) = tls else { return Ok(Box::new(tcp)) };
         let name = ServerName::try_from(self.shared.host.clone()).map_err(unsent)?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, tcp).await.map_err(unsent)?;
+        let stream = TlsConnector::from(tls).connect(name, tcp).await.map_err(unsent)?;
         Ok(Box::new(stream))
     }
 
@@ -326,6 +337,32 @@ impl Client {
             return Err(unknown(format!("watch answered {status}: {}", String::from_utf8_lossy(&body))));
         }
         Ok(Watch::new(response.into_body(), sender))
+    }
+
+    /// Starts so many watches as client-go does: on one HTTP/2 connection.
+    ///
+    /// # Errors
+    /// When no answer comes, or another one than 200.
+    pub async fn hold_watches(&self, path: &str, count: usize) -> Result<HeldWatches, ClientError> {
+        let mut tls = self.shared.tls.as_deref().ok_or_else(|| unsent("no TLS is spoken"))?.clone();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        let socket = TokioIo::new(self.open_with(Some(Arc::new(tls))).await?);
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), socket).await.map_err(unsent)?;
+        tokio::spawn(connection);
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let uri = format!("https://{}{path}{separator}watch=true", self.address());
+        let mut bodies = Vec::with_capacity(count);
+        for _ in 0..count {
+            let mut request = http::Request::get(uri.as_str()).body(Full::new(Bytes::new())).map_err(unsent)?;
+            request.headers_mut().extend(self.shared.headers.clone());
+            sender.ready().await.map_err(unsent)?;
+            let response = sender.send_request(request).await.map_err(unknown)?;
+            if response.status() != StatusCode::OK {
+                return Err(unknown(format!("watch answered {}", response.status())));
+            }
+            bodies.push(response.into_body());
+        }
+        Ok(HeldWatches { _bodies: bodies, _connection: sender })
     }
 }
 

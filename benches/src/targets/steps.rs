@@ -186,14 +186,22 @@ pub async fn idle_watchers(plan: &Plan, report: &mut Report) -> Rows {
     const WATCHERS: usize = 10_000;
     /// "Independent" is taken to mean no more than runs differ by.
     const SAME: f64 = 1.1;
+    /// Watches on one HTTP/2 connection.
+    const SHARING: usize = 100;
     let count = plan.size(WATCHERS);
-    watchers::run(count, plan.time(), report).await?;
+    let megabytes = |result: &Value| -> Result<f64, String> {
+        faultless((number(result, "/with/errors")? + number(result, "/without/errors")?) as u64)?;
+        Ok(number(result, "/kib_each")? * count as f64 / 1024.0 * MB_PER_MIB)
+    };
+    watchers::run(count, 0, plan.time(), report).await?;
     let result = report.last("idle watchers");
-    faultless((number(result, "/with/errors")? + number(result, "/without/errors")?) as u64)?;
-    let megabytes = number(result, "/kib_each")? * count as f64 / 1024.0 * MB_PER_MIB;
+    let apart = megabytes(result)?;
     let ratio = number(result, "/with/cost/processor_us")? / number(result, "/without/cost/processor_us")?;
+    watchers::run(count, SHARING, plan.time(), report).await?;
+    let together = megabytes(report.last("idle watchers"))?;
     let rows = [
-        Row::at_most("memory of all masters for 10,000 idle watchers", 200.0, megabytes, "MB"),
+        Row::at_most("memory of all masters for 10,000 idle watchers, each with its connection", 200.0, apart, "MB"),
+        Row::at_most("the same with 100 on each HTTP/2 connection", 200.0, together, "MB"),
         Row::at_most("processor time of a write that none of them matches", SAME, ratio, "× without them"),
     ];
     Ok(rows.into_iter().map(|row| row.sized(count, WATCHERS, "watchers")).collect())
