@@ -228,7 +228,10 @@ pub async fn busy_watchers(plan: &Plan, report: &mut Report) -> Rows {
         return Err(format!("{} events are missing", result.missing));
     }
     let clause = "from sending a write to 100 watchers, p99, while 64 clients create elsewhere";
-    Ok(vec![Row::at_most(clause, 20.0, result.p99_ms, "ms")])
+    Ok(vec![
+        Row::at_most(clause, 20.0, result.p99_ms, "ms"),
+        Row::at_most("the same from the write's answer on (0 if earlier)", 20.0, result.after_answer_p99_ms, "ms"),
+    ])
 }
 
 pub async fn placements(plan: &Plan, report: &mut Report) -> Rows {
