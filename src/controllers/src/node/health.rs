@@ -24,8 +24,9 @@ use crate::{clock, patch, pods};
 
 /// Key of the look at all nodes.
 const CLUSTER: &str = ":cluster";
-/// Nodes that are older are no news to a new leader.
-const NEW: Duration = Duration::from_mins(1);
+/// Nodes that came longer before a leader are no news to it: the one before has
+/// told of them.
+const UNTOLD: Duration = Duration::from_secs(3);
 
 /// See the module's documentation.
 pub struct NodeLifecycleController {
@@ -99,7 +100,8 @@ impl NodeLifecycleController {
         let (name, uid) = (&node.record.key().object.name, node.record.uid());
         let before = self.known.lock().insert(Arc::clone(name), uid.to_owned());
         let created = node.value.metadata.creation_timestamp.as_ref()?.0;
-        let is_new = before.as_deref() != Some(uid) && clock::since(context.now, created) < NEW;
+        let is_new =
+            before.as_deref() != Some(uid) && clock::since(context.now, created) < context.running_for + UNTOLD;
         let message = format!("Node {name} event: Registered Node {name} in Controller");
         is_new.then(|| patch::note(NODES, &node.record, EventType::Normal, "RegisteredNode", message))
     }

@@ -309,7 +309,7 @@ fn taints_of_users_evict_at_once_or_after_patience_from_when_they_are_noticed() 
 fn nodes_that_come_and_go_are_told_of_once() {
     let mut cluster = cluster();
     node(&mut cluster, "n1");
-    pass(&mut cluster, 61, &["n1"]);
+    pass(&mut cluster, 5, &["n1"]);
     cluster.new_leader();
     pass(&mut cluster, 1, &["n1"]);
     cluster.delete("nodes", "", "n1", barque_runtime::DeleteOptions::default());
