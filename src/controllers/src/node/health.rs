@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::world::format_time;
 use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, Liveness, ObjectName, Picture, Planned, Reconcile,
-    ReconcileContext, Write, WriteKind,
+    ReconcileContext, Revision, Write, WriteKind,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -28,6 +28,17 @@ const CLUSTER: &str = ":cluster";
 /// told of them.
 const UNTOLD: Duration = Duration::from_secs(3);
 
+/// What a look at all nodes has found. Until a Node changes, and for as long as
+/// it holds, there is nothing to do for any but those that it names.
+struct Round {
+    /// The last change of any Node.
+    nodes_at: Revision,
+    /// When it was, in the controller's own time.
+    at: Duration,
+    /// Those that are not well, or whose grace may end while this holds.
+    doubtful: Vec<Typed<Node>>,
+}
+
 /// See the module's documentation.
 pub struct NodeLifecycleController {
     options: NodeLifecycleOptions,
@@ -38,17 +49,54 @@ pub struct NodeLifecycleController {
     given_up: Mutex<HashMap<ZoneName, Duration>>,
     /// Nodes with their uids; only to tell when one comes or goes.
     known: Mutex<HashMap<Arc<str>, String>>,
+    /// The last look at all nodes. Only a cache.
+    round: Mutex<Option<Round>>,
 }
 
 impl NodeLifecycleController {
     /// A controller that hears of nodes through `liveness`.
     pub fn new(options: NodeLifecycleOptions, liveness: Arc<dyn Liveness>, indexes: Arc<Indexes>) -> Self {
-        Self { options, liveness, indexes, given_up: Mutex::default(), known: Mutex::default() }
+        Self {
+            options,
+            liveness,
+            indexes,
+            given_up: Mutex::default(),
+            known: Mutex::default(),
+            round: Mutex::default(),
+        }
+    }
+
+    /// The nodes for which there may be something to do; all others are ready
+    /// and within their grace.
+    fn doubtful(&self, context: &ReconcileContext, ears: &Ears<'_>) -> Vec<Typed<Node>> {
+        // Nodes that live are heard twice in a grace, so a third of it is left to them.
+        let holds_for = self.options.monitor_grace / 3;
+        let nodes_at = context.snapshot.changed(NODES);
+        let mut last = self.round.lock();
+        // The controller's time begins anew with each term, in whose first grace no
+        // round holds.
+        if let Some(round) = &*last
+            && ears.may_evict()
+            && round.nodes_at == nodes_at
+            && (round.at..round.at + holds_for).contains(&context.running_for)
+        {
+            return round.doubtful.clone();
+        }
+        let stays_well = |node: &Typed<Node>| {
+            let age = self.liveness.last_seen(&node.record.key().object.name);
+            age.is_some_and(|age| age + holds_for <= self.options.monitor_grace)
+                && ready(&node.value) == "True"
+                && conditions::restore(node, context.now).is_none()
+        };
+        let nodes = context.snapshot.list(NODES, None).filter_map(|record| decode::<Node>(Arc::clone(record)));
+        let doubtful: Vec<_> = nodes.filter(|node| !stays_well(node)).collect();
+        *last = Some(Round { nodes_at, at: context.running_for, doubtful: doubtful.clone() });
+        doubtful
     }
 
     fn look_at_all(&self, context: &ReconcileContext) -> Reconcile {
         let ears = Ears::new(&self.options, self.liveness.as_ref(), context.now);
-        let nodes = all_nodes(&context.snapshot);
+        let nodes = self.doubtful(context, &ears);
         let mut reconcile = Reconcile { requeue_after: Some(self.options.monitor_period), ..Reconcile::default() };
         let (mut changes, mut marks) = (Vec::new(), Vec::new());
         for node in &nodes {
@@ -68,8 +116,9 @@ impl NodeLifecycleController {
         let quiet = changes.is_empty();
         push(&mut reconcile, changes);
         push(&mut reconcile, marks);
-        if quiet && ears.may_evict() {
-            push(&mut reconcile, self.give_up(&nodes, context));
+        let none_is_well = nodes.len() == context.snapshot.count(NODES);
+        if quiet && ears.may_evict() && (none_is_well || nodes.iter().any(|node| is_to_be_given_up(&node.value))) {
+            push(&mut reconcile, self.give_up(&all_nodes(&context.snapshot), context));
         }
         reconcile
     }
@@ -135,8 +184,7 @@ impl NodeLifecycleController {
         }
         let mut candidates: BTreeMap<ZoneName, Vec<&Typed<Node>>> = BTreeMap::new();
         for node in nodes {
-            let due = matches!(ready(&node.value), "False" | "Unknown");
-            if due && !node_taints(&node.value).iter().any(gives_up) {
+            if is_to_be_given_up(&node.value) {
                 candidates.entry(zone_of(&node.value)).or_default().push(node);
             }
         }
@@ -172,6 +220,10 @@ impl NodeLifecycleController {
         }
         writes
     }
+}
+
+fn is_to_be_given_up(node: &Node) -> bool {
+    matches!(ready(node), "False" | "Unknown") && !node_taints(node).iter().any(gives_up)
 }
 
 fn silence(node: &Typed<Node>, context: &ReconcileContext) -> Option<Planned> {

@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::*;
@@ -320,4 +321,47 @@ fn nodes_that_come_and_go_are_told_of_once() {
         "RemovingNode: Node n1 event: Removing Node n1 from Controller",
     ];
     assert_eq!(told, expected);
+}
+
+#[test]
+fn a_grace_ends_on_time_whenever_all_were_looked_at() {
+    for heard_for in 12..20 {
+        let mut cluster = cluster();
+        node(&mut cluster, "n1");
+        node(&mut cluster, "n2");
+        pass(&mut cluster, heard_for, &["n1", "n2"]);
+        pass(&mut cluster, 10, &["n2"]);
+        assert_eq!(ready_of(&cluster, "n1").0, "True", "{heard_for}");
+        pass(&mut cluster, 1, &["n2"]);
+        assert_eq!(ready_of(&cluster, "n1").0, "Unknown", "{heard_for}");
+    }
+}
+
+/// Counts how often it is asked about a node.
+struct Asked(Arc<dyn Liveness>, Arc<AtomicUsize>);
+
+impl Liveness for Asked {
+    fn last_seen(&self, node: &str) -> Option<Duration> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.last_seen(node)
+    }
+
+    fn leading_for(&self) -> Duration {
+        self.0.leading_for()
+    }
+}
+
+#[test]
+fn nodes_that_are_well_are_not_looked_at_in_every_period() {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&asked);
+    let mut cluster = Cluster::with_liveness(move |indexes, liveness| {
+        let ears = Arc::new(Asked(Arc::clone(liveness) as _, Arc::clone(&counted)));
+        vec![Arc::new(NodeLifecycleController::new(NodeLifecycleOptions::default(), ears, Arc::clone(indexes))) as _]
+    });
+    node(&mut cluster, "n1");
+    pass(&mut cluster, 12, &["n1"]);
+    asked.store(0, Ordering::Relaxed);
+    pass(&mut cluster, 20, &["n1"]);
+    assert_eq!(asked.load(Ordering::Relaxed), 5);
 }
