@@ -172,6 +172,21 @@ async fn heartbeats_write_nothing_and_keep_the_node_alive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_slow_heartbeats_every_third_is_answered() {
+    let options = SessionOptions { min_heartbeat_period: Duration::from_mins(1), ..SessionOptions::default() };
+    let master = Master::new(options).await;
+    master.lead();
+    let (mut agent, _) = master.agent("n-1").await;
+    for sequence in 1..=7 {
+        agent.send(Said::Heartbeat(Heartbeat { sequence, ..Heartbeat::default() })).await;
+    }
+    for sequence in [1, 4, 7] {
+        let Some(Body::Heartbeat(reply)) = agent.next().await else { panic!("no reply") };
+        assert_eq!(reply.sequence, sequence);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_session_of_a_node_ends_the_first() {
     let master = Master::leading().await;
     let (mut first, _) = master.agent("n-1").await;

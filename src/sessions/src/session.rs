@@ -11,6 +11,7 @@ use barque_proto::v1::master_message::Body;
 use barque_proto::v1::{
     AgentMessage, Heartbeat, HeartbeatReply, Hello, MasterMessage, Redirect, Refusal, StatusBatch, Welcome,
 };
+use barque_runtime::Revision;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -32,6 +33,10 @@ pub type Out = mpsc::Sender<Result<MasterMessage, Status>>;
 
 /// Longest node name.
 const MAX_NAME_BYTES: usize = 253;
+
+/// Heartbeats in a row that may go without a reply. An agent gives its master up
+/// after four periods and two seconds of silence.
+const MAX_UNANSWERED: u64 = 2;
 
 /// Why a session ends.
 enum End {
@@ -102,6 +107,8 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
     let name: Arc<str> = Arc::from(hello.node_name.as_str());
     inner.liveness.mark(&name);
     let registered = active.register(&name, hello.serves_services);
+    let mut byte = [0u8; 1];
+    active.context.world.entropy.fill(&mut byte);
     let session = Session {
         inner,
         active: &active,
@@ -111,6 +118,7 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
         agent_status: Mutex::new(node::status_of(&agent)),
         node_changed: Notify::new(),
         masters_told: Mutex::new(inner.masters.addresses()),
+        stretch: 1.0 + f64::from(byte[0]) / 2560.0,
     };
     info!(node = %session.name, term = %active.term(), "session opened");
     let end = session.serve(incoming).await;
@@ -152,6 +160,17 @@ struct Session<'a> {
     /// The masters that the agent knows of. It must hear of new ones while this
     /// one lives: it may know no other.
     masters_told: Mutex<Vec<String>>,
+    /// Makes its period up to a tenth longer, so that nodes do not beat in step.
+    stretch: f64,
+}
+
+/// What one heartbeat leaves for the next.
+#[derive(Default)]
+struct Beats {
+    /// So many more need no reply.
+    unanswered: u64,
+    /// The last change of any Node, when this one was found not to be unknown.
+    known_at: Option<Revision>,
 }
 
 impl Session<'_> {
@@ -181,16 +200,13 @@ impl Session<'_> {
 
     fn period_ms(&self) -> u64 {
         let nodes = self.active.context.store.view().snapshot().count(NODES).max(self.active.session_count());
-        let period = self.inner.options.heartbeat_period(nodes);
-        // Up to a tenth longer, so that nodes do not beat in step.
-        let mut byte = [0u8; 1];
-        self.active.context.world.entropy.fill(&mut byte);
-        let jittered = period.mul_f64(1.0 + f64::from(byte[0]) / 2560.0);
-        u64::try_from(jittered.as_millis()).unwrap_or(u64::MAX)
+        let period = self.inner.options.heartbeat_period(nodes).mul_f64(self.stretch);
+        u64::try_from(period.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Reads what the agent says; never waits for a commit.
     async fn listen(&self, incoming: &mut Streaming<AgentMessage>, batches: mpsc::Sender<StatusBatch>) -> End {
+        let mut beats = Beats::default();
         loop {
             let message = match incoming.message().await {
                 Ok(Some(message)) => message,
@@ -206,7 +222,7 @@ impl Session<'_> {
                     if let Some(usage) = heartbeat.usage.take() {
                         self.inner.usage.take(&self.name, usage);
                     }
-                    if let Err(end) = self.heard(&heartbeat) {
+                    if let Err(end) = self.heard(&heartbeat, &mut beats) {
                         return end;
                     }
                 }
@@ -225,7 +241,7 @@ impl Session<'_> {
         }
     }
 
-    fn heard(&self, heartbeat: &Heartbeat) -> Result<(), End> {
+    fn heard(&self, heartbeat: &Heartbeat, beats: &mut Beats) -> Result<(), End> {
         count(&self.inner.metrics.heartbeats);
         if let Some(json) = &heartbeat.node_status {
             let status = parse_status(json)?;
@@ -233,21 +249,34 @@ impl Session<'_> {
             self.node_changed.notify_one();
         } else {
             let snapshot = self.active.context.store.view().snapshot();
-            if snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.object())) {
+            let nodes_at = Some(snapshot.changed(NODES));
+            if beats.known_at != nodes_at
+                && snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.object()))
+            {
                 self.node_changed.notify_one();
+            } else {
+                beats.known_at = nodes_at;
             }
         }
         let masters = self.inner.masters.addresses();
         let mut told = self.masters_told.lock();
+        if beats.unanswered > 0 && *told == masters {
+            beats.unanswered -= 1;
+            return Ok(());
+        }
+        let period_ms = self.period_ms();
         let reply = HeartbeatReply {
             sequence: heartbeat.sequence,
             term: self.active.term().0,
-            heartbeat_period_ms: self.period_ms(),
+            heartbeat_period_ms: period_ms,
             masters: if *told == masters { Vec::new() } else { masters.clone() },
         };
         // An agent that does not read gets no reply; it was heard all the same.
         if self.out.try_send(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) })).is_ok() {
             *told = masters;
+            // A reply costs as much as the heartbeat. One is spared for every two seconds
+            // of the period: then it may still be as late as with the shortest.
+            beats.unanswered = (period_ms / 2_000).min(MAX_UNANSWERED);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! What nodes and their containers use, as the agents told last. It is kept in
 //! the leader's memory only; the other masters ask for it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +19,6 @@ const MAX_NODES: usize = 100_000;
 struct Known {
     heard: Instant,
     usage: Arc<NodeUsage>,
-    /// Where each Pod stands, by uid.
-    pods: HashMap<String, usize>,
 }
 
 /// See the module's documentation.
@@ -31,8 +29,7 @@ impl UsageTable {
     /// A node has told what it uses.
     pub fn take(&self, node: &Arc<str>, usage: NodeUsage) {
         let usage = NodeUsage { node_name: node.to_string(), ..usage };
-        let pods = usage.pods.iter().enumerate().map(|(at, pod)| (pod.uid.clone(), at)).collect();
-        let known = Known { heard: Instant::now(), usage: Arc::new(usage), pods };
+        let known = Known { heard: Instant::now(), usage: Arc::new(usage) };
         let mut nodes = self.0.write();
         if nodes.len() < MAX_NODES || nodes.contains_key(node) {
             nodes.insert(Arc::clone(node), known);
@@ -60,7 +57,7 @@ impl Usage for UsageTable {
     fn pod(&self, node: &str, uid: &str) -> Option<PodUsage> {
         let nodes = self.0.read();
         let known = nodes.get(node).filter(|known| known.heard.elapsed() < MAX_AGE)?;
-        let pod = known.usage.pods.get(*known.pods.get(uid)?)?;
+        let pod = known.usage.pods.iter().find(|pod| pod.uid == uid)?;
         let containers = pod.containers.iter().map(|container| ContainerUsage {
             name: container.name.clone(),
             cpu_nanocores: container.cpu_nanocores,
