@@ -7,6 +7,7 @@ pub mod masters;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::world::World;
 use barque_proto::v1::agent_message::Body as Say;
 use barque_proto::v1::master_message::Body as Heard;
 use barque_proto::v1::sessions_client::SessionsClient;
@@ -54,6 +55,11 @@ const USAGE_EVERY: Duration = Duration::from_secs(10);
 const USAGE_BEATS: u32 = 4;
 /// Shortest and longest heartbeat period a master may ask for.
 const PERIOD_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_mins(5));
+/// Heartbeats with so long a period are those of thousands of nodes...
+const CROWDED: Duration = Duration::from_secs(2);
+/// ...and are sent at multiples of this on the wall clock, in milliseconds: the
+/// leader is woken once for many. Clocks that differ only cost it that gain.
+const TICK_MS: i64 = 100;
 
 /// One node's side of its sessions.
 pub struct Session {
@@ -362,13 +368,22 @@ fn period_of(ms: u64) -> Duration {
     Duration::from_millis(ms).clamp(PERIOD_RANGE.0, PERIOD_RANGE.1)
 }
 
+/// A pause that begins at `now_ms` on the wall clock, shortened to end at a tick.
+fn until_tick(pause: Duration, now_ms: i64) -> Duration {
+    let pause_ms = pause.as_millis() as i64;
+    let over = (now_ms + pause_ms).rem_euclid(TICK_MS);
+    Duration::from_millis((pause_ms - over).max(0) as u64)
+}
+
 /// Sends heartbeats on time, whatever else the node is busy with.
 async fn heartbeats(member: Arc<Member>, say: mpsc::Sender<AgentMessage>, mut period: watch::Receiver<Duration>) {
+    let world = World::system();
     let mut sequence = 0;
     loop {
         let full = *period.borrow_and_update();
         // Early rather than late: the leader's patience is counted in periods.
         let pause = full.mul_f64(rand::random_range(0.8..=1.0));
+        let pause = if full < CROWDED { pause } else { until_tick(pause, world.now().as_millisecond()) };
         tokio::select! {
             () = sleep(pause) => {}
             changed = period.changed() => match changed {

@@ -440,3 +440,10 @@ async fn a_pod_that_cannot_be_read_still_belongs_to_the_node() {
     member.assign(assignment).expect("taken");
     assert_eq!(*recorder.updates.lock(), ["upsert p1", "complete 2"]);
 }
+
+#[test]
+fn pauses_end_at_a_tick_and_never_later() {
+    for (pause, now_ms, expected) in [(4_000, 7_000, 4_000), (4_070, 7_000, 4_000), (4_070, 7_045, 4_055)] {
+        assert_eq!(until_tick(Duration::from_millis(pause), now_ms), Duration::from_millis(expected));
+    }
+}
