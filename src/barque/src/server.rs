@@ -213,7 +213,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
-    let agents = sessions::start(&store, &client, &world, &token);
+    let node_grace = Duration::from_millis(config.timings.node_grace_ms);
+    let agents = sessions::start(&store, &client, node_grace, &world, &token);
     let router = cluster_server().add_service(store.peer_service()).add_service(agents.service());
     let cluster_token = CancellationToken::new();
     let until = cluster_token.clone();

@@ -15,14 +15,20 @@ use tokio_util::sync::CancellationToken;
 /// Period in which the leader tells the others what it has heard of nodes.
 const GOSSIP_PERIOD: Duration = Duration::from_secs(1);
 
-/// Starts a session server and its gossip.
+/// Starts a session server and its gossip. Nodes that are silent for longer than
+/// `node_grace` count as dead.
 pub fn start(
     store: &RaftStore,
     client: &Arc<dyn Client>,
+    node_grace: Duration,
     world: &World,
     shutdown: &CancellationToken,
 ) -> SessionServer {
-    let options = SessionOptions { cluster_id: store.cluster_id().to_owned(), ..SessionOptions::default() };
+    let options = SessionOptions {
+        cluster_id: store.cluster_id().to_owned(),
+        max_heartbeat_period: node_grace / 2,
+        ..SessionOptions::default()
+    };
     let server = SessionServer::new(
         Arc::new(store.clone()),
         Arc::clone(client),

@@ -4,6 +4,7 @@
 //! Source: `pkg/controller/ttl`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record,
@@ -17,6 +18,9 @@ use crate::patch;
 const NODES: &str = "nodes";
 /// Annotation of a node, in seconds.
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
+/// Pause after a pass, for each full thousand of nodes: while they join, each
+/// would have all looked at.
+const REST_PER_THOUSAND: Duration = Duration::from_millis(50);
 
 /// For clusters of `from` to `to` nodes. Sizes overlap, so that one node more
 /// or less does not change all others again and again.
@@ -98,7 +102,8 @@ impl Controller for NodeTtlController {
             })
             .collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
-        Reconcile { batches, ..Reconcile::default() }
+        let thousands = (context.snapshot.count(NODES) / 1_000) as u32;
+        Reconcile { batches, rest: (thousands > 0).then_some(REST_PER_THOUSAND * thousands), ..Reconcile::default() }
     }
 }
 

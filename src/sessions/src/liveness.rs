@@ -9,8 +9,8 @@ use barque_runtime::Liveness;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Nodes remembered; beyond it unknown ones are not taken in.
-const MAX_NODES: usize = 100_000;
+use crate::options::MAX_NODES;
+
 /// What has been silent for this long, and is not mentioned by the leader, is
 /// forgotten.
 const FORGET_AFTER: Duration = Duration::from_hours(24);

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// Nodes that a master has room for.
+pub(crate) const MAX_NODES: usize = 1 << 17;
+
 /// Options of the session server.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
@@ -28,7 +31,11 @@ pub struct SessionOptions {
     pub node_timeout: Duration,
     /// Shortest heartbeat period.
     pub min_heartbeat_period: Duration,
-    /// Heartbeats per second that all agents together may send.
+    /// Longest heartbeat period: half of the silence after which a node counts as
+    /// dead.
+    pub max_heartbeat_period: Duration,
+    /// Heartbeats per second that all agents together may send, unless their
+    /// period would be too long for that.
     pub heartbeats_per_second: u32,
 }
 
@@ -36,7 +43,7 @@ impl Default for SessionOptions {
     fn default() -> Self {
         Self {
             cluster_id: String::new(),
-            max_sessions: 16_384,
+            max_sessions: MAX_NODES,
             max_agent_message_bytes: 8 << 20,
             max_master_message_bytes: 256 << 20,
             outbound_messages: 16,
@@ -46,18 +53,19 @@ impl Default for SessionOptions {
             hello_timeout: Duration::from_secs(10),
             node_timeout: Duration::from_millis(2_500),
             min_heartbeat_period: Duration::from_secs(1),
+            max_heartbeat_period: Duration::from_secs(5),
             heartbeats_per_second: 2_000,
         }
     }
 }
 
 impl SessionOptions {
-    /// The heartbeat period for a number of nodes: at least the shortest, and
-    /// long enough that all of them together stay below the limit.
+    /// The heartbeat period for a number of nodes: between the shortest and the
+    /// longest, the one by which all of them together stay below the limit.
     #[must_use]
     pub fn heartbeat_period(&self, nodes: usize) -> Duration {
         let needed = Duration::from_secs_f64(nodes as f64 / f64::from(self.heartbeats_per_second.max(1)));
-        needed.max(self.min_heartbeat_period)
+        needed.min(self.max_heartbeat_period).max(self.min_heartbeat_period)
     }
 }
 
@@ -70,5 +78,13 @@ mod tests {
         let options = SessionOptions::default();
         assert_eq!(options.heartbeat_period(3), Duration::from_secs(1));
         assert_eq!(options.heartbeat_period(10_000), Duration::from_secs(5));
+    }
+
+    /// Keeps out: nodes that count as dead because they beat as they were told.
+    #[test]
+    fn the_period_stays_within_the_grace() {
+        assert_eq!(SessionOptions::default().heartbeat_period(100_000), Duration::from_secs(5));
+        let patient = SessionOptions { max_heartbeat_period: Duration::from_mins(1), ..SessionOptions::default() };
+        assert_eq!(patient.heartbeat_period(100_000), Duration::from_secs(50));
     }
 }

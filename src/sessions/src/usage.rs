@@ -11,10 +11,10 @@ use barque_runtime::{ContainerUsage, PodUsage, Usage};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
+use crate::options::MAX_NODES;
+
 /// Figures that are older are no figures any more.
 const MAX_AGE: Duration = Duration::from_mins(2);
-/// Nodes remembered; figures of others are dropped.
-const MAX_NODES: usize = 100_000;
 
 struct Known {
     heard: Instant,

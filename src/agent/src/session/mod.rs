@@ -53,6 +53,9 @@ const REFUSED_STATUS_RETRY: Duration = Duration::from_secs(2);
 const USAGE_EVERY: Duration = Duration::from_secs(10);
 /// See [`USAGE_EVERY`].
 const USAGE_BEATS: u32 = 4;
+/// With the first heartbeat after this time it is told in any case: it forgets
+/// figures after two minutes.
+const USAGE_AT_LEAST: Duration = Duration::from_mins(1);
 /// Shortest and longest heartbeat period a master may ask for.
 const PERIOD_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_mins(5));
 /// Heartbeats with so long a period are those of thousands of nodes...
@@ -396,7 +399,7 @@ async fn heartbeats(member: Arc<Member>, say: mpsc::Sender<AgentMessage>, mut pe
             sequence,
             assignment_version: member.assignment_version(),
             node_status: member.node_status_change().map(Into::into),
-            usage: member.usage((full * USAGE_BEATS).max(USAGE_EVERY)),
+            usage: member.usage((full * USAGE_BEATS).clamp(USAGE_EVERY, USAGE_AT_LEAST)),
         };
         if say.send(AgentMessage { body: Some(Say::Heartbeat(beat)) }).await.is_err() {
             return;
