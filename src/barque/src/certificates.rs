@@ -187,6 +187,7 @@ pub async fn keep(
         // Extensions are told by the next connection; a pair that does not fit
         // yet is seen again in two seconds.
         if let Ok(Some(identity)) = aggregation::identity(&config)
+            && front_proxy.current().as_ref() != Some(&identity)
             && inspect::is_pair(&identity.certificate, &identity.key)
             && front_proxy.replace(identity)
         {

@@ -48,8 +48,9 @@ async fn tell(store: RaftStore, server: SessionServer, shutdown: CancellationTok
             () = shutdown.cancelled() => return,
         }
         let leadership = *store.leadership().borrow();
-        if leadership.established {
-            store.gossip(leadership.term, &server.ages()).await;
+        let ages = if leadership.established { server.ages() } else { Vec::new() };
+        if !ages.is_empty() {
+            store.gossip(leadership.term, &ages).await;
         }
     }
 }
