@@ -21,6 +21,8 @@ use crate::wait::{DEADLINE, eventually, wait_for};
 const READY: &str = "barque dev: ready";
 /// How long a cluster may take to stop in order before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(90);
+/// How much longer a cluster may take to start for each simulated node.
+const START_PER_NODE: Duration = Duration::from_millis(10);
 /// Bytes of each log shown when a test fails.
 const LOG_TAIL: usize = 6_000;
 
@@ -206,14 +208,15 @@ impl Cluster {
         self.dev = Some(command.spawn().expect("the barque binary can be started"));
 
         let out = self.root.join("dev.out");
-        let end = Instant::now() + DEADLINE;
+        let patience = DEADLINE + START_PER_NODE * self.options.simulated_nodes;
+        let end = Instant::now() + patience;
         loop {
             if std::fs::read_to_string(&out).unwrap_or_default().lines().any(|line| line.trim() == READY) {
                 break;
             }
             let ended = self.dev.as_mut().expect("just started").try_wait().expect("it is our child");
             assert!(ended.is_none(), "barque dev ended before it was ready: {}", ended.expect("checked"));
-            assert!(Instant::now() < end, "barque dev was not ready within {}s", DEADLINE.as_secs());
+            assert!(Instant::now() < end, "barque dev was not ready within {}s", patience.as_secs());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let config = Kubeconfig::read(&self.kubeconfig()).expect("barque dev writes a usable kubeconfig");

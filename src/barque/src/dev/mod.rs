@@ -30,6 +30,8 @@ use crate::pki::PkiError;
 
 /// How long the cluster may take until it is ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
+/// Added to that for each simulated node.
+const READY_PER_NODE: Duration = Duration::from_millis(10);
 /// Pause between looks at the members; cluster.json is current within one.
 const OBSERVE_PERIOD: Duration = Duration::from_millis(250);
 /// Engine socket that agents of a development cluster use.
@@ -184,7 +186,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
                 }
             }
         }
-        wait_until_ready(&observer, &layout).await?;
+        wait_until_ready(&observer, &layout, READY_TIMEOUT + READY_PER_NODE * args.simulated_nodes).await?;
         introduce(&args, &layout, &observer, with_docker);
         let watching = async {
             loop {
@@ -225,8 +227,8 @@ async fn purpose(command: Option<&str>, layout: &Layout) -> Result<(), DevError>
     if status.success() { Ok(()) } else { Err(DevError::Command { line: line.to_owned(), status }) }
 }
 
-async fn wait_until_ready(observer: &Observer, layout: &Layout) -> Result<(), DevError> {
-    let deadline = Instant::now() + READY_TIMEOUT;
+async fn wait_until_ready(observer: &Observer, layout: &Layout, patience: Duration) -> Result<(), DevError> {
+    let deadline = Instant::now() + patience;
     loop {
         observer.look().await;
         let missing = observer.missing().await;

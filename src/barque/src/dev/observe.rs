@@ -23,6 +23,8 @@ use crate::{files, tls};
 
 /// How long a member may take to answer before it counts as silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+/// Nodes that are asked for at once.
+const NODES_PER_PAGE: usize = 500;
 
 /// A member as cluster.json shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -164,27 +166,41 @@ impl Observer {
             return None;
         }
         let url = self.layout.members.iter().find_map(|m| m.url.as_ref())?;
-        let nodes = async {
-            let answer = self.api.get(format!("{url}/api/v1/nodes")).timeout(Duration::from_secs(5)).send().await?;
-            answer.json::<serde_json::Value>().await
+        let ready = match self.ready_nodes(url, wanted.len()).await {
+            Ok(ready) => ready,
+            Err(problem) => return Some(problem),
         };
-        let nodes = match nodes.await {
-            Ok(nodes) => nodes,
-            Err(error) => return Some(format!("nodes cannot be listed: {error}")),
-        };
-        let ready: HashSet<_> = nodes["items"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|node| {
-                node["status"]["conditions"]
-                    .as_array()
-                    .is_some_and(|all| all.iter().any(|c| c["type"] == "Ready" && c["status"] == "True"))
-            })
-            .filter_map(|node| node["metadata"]["name"].as_str())
-            .collect();
         let waiting = wanted.iter().filter(|name| !ready.contains(name.as_str())).count();
         (waiting > 0).then(|| format!("{waiting} of {} nodes are not Ready", wanted.len()))
+    }
+
+    /// Names of the nodes that are Ready, read page by page, and only when there
+    /// are as many nodes as are `wanted`: each look at all delays those that join.
+    async fn ready_nodes(&self, server: &str, wanted: usize) -> Result<HashSet<String>, String> {
+        let (mut ready, mut listed) = (HashSet::new(), 0);
+        let mut query = vec![("limit", NODES_PER_PAGE.to_string())];
+        loop {
+            let url = reqwest::Url::parse_with_params(&format!("{server}/api/v1/nodes"), &query);
+            let request = self.api.get(url.map_err(|error| error.to_string())?).timeout(Duration::from_secs(5));
+            let page = async { request.send().await?.json::<serde_json::Value>().await };
+            let page = page.await.map_err(|error| format!("nodes cannot be listed: {error}"))?;
+            for node in page["items"].as_array().into_iter().flatten() {
+                listed += 1;
+                let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+                if conditions.any(|c| c["type"] == "Ready" && c["status"] == "True") {
+                    ready.extend(node["metadata"]["name"].as_str().map(str::to_owned));
+                }
+            }
+            let all = page["metadata"]["remainingItemCount"].as_u64().map(|remaining| listed + remaining);
+            if let Some(all) = all.filter(|all| *all < wanted as u64) {
+                return Err(format!("{all} of {wanted} nodes have joined"));
+            }
+            let Some(token) = page["metadata"]["continue"].as_str().filter(|token| !token.is_empty()) else {
+                return Ok(ready);
+            };
+            query.truncate(1);
+            query.push(("continue", token.to_owned()));
+        }
     }
 }
 
