@@ -1,5 +1,6 @@
 //! What very many quiet nodes cost, and how soon a new leader works for them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_tests::{Client, Cluster, Options, process, wait_for};
@@ -15,10 +16,56 @@ use crate::work::Usage;
 const WATCHED: Duration = Duration::from_secs(20);
 /// For anything to come true that must.
 const GIVE_UP: Duration = Duration::from_mins(10);
+/// A cluster is quiet when in this time...
+const LULL: Duration = Duration::from_secs(10);
+/// ...no more is written than this. Nodes' Leases are, 50 every ten seconds.
+const WRITES_IN_LULL: u64 = 120;
+/// Nodes up to which the grace stays as it is shipped, a millisecond for each.
+/// More get longer, and so beat more slowly.
+const NODES_AT_FULL_RATE: u32 = 10_000;
+/// Resources whose writes are told apart, each with its group's path.
+const TOLD_APART: [(&str, &str); 6] = [
+    ("/api/v1", "nodes"),
+    ("/api/v1", "pods"),
+    ("/api/v1", "events"),
+    ("/api/v1", "endpoints"),
+    ("/apis/discovery.k8s.io/v1", "endpointslices"),
+    ("/apis/coordination.k8s.io/v1", "leases"),
+];
 
 async fn revision(client: &Client) -> Result<u64, String> {
     let answer = client.get("/api/v1/namespaces?limit=1").await.map_err(|error| error.to_string())?;
     Ok(answer.revision())
+}
+
+/// Waits until what joining and starting have set off has come to rest.
+async fn await_quiet(client: &Client) -> Result<(), String> {
+    wait_for(GIVE_UP, || async {
+        let before = revision(client).await?;
+        tokio::time::sleep(LULL).await;
+        let writes = revision(client).await? - before;
+        if writes <= WRITES_IN_LULL { Ok(()) } else { Err(format!("not quiet: {writes} writes in {LULL:?}")) }
+    })
+    .await
+}
+
+/// The writes after a revision and up to another, by resource. Those that the
+/// history has lost are among the others.
+async fn written(client: &Client, after: u64, until: u64) -> Result<BTreeMap<&'static str, u64>, String> {
+    let mut counts = BTreeMap::new();
+    for (group, resource) in TOLD_APART {
+        let path = format!("{group}/{resource}?watch=true&resourceVersion={after}&timeoutSeconds=1");
+        let text = client.get(&path).await.map_err(|error| error.to_string())?.text();
+        let revisions = text.lines().filter_map(|line| {
+            let event: Value = serde_json::from_str(line).ok()?;
+            event["object"]["metadata"]["resourceVersion"].as_str()?.parse::<u64>().ok()
+        });
+        counts.insert(resource, revisions.filter(|revision| *revision <= until).count() as u64);
+    }
+    let others = (until - after).saturating_sub(counts.values().sum());
+    counts.insert("others", others);
+    counts.retain(|_, count| *count > 0);
+    Ok(counts)
 }
 
 fn pod(name: &str) -> Value {
@@ -56,8 +103,10 @@ async fn place(client: &Client, name: &str) -> Result<(), String> {
 /// On a local cluster of simulated nodes, on which so many Pods run.
 pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), String> {
     let began = Instant::now();
-    let cluster = Cluster::start(Options::simulated(nodes)).await;
-    cluster.await_nodes(nodes as usize).await;
+    let grace_ms = nodes.max(NODES_AT_FULL_RATE);
+    // It has started when all nodes are Ready.
+    let options = Options::simulated(nodes).config(&format!("timings:\n  nodeGraceMs: {grace_ms}\n"));
+    let cluster = Cluster::start(options).await;
     let joined = began.elapsed().as_secs_f64();
     let targets = Targets::of(&cluster);
     let path = prepare_pods(&targets, &namespace(&targets).await?, pods, pod).await?;
@@ -65,12 +114,12 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
     let leader = cluster.leader().await;
     let client = cluster.client_of(&cluster.follower().await);
     place(&client, "first").await?;
-    // What joining has set off comes to rest.
-    tokio::time::sleep(WATCHED / 2).await;
+    await_quiet(&client).await?;
     let (before, revision_before) = (Usage::of(&[leader.pid()]), revision(&client).await?);
     tokio::time::sleep(WATCHED).await;
     let writes = revision(&client).await? - revision_before;
-    let used = Usage::of(&[leader.pid()]).since(&before, 1).processor_us / 1e6 / WATCHED.as_secs_f64();
+    let cost = Usage::of(&[leader.pid()]).since(&before, WATCHED.as_secs());
+    let used = cost.processor_us / 1e6;
     let resident = process::resident_bytes(leader.pid()).unwrap_or(0) >> 20;
 
     let before = revision(&client).await?;
@@ -80,12 +129,16 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
     let killed = Instant::now();
     place(&client, "second").await?;
     let took_over = killed.elapsed().as_secs_f64();
-    tokio::time::sleep(WATCHED / 4).await;
-    let writes_at_take_over = revision(&client).await? - before;
+    // Long enough for most nodes to be given up if they do not find the new leader.
+    tokio::time::sleep_until(killed + Duration::from_millis(grace_ms.into()) * 9 / 10).await;
+    let after = revision(&client).await?;
+    let (writes_at_take_over, by_resource) = (after - before, written(&client, before, after).await?);
     report.line(&format!(
-        "nodes          {nodes:>6} quiet ones (there after {joined:.0} s) with {pods} Pods: leader {:.1} % of a core, {resident} MiB, {:.1} writes/s; \
-         after kill -9 a new Pod is bound after {took_over:.2} s, {writes_at_take_over} writes in all",
+        "nodes          {nodes:>6} quiet ones (there after {joined:.0} s) with {pods} Pods: leader {:.1} % of a core ({:.0} switches/s, µs/s by thread {:.0?}), {resident} MiB, {:.1} writes/s; \
+         after kill -9 a new Pod is bound after {took_over:.2} s, {writes_at_take_over} writes in all: {by_resource:?}",
         used * 100.0,
+        cost.switches,
+        cost.threads_us,
         writes as f64 / WATCHED.as_secs_f64(),
     ));
     report.add(
@@ -93,6 +146,7 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
         json!({
             "nodes": nodes, "pods": pods, "joined_s": joined, "leader_cores": used, "leader_mib": resident,
             "writes": writes, "take_over_s": took_over, "writes_at_take_over": writes_at_take_over,
+            "written_at_take_over": by_resource, "leader_each_second": cost, "grace_ms": grace_ms,
         }),
     );
     Ok(())

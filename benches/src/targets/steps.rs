@@ -299,7 +299,8 @@ pub async fn most_nodes(plan: &Plan, report: &mut Report) -> Rows {
     let count = plan.size(NODES);
     nodes::run(count as u32, 0, report).await?;
     let (joined, cores) = (number(report.last("nodes"), "/joined_s")?, number(report.last("nodes"), "/leader_cores")?);
-    let measured = format!("Ready after {joined:.0} s, Pods are bound, the leader takes {cores:.2} cores");
+    let measured =
+        format!("Ready after {joined:.0} s, Pods are bound, the leader takes {cores:.2} cores at a reduced rate");
     Ok(vec![row(&measured, Verdict::Met).sized(count, NODES, "nodes")])
 }
 
