@@ -99,9 +99,7 @@ fn size(pod: &PodInfo, (cpu, memory): (i64, i64)) -> i64 {
 /// priority: what is left between large ones has room for small ones.
 fn in_order(state: &ClusterState, mut queue: Vec<Arc<PodInfo>>) -> Vec<Arc<PodInfo>> {
     if state.profiles().all().any(|profile| profile.packs()) {
-        let largest = state.nodes().fold((0, 0), |(cpu, memory), (_, node)| {
-            (node.allocatable.milli_cpu.max(cpu), node.allocatable.memory.max(memory))
-        });
+        let largest = state.largest();
         queue.sort_by_cached_key(|pod| {
             let size = if state.profile(pod).packs() { size(pod, largest) } else { 0 };
             (Reverse(pod.priority), Reverse(size))
@@ -188,9 +186,9 @@ enum Outcome {
 pub(crate) struct Planner<'a> {
     pub(crate) work: Work<'a>,
     options: &'a PlanOptions,
-    /// All terms of Pods that are, or may be, placed.
+    /// All terms of Pods that may be placed.
     terms: HashSet<Arc<Terms>>,
-    /// Whether any of them speaks of such Pods.
+    /// Whether any of them, or of the placed Pods' terms, speaks of such Pods.
     concerned: HashMap<(Arc<str>, Arc<Labels>), bool>,
     groups: Groups,
     plan: Plan,
@@ -198,8 +196,7 @@ pub(crate) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub(crate) fn new(state: &'a ClusterState, queue: &[Arc<PodInfo>], options: &'a PlanOptions) -> Self {
-        let mut terms: HashSet<Arc<Terms>> = state.terms().map(|(terms, _)| Arc::clone(terms)).collect();
-        terms.extend(queue.iter().chain(state.nominated()).filter_map(|pod| pod.shape.terms.clone()));
+        let terms = queue.iter().chain(state.nominated()).filter_map(|pod| pod.shape.terms.clone()).collect();
         Self {
             work: Work::new(state),
             options,
@@ -245,14 +242,15 @@ impl<'a> Planner<'a> {
     }
 
     fn is_concerned(&mut self, name: &ObjectName, labels: &Arc<Labels>) -> bool {
-        if self.terms.is_empty() {
+        let state = self.work.state;
+        let mut terms = self.terms.iter().chain(state.terms().map(|(terms, _)| terms)).peekable();
+        if terms.peek().is_none() {
             return false;
         }
-        let (terms, namespaces) = (&self.terms, self.work.state.namespaces());
         *self
             .concerned
             .entry((Arc::clone(&name.namespace), Arc::clone(labels)))
-            .or_insert_with(|| terms.iter().any(|t| t.concern(&name.namespace, labels, namespaces)))
+            .or_insert_with(|| terms.any(|t| t.concern(&name.namespace, labels, state.namespaces())))
     }
 
     /// Finds a place for a Pod and takes it.

@@ -6,7 +6,7 @@
 mod changes;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use barque_runtime::{Alike, ObjectName};
 
@@ -92,6 +92,8 @@ pub struct ClusterState {
     /// Nodes that have an image.
     images: HashMap<Arc<str>, u32>,
     topologies: Topologies,
+    /// See [`Self::largest`].
+    largest: OnceLock<(i64, i64)>,
 }
 
 impl ClusterState {
@@ -142,6 +144,16 @@ impl ClusterState {
             .iter()
             .enumerate()
             .filter_map(|(at, place)| Some((Slot(u32::try_from(at).ok()?), place.as_ref()?.node.as_ref()?)))
+    }
+
+    /// The most thousandths of processors, and the most memory, that any node has.
+    #[must_use]
+    pub fn largest(&self) -> (i64, i64) {
+        *self.largest.get_or_init(|| {
+            self.nodes().fold((0, 0), |(cpu, memory), (_, node)| {
+                (node.allocatable.milli_cpu.max(cpu), node.allocatable.memory.max(memory))
+            })
+        })
     }
 
     /// Every slot is below this number.

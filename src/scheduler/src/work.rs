@@ -15,11 +15,12 @@ use crate::storage::Taken;
 pub struct Work<'a> {
     /// The state before the plan.
     pub state: &'a ClusterState,
-    /// What nodes are used for, by slot, where the plan has changed that.
-    usage: Vec<Option<Box<Usage>>>,
-    /// How often the plan has changed a node, by slot.
-    versions: Vec<u32>,
-    /// These changes, in order.
+    /// The nodes that the plan has changed...
+    changed: Vec<Changed>,
+    /// ... and their numbers there by slot, counted from 1: a plan for few Pods
+    /// pays for all other nodes with nothing but zeros.
+    numbers: Vec<u32>,
+    /// The changes, in order.
     pub touched: Vec<Slot>,
     /// Pods that the plan has placed, in order.
     pub placed: Vec<(Arc<PodInfo>, Slot)>,
@@ -37,6 +38,14 @@ pub struct Work<'a> {
     pub spent: HashMap<ObjectName, i64>,
     /// Only nodes on which this label has this value are looked at.
     pub within: Option<(String, String)>,
+}
+
+/// A node that the plan has changed.
+struct Changed {
+    /// What it is used for now.
+    usage: Usage,
+    /// How often it has been changed.
+    version: u32,
 }
 
 /// Where a trial began.
@@ -63,8 +72,8 @@ impl<'a> Work<'a> {
         }
         Self {
             state,
-            usage: vec![None; state.slot_count()],
-            versions: vec![0; state.slot_count()],
+            changed: Vec::new(),
+            numbers: vec![0; state.slot_count()],
             touched: Vec::new(),
             placed: Vec::new(),
             mounting: HashMap::new(),
@@ -80,9 +89,9 @@ impl<'a> Work<'a> {
     /// What a node is used for, as a Pod of this priority sees it: with the
     /// Pods for which room is kept, unless they matter less.
     pub fn usage(&self, slot: Slot, priority: i32) -> Option<Cow<'_, Usage>> {
-        let usage = match self.usage.get(slot.0 as usize) {
-            Some(Some(usage)) => &**usage,
-            _ => self.state.usage(slot)?,
+        let usage = match self.changed(slot) {
+            Some(changed) => &changed.usage,
+            None => self.state.usage(slot)?,
         };
         if self.reserved.is_empty() {
             return Some(Cow::Borrowed(usage));
@@ -101,23 +110,30 @@ impl<'a> Work<'a> {
 
     /// Number of changes of a node.
     pub fn version(&self, slot: Slot) -> u32 {
-        self.versions[slot.0 as usize]
+        self.changed(slot).map_or(0, |changed| changed.version)
     }
 
-    fn touch(&mut self, slot: Slot) {
-        self.versions[slot.0 as usize] += 1;
+    fn changed(&self, slot: Slot) -> Option<&Changed> {
+        let number = *self.numbers.get(slot.0 as usize)?;
+        self.changed.get(number.checked_sub(1)? as usize)
+    }
+
+    /// Notes a change of a node, and gives what the node is used for.
+    fn touch(&mut self, slot: Slot) -> &mut Usage {
         self.touched.push(slot);
-    }
-
-    fn usage_mut(&mut self, slot: Slot) -> &mut Usage {
-        let current = self.state.usage(slot);
-        self.usage[slot.0 as usize].get_or_insert_with(|| Box::new(current.cloned().unwrap_or_default()))
+        let number = &mut self.numbers[slot.0 as usize];
+        if *number == 0 {
+            self.changed.push(Changed { usage: self.state.usage(slot).cloned().unwrap_or_default(), version: 0 });
+            *number = u32::try_from(self.changed.len()).expect("far fewer than 2^32 nodes");
+        }
+        let changed = &mut self.changed[*number as usize - 1];
+        changed.version += 1;
+        &mut changed.usage
     }
 
     /// A Pod is placed.
     pub fn take(&mut self, pod: &Arc<PodInfo>, slot: Slot) {
-        self.usage_mut(slot).add(pod);
-        self.touch(slot);
+        self.touch(slot).add(pod);
         self.placed.push((Arc::clone(pod), slot));
         if mounts(pod) {
             self.mounting.entry(slot).or_default().push(Arc::clone(pod));
@@ -190,11 +206,10 @@ impl<'a> Work<'a> {
     /// Undoes everything since a checkpoint.
     pub fn undo(&mut self, checkpoint: Checkpoint) {
         for (pod, slot) in self.placed.split_off(checkpoint.placed) {
-            self.usage_mut(slot).remove(&pod);
+            self.touch(slot).remove(&pod);
             if let Some(mounting) = self.mounting.get_mut(&slot) {
                 mounting.retain(|other| other.name != pod.name);
             }
-            self.touch(slot);
             self.risen.push(slot);
         }
         let slots: HashSet<Slot> = self.reserved.keys().chain(checkpoint.reserved.keys()).copied().collect();

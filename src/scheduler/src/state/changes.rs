@@ -1,7 +1,7 @@
 //! Taking in what changes, and what is planned before the store says so.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use barque_api::k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use barque_api::k8s_openapi::api::core::v1::{ReplicationController, Service};
@@ -221,6 +221,7 @@ impl ClusterState {
                 }
             }
         }
+        self.nodes_changed();
         Effect { woken: Some(Causes::NODES.and(Causes::ROOM).and(Causes::PODS)), pod: None }
     }
 
@@ -232,10 +233,16 @@ impl ClusterState {
             self.node_count -= 1;
             self.topologies.forget();
             self.forget_images(&gone);
+            self.nodes_changed();
         }
         self.release(slot);
         // The least crowded domain may be another one now.
         Effect { woken: Some(Causes::PODS), pod: None }
+    }
+
+    /// A node has come, gone, or changed in more than its images.
+    fn nodes_changed(&mut self) {
+        self.largest = OnceLock::new();
     }
 
     fn forget_images(&mut self, node: &NodeInfo) {
