@@ -2,13 +2,14 @@
 //! once which nodes are suitable, and these are kept sorted: a Pod costs
 //! O(log nodes).
 //!
-//! Where a placement changes only the node that was chosen the nodes stay in
-//! heaps, one for each number of siblings nearby ([`SimpleGroup`]). Where it
-//! depends on other Pods they lie on shelves, one for each surrounding that
-//! such Pods can make ([`GeneralGroup`]). Only groups with volumes or devices
-//! look at all their nodes for each Pod.
+//! The nodes lie on shelves. Where a placement changes only the node that was
+//! chosen there is one for each number of siblings nearby ([`SimpleGroup`]). Where
+//! it depends on other Pods there is one for each surrounding that such Pods can
+//! make ([`GeneralGroup`]). Only groups with volumes or devices look at all their
+//! nodes for each Pod. The others outlive their plan ([`Kept`]).
 
 mod general;
+mod kept;
 mod shelves;
 mod simple;
 
@@ -28,6 +29,7 @@ use crate::storage::Step;
 use crate::work::Work;
 
 pub use general::GeneralGroup;
+pub use kept::{Kept, Key};
 pub use simple::SimpleGroup;
 
 /// A node that passes the filters that no placement can change.
@@ -45,6 +47,11 @@ impl Candidate {
         let Self { taints, preference, images, .. } = *self;
         Marks { taints, preference, images, ..Marks::default() }
     }
+}
+
+/// The number of a node among the candidates, if it is one.
+fn position(candidates: &[Candidate], slot: Slot) -> Option<usize> {
+    candidates.binary_search_by_key(&slot, |candidate| candidate.slot).ok()
 }
 
 /// Why a Pod has no place, and the nodes where the departure of less important
@@ -145,7 +152,7 @@ impl Group {
             return false;
         }
         if let Self::General(group) = self {
-            group.catch_up(work, pod.owner.as_ref());
+            group.catch_up(work);
             if group.is_hopeless() {
                 return false;
             }

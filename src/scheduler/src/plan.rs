@@ -1,7 +1,9 @@
 //! From the state of the cluster and a queue of Pods to a plan: pure,
-//! synchronous, and correct for all Pods of the queue together.
+//! synchronous, and correct for all Pods of the queue together. What a plan leaves
+//! with the state saves later ones work, and makes no difference to them.
 
 use std::cmp::Reverse;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -11,8 +13,8 @@ use crate::affinity::Terms;
 use crate::defaults::with_defaults;
 use crate::failure::{Causes, Failure, Missing, Preempting};
 use crate::gang::{Group as PodGroup, held_back};
-use crate::group::{GeneralGroup, Group, Refusal, SimpleGroup};
-use crate::pod::{PodInfo, Shape};
+use crate::group::{GeneralGroup, Group, Key, Refusal, SimpleGroup};
+use crate::pod::PodInfo;
 use crate::preempt::{Offers, Victims};
 use crate::room::reject_node;
 use crate::selector::Labels;
@@ -32,7 +34,8 @@ pub struct PlanOptions {
     /// other Pods' labels (for comparing both ways).
     pub exhaustive: bool,
     /// Look at every node for each Pod whose placement depends on others, where
-    /// sorted nodes would do (for comparing both ways).
+    /// sorted nodes would do, and use nothing of earlier plans (for comparing both
+    /// ways).
     pub scan: bool,
     /// Pods may push out others of lower priority, as their profile says.
     pub preempt: bool,
@@ -136,17 +139,7 @@ pub fn plan(state: &ClusterState, queue: &[Arc<PodInfo>], options: &PlanOptions)
             }
         }
     }
-    planner.plan
-}
-
-/// Pods that cannot be told apart: by nodes, or, if their labels matter, at all.
-#[derive(PartialEq, Eq, Hash)]
-struct Key {
-    shape: Arc<Shape>,
-    owner: Option<Arc<str>>,
-    priority: i32,
-    profile: usize,
-    labels: Option<(Arc<str>, Arc<Labels>)>,
+    planner.finish()
 }
 
 /// Whether two Pods have the same [`Key`], without making one.
@@ -169,6 +162,7 @@ struct Groups {
 }
 
 struct Known {
+    key: Key,
     group: Group,
     offers: Offers,
     /// The last failure in spite of preemption, and when that was.
@@ -207,6 +201,15 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Leaves the groups to later plans.
+    fn finish(self) -> Plan {
+        if !self.options.scan {
+            let groups = self.groups.known.into_iter().map(|known| (known.key, known.group));
+            self.work.state.kept().keep(&self.work, groups);
+        }
+        self.plan
+    }
+
     fn key(&mut self, pod: &PodInfo) -> Key {
         let labels = self.options.exhaustive || pod.shape.looks_at_pods() || self.is_concerned(&pod.name, &pod.labels);
         Key {
@@ -226,17 +229,15 @@ impl<'a> Planner<'a> {
             return *number;
         }
         let key = self.key(pod);
-        let number = self.groups.by_key.get(&key).copied().unwrap_or_else(|| {
-            let group = if key.labels.is_some() {
-                Group::General(Box::new(GeneralGroup::new(&self.work, pod, self.options.scan)))
-            } else {
-                Group::Simple(Box::new(SimpleGroup::new(&self.work, pod)))
-            };
-            self.groups.known.push(Known { group, offers: Offers::default(), in_vain: None });
-            let number = self.groups.known.len() - 1;
-            self.groups.by_key.insert(key, number);
-            number
-        });
+        let number = match self.groups.by_key.entry(key) {
+            Entry::Occupied(entry) => *entry.get(),
+            Entry::Vacant(entry) => {
+                let key = entry.key().clone();
+                let group = group_for(&self.work, &key, pod, self.options);
+                self.groups.known.push(Known { key, group, offers: Offers::default(), in_vain: None });
+                *entry.insert(self.groups.known.len() - 1)
+            }
+        };
         self.groups.last = Some((Arc::clone(pod), number));
         number
     }
@@ -413,6 +414,21 @@ impl<'a> Planner<'a> {
     fn refuse_all(&mut self, pods: &[Arc<PodInfo>], missing: Missing) {
         let failure = self.failure_of(missing);
         self.plan.failures.extend(pods.iter().map(|pod| (Arc::clone(pod), Arc::clone(&failure))));
+    }
+}
+
+/// The group of a Pod that the plan has not met yet: from an earlier plan, or new.
+fn group_for(work: &Work<'_>, key: &Key, pod: &PodInfo, options: &PlanOptions) -> Group {
+    if !options.scan
+        && work.within.is_none()
+        && let Some(group) = work.state.kept().recall(work, key, pod)
+    {
+        return group;
+    }
+    if key.labels.is_some() {
+        Group::General(Box::new(GeneralGroup::new(work, pod, options.scan)))
+    } else {
+        Group::Simple(Box::new(SimpleGroup::new(work, pod)))
     }
 }
 

@@ -1,5 +1,6 @@
-//! Sorted nodes against a look at all of them: whatever Pods ask of each other,
-//! the plan is the same, node by node and word by word.
+//! Sorted nodes against a look at all of them, and groups of earlier plans against
+//! new ones: whatever Pods ask of each other, the plan is the same, node by node
+//! and word by word.
 
 use std::sync::Arc;
 
@@ -7,8 +8,10 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::fixtures::*;
+use crate::node::NodeInfo;
 use crate::plan::{Plan, PlanOptions, plan};
 use crate::pod::PodInfo;
+use crate::selector::Labels;
 use crate::state::ClusterState;
 
 /// Enough that nodes and racks are small domains, and zones large ones.
@@ -87,7 +90,11 @@ fn build(name: &str, number: usize, template: &Template, node: Option<usize>) ->
     };
     for (ask, label, key) in &template.asks {
         let selector = json!({"matchLabels": {"l": label.to_string()}});
-        let term = json!({"labelSelector": selector, "topologyKey": KEYS[*key]});
+        let mut term = json!({"labelSelector": selector, "topologyKey": KEYS[*key]});
+        if *label == 2 {
+            // These speak of nobody while the namespace is closed.
+            term["namespaceSelector"] = json!({"matchExpressions": [{"key": "closed", "operator": "DoesNotExist"}]});
+        }
         match ask {
             Ask::Spread { hard, skew } => spread.push(json!({
                 "topologyKey": KEYS[*key], "maxSkew": skew, "labelSelector": selector,
@@ -131,7 +138,9 @@ fn nodes(full: usize) -> ClusterState {
             json!({"metadata": {"labels": labels}, "spec": {"taints": taints}, "status": status}),
         )
     };
-    cluster((0..NODES).map(node), [])
+    let mut state = cluster((0..NODES).map(node), []);
+    state.set_namespace(&Arc::from("default"), Some(Labels::new()));
+    state
 }
 
 /// Everything that is decided, in words.
@@ -145,8 +154,178 @@ fn told(plan: &Plan) -> Vec<String> {
     binds.chain(preemptions).chain(failures).collect()
 }
 
+/// What happens to a cluster. Pods are known by numbers, of which there are so few
+/// that they meet; nodes are counted from the last one, and the one with 0 is not there.
+#[derive(Debug, Clone)]
+enum Event {
+    /// Pods of these templates come, and all that wait are planned. The plan comes
+    /// true, or not.
+    Plan(Vec<usize>, bool),
+    /// A Pod of a template is there, on a node.
+    Runs(usize, usize, usize),
+    /// Room is kept for a new Pod of a template on a node.
+    Nominated(usize, usize),
+    Terminates(usize),
+    Goes(usize),
+    BindFails(usize),
+    Cordoned(usize),
+    Moves(usize),
+    Pulls(usize),
+    NodeGoes(usize),
+    NodeComes(usize),
+    NamespaceIsClosed(bool),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let (template, pod, node) = (|| 0usize..12, || 0usize..64, || prop_oneof![0usize..10, 0..NODES]);
+    let of_nodes = prop_oneof![
+        node().prop_map(Event::Cordoned),
+        node().prop_map(Event::Moves),
+        node().prop_map(Event::Pulls),
+        node().prop_map(Event::NodeGoes),
+        node().prop_map(Event::NodeComes),
+    ];
+    let plans = (proptest::collection::vec(template(), 1..4), proptest::bool::weighted(0.8));
+    prop_oneof![
+        12 => plans.prop_map(|(templates, comes_true)| Event::Plan(templates, comes_true)),
+        4 => (pod(), template(), node()).prop_map(|(pod, template, node)| Event::Runs(pod, template, node)),
+        2 => (template(), node()).prop_map(|(template, node)| Event::Nominated(template, node)),
+        2 => pod().prop_map(Event::Terminates),
+        4 => pod().prop_map(Event::Goes),
+        2 => pod().prop_map(Event::BindFails),
+        2 => of_nodes,
+        1 => any::<bool>().prop_map(Event::NamespaceIsClosed),
+    ]
+}
+
+/// A cluster to which events happen.
+struct Story {
+    state: ClusterState,
+    templates: Vec<Template>,
+    /// All Pods that there have been.
+    pods: Vec<PodInfo>,
+}
+
+impl Story {
+    fn add(&mut self, template: usize) -> PodInfo {
+        let number = template % self.templates.len();
+        let pod = build(&format!("p{}", self.pods.len()), number, &self.templates[number], None);
+        self.state.set_pod(pod.clone());
+        self.pods.push(pod.clone());
+        pod
+    }
+
+    fn pod(&self, number: usize) -> &PodInfo {
+        &self.pods[number % self.pods.len()]
+    }
+
+    fn change_node(&mut self, number: usize, change: impl FnOnce(&mut NodeInfo)) {
+        let known = self.state.slot(&node_name(number)).and_then(|slot| self.state.node(slot));
+        if let Some(mut node) = known.cloned() {
+            change(&mut node);
+            self.state.set_node(node);
+        }
+    }
+
+    fn come_true(&mut self, plan: &Plan) {
+        for bind in &plan.binds {
+            self.state.assume(&bind.pod, &bind.node);
+        }
+        for preemption in &plan.preemptions {
+            self.state.nominate(&preemption.pod, &preemption.node);
+            for victim in &preemption.victims {
+                self.state.set_pod(PodInfo { terminating: true, preempted: true, ..PodInfo::clone(victim) });
+            }
+        }
+    }
+
+    /// Everything but the plan itself.
+    fn tell(&mut self, event: &Event) {
+        match event {
+            Event::Plan(templates, _) => {
+                for template in templates {
+                    self.add(*template);
+                }
+            }
+            Event::Runs(pod, template, node) => {
+                let number = template % self.templates.len();
+                let pod = build(&self.pod(*pod).name.name, number, &self.templates[number], Some(NODES - node));
+                self.state.set_pod(pod);
+            }
+            Event::Nominated(template, node) => {
+                let pod = self.add(*template);
+                self.state.nominate(&pod, &node_name(*node));
+            }
+            Event::Terminates(pod) => {
+                let name = &self.pod(*pod).name;
+                let placed = self.state.placed().find(|(pod, _)| pod.name == *name);
+                let going = placed.map(|(pod, _)| PodInfo { terminating: true, ..PodInfo::clone(pod) });
+                if let Some(pod) = going {
+                    self.state.set_pod(pod);
+                }
+            }
+            Event::Goes(pod) => {
+                let name = self.pod(*pod).name.clone();
+                self.state.remove_pod(&name);
+            }
+            Event::BindFails(pod) => {
+                let pod = self.pod(*pod).clone();
+                self.state.forget(&pod);
+            }
+            Event::Cordoned(number) => self.change_node(*number, |node| node.unschedulable = !node.unschedulable),
+            Event::Moves(number) => self.change_node(*number, |node| {
+                node.labels.insert(KEYS[2].to_owned(), "z0".to_owned());
+            }),
+            Event::Pulls(number) => self.change_node(*number, |node| {
+                // So large that it counts although few nodes have it.
+                node.images.insert(Arc::from("i:latest"), 1 << 40);
+            }),
+            Event::NodeGoes(number) => {
+                self.state.remove_node(&node_name(*number));
+            }
+            Event::NodeComes(number) => {
+                self.state.set_node(node_in(&node_name(*number), "z1"));
+            }
+            Event::NamespaceIsClosed(closed) => {
+                let labels: Labels = closed.then(|| ("closed".to_owned(), String::new())).into_iter().collect();
+                self.state.set_namespace(&Arc::from("default"), Some(labels));
+            }
+        }
+    }
+}
+
+fn node_name(from_last: usize) -> Arc<str> {
+    Arc::from(format!("n{}", NODES - from_last))
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+
+    #[test]
+    fn groups_of_earlier_plans_give_the_same_plan(
+        full in prop_oneof![Just(0), Just(NODES - 9)],
+        mut templates in proptest::collection::vec(template(), 1..5),
+        plain in 0usize..5,
+        events in proptest::collection::vec(event(), 1..40),
+        preempt in any::<bool>(),
+    ) {
+        for template in templates.iter_mut().take(plain) {
+            template.asks.clear();
+        }
+        let mut story = Story { state: nodes(full), templates, pods: Vec::new() };
+        story.add(0);
+        for event in &events {
+            story.tell(event);
+            let Event::Plan(_, comes_true) = event else { continue };
+            let queue = story.state.queue();
+            let options = |scan| PlanOptions { exhaustive: false, scan, preempt };
+            let kept = plan(&story.state, &queue, &options(false));
+            prop_assert_eq!(told(&kept), told(&plan(&story.state, &queue, &options(true))));
+            if *comes_true {
+                story.come_true(&kept);
+            }
+        }
+    }
 
     #[test]
     fn sorted_nodes_give_the_same_plan(

@@ -312,9 +312,10 @@ fn weight(domains: usize) -> i64 {
 /// siblings on the same node and in the same zone.
 #[derive(Default)]
 pub struct Siblings {
-    counted: bool,
+    /// Without one nobody is counted.
+    owner: Option<Arc<str>>,
     /// By slot.
-    on_nodes: Vec<u32>,
+    on_nodes: Vec<i64>,
     in_zones: Counts,
 }
 
@@ -324,26 +325,35 @@ impl Siblings {
     pub fn new(state: &ClusterState, owner: Option<&Arc<str>>) -> Self {
         let Some(owner) = owner else { return Self::default() };
         let on_nodes = vec![0; state.slot_count()];
-        let mut siblings = Self { counted: true, on_nodes, in_zones: Counts::new(state, ZONE) };
+        let mut siblings = Self { owner: Some(Arc::clone(owner)), on_nodes, in_zones: Counts::new(state, ZONE) };
         for (slot, count) in state.siblings(owner).into_iter().flatten() {
-            siblings.on_nodes[slot.0 as usize] += count;
-            siblings.in_zones.add(*slot, i64::from(*count));
+            siblings.add(*slot, i64::from(*count));
         }
         siblings
     }
 
-    /// A sibling has been placed.
-    pub fn add(&mut self, slot: Slot) {
-        if self.counted {
-            self.on_nodes[slot.0 as usize] += 1;
-            self.in_zones.add(slot, 1);
+    /// A Pod has been placed on a node (`by` is 1), or leaves it (-1). Says
+    /// whether it is a sibling.
+    pub fn shift(&mut self, pod: &PodInfo, slot: Slot, by: i64) -> bool {
+        let counts = self.owner.is_some() && pod.owner == self.owner && !pod.terminating;
+        if counts {
+            self.add(slot, by);
         }
+        counts
+    }
+
+    fn add(&mut self, slot: Slot, more: i64) {
+        // A newer slot has no node, only Pods that name one.
+        if let Some(siblings) = self.on_nodes.get_mut(slot.0 as usize) {
+            *siblings += more;
+        }
+        self.in_zones.add(slot, more);
     }
 
     /// Siblings on a node.
     #[must_use]
     pub fn on_node(&self, slot: Slot) -> i64 {
-        self.on_nodes.get(slot.0 as usize).copied().map_or(0, i64::from)
+        self.on_nodes.get(slot.0 as usize).copied().unwrap_or(0)
     }
 
     /// Siblings in the zone of a node.

@@ -15,6 +15,7 @@ use crate::budget::Budget;
 use crate::defaults::Selecting;
 use crate::devices::Devices;
 use crate::gang::{Group, Members};
+use crate::group::Kept;
 use crate::node::{NodeInfo, Usage};
 use crate::pod::{PodInfo, Shape};
 use crate::profile::{Profile, Profiles};
@@ -94,6 +95,7 @@ pub struct ClusterState {
     topologies: Topologies,
     /// See [`Self::largest`].
     largest: OnceLock<(i64, i64)>,
+    kept: Kept,
 }
 
 impl ClusterState {
@@ -166,6 +168,11 @@ impl ClusterState {
     #[must_use]
     pub fn topology(&self, key: &str) -> Arc<Topology> {
         self.topologies.get(key, self.nodes())
+    }
+
+    /// What earlier plans have worked out.
+    pub(crate) fn kept(&self) -> &Kept {
+        &self.kept
     }
 
     /// A node, unless only Pods remain of it.
@@ -384,6 +391,7 @@ impl ClusterState {
     }
 
     fn count(&mut self, pod: &Arc<PodInfo>, slot: Slot) {
+        self.kept.note(pod, slot, 1);
         if let Some(place) = &mut self.slots[slot.0 as usize] {
             place.usage.add(pod);
             place.pods.insert(pod.name.clone(), Arc::clone(pod));
@@ -404,6 +412,7 @@ impl ClusterState {
     }
 
     fn uncount(&mut self, pod: &Arc<PodInfo>, slot: Slot) {
+        self.kept.note(pod, slot, -1);
         if let Some(place) = &mut self.slots[slot.0 as usize] {
             place.usage.remove(pod);
             place.pods.remove(&pod.name);

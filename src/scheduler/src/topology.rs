@@ -140,12 +140,6 @@ impl Counts {
         self.topology.domain(slot).map(|domain| self.by_domain[domain])
     }
 
-    /// The number of a domain.
-    #[must_use]
-    pub fn of(&self, domain: usize) -> i64 {
-        self.by_domain.get(domain).copied().unwrap_or(0)
-    }
-
     /// Whether all are 0.
     #[must_use]
     pub fn is_empty(&self) -> bool {

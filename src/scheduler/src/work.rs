@@ -113,6 +113,11 @@ impl<'a> Work<'a> {
         self.changed(slot).map_or(0, |changed| changed.version)
     }
 
+    /// Nodes that are, or have been, other than the state says; some more than once.
+    pub fn altered(&self) -> impl Iterator<Item = Slot> {
+        self.touched.iter().chain(self.reserved.keys()).copied()
+    }
+
     fn changed(&self, slot: Slot) -> Option<&Changed> {
         let number = *self.numbers.get(slot.0 as usize)?;
         self.changed.get(number.checked_sub(1)? as usize)

@@ -3,12 +3,12 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use barque_runtime::ObjectName;
 
+use super::kept::Change;
 use super::shelves::{Reach, Shelves};
-use super::{Candidate, Refusal, candidates, refuse};
+use super::{Candidate, Refusal, candidates, position, refuse};
 use crate::affinity::Neighbours;
 use crate::devices;
 use crate::failure::{Failure, Rejection};
@@ -46,7 +46,7 @@ pub struct GeneralGroup {
     last: Option<((usize, usize, usize), Refusal)>,
     /// Every node is looked at for each Pod.
     scans: bool,
-    /// A place has been looked for before.
+    /// A place has been looked for before, in whichever plan.
     is_asked_again: bool,
     sorted: Option<Sorted>,
 }
@@ -94,7 +94,7 @@ impl GeneralGroup {
             attracts: !indifferent,
             siblings: (!explicit && profile.spreads_siblings).then(|| Siblings::new(state, pod.owner.as_ref())),
             zones: Siblings::new(state, pod.owner.as_ref().filter(|_| pod.shape.survivors > 0)),
-            kin: pod.owner.as_ref().map_or(0, |owner| i64::from(state.kin(owner))),
+            kin: kin(work, pod),
             rivals: rivals.sum(),
             scans: scans || needs.is_some() || devices.is_some() || !pod.shape.disks.is_empty(),
             needs,
@@ -128,24 +128,62 @@ impl GeneralGroup {
     }
 
     /// Counts what the plan has placed since the last look.
-    pub fn catch_up(&mut self, work: &Work<'_>, owner: Option<&Arc<str>>) {
+    pub fn catch_up(&mut self, work: &Work<'_>) {
         for (placed, slot) in work.placed.iter().skip(self.seen) {
-            let mut differs = self.shift(work, placed, *slot, 1);
-            if owner.is_some() && placed.owner.as_ref() == owner {
-                self.zones.add(*slot);
-                if let Some(siblings) = &mut self.siblings {
-                    siblings.add(*slot);
-                }
-                differs = true;
-            }
-            if differs && let Some(mut sorted) = self.sorted.take() {
-                // Large domains need no other place, the node itself was touched.
-                let fine = self.counts().map(Counts::topology).filter(|topology| topology.is_fine());
-                sorted.stale.extend(fine.flat_map(|topology| topology.around(*slot)).filter(|near| *near != slot));
-                self.sorted = Some(sorted);
-            }
+            self.count(work, placed, *slot, 1);
         }
         self.seen = work.placed.len();
+    }
+
+    /// The plan is over: what it has placed counts no more.
+    pub(super) fn rewind(&mut self, work: &Work<'_>) {
+        for (placed, slot) in work.placed.iter().take(std::mem::take(&mut self.seen)) {
+            self.count(work, placed, *slot, -1);
+        }
+        self.last = None;
+    }
+
+    /// Goes on in another plan: counts the changes since the last one, and takes
+    /// the nodes in `stale` for unknown.
+    pub(super) fn resume<'a>(
+        &mut self,
+        work: &Work<'_>,
+        pod: &PodInfo,
+        changes: impl Iterator<Item = &'a Change>,
+        stale: &[Slot],
+    ) {
+        for change in changes {
+            self.count(work, &change.pod, change.slot, change.by);
+        }
+        self.kin = kin(work, pod);
+        if let Some(mut sorted) = self.sorted.take() {
+            sorted.stale.extend(stale);
+            sorted.touched = work.touched.len();
+            self.keep(sorted);
+        }
+    }
+
+    /// [`Self::shift`] that is more than a trial: siblings count, and the nodes
+    /// around have to be sorted anew.
+    fn count(&mut self, work: &Work<'_>, other: &PodInfo, slot: Slot, by: i64) {
+        let mut differs = self.shift(work, other, slot, by);
+        differs |= self.zones.shift(other, slot, by);
+        if let Some(siblings) = &mut self.siblings {
+            differs |= siblings.shift(other, slot, by);
+        }
+        if differs && let Some(mut sorted) = self.sorted.take() {
+            // Large domains need no other place, the node itself is known to have changed.
+            let fine = self.counts().map(Counts::topology).filter(|topology| topology.is_fine());
+            sorted.stale.extend(fine.flat_map(|topology| topology.around(slot)).filter(|near| **near != slot));
+            self.keep(sorted);
+        }
+    }
+
+    /// Keeps the sorted nodes, unless it is less work to sort all of them anew.
+    fn keep(&mut self, sorted: Sorted) {
+        if sorted.stale.len() <= self.candidates.len() {
+            self.sorted = Some(sorted);
+        }
     }
 
     /// A Pod comes to a node (`by` is 1), or leaves it (-1). Says whether that
@@ -265,7 +303,7 @@ impl GeneralGroup {
 
     /// Nodes that admit the Pod now, with what is known about them.
     pub fn feasible(&mut self, work: &Work<'_>, pod: &PodInfo) -> Vec<(Slot, Marks)> {
-        self.catch_up(work, pod.owner.as_ref());
+        self.catch_up(work);
         let (profile, gone) = (work.state.profile(pod), HashSet::new());
         let mut feasible = Vec::new();
         for candidate in &self.candidates {
@@ -295,41 +333,42 @@ impl GeneralGroup {
     /// Sorts the nodes that have changed, or all of them.
     fn sort(&mut self, work: &Work<'_>, pod: &PodInfo) -> Sorted {
         let width = self.counts().count();
-        let nodes = self.candidates.len();
-        let position = |slot: &Slot| self.candidates.binary_search_by_key(slot, |candidate| candidate.slot).ok();
-        let mut changed: Vec<usize> = Vec::new();
-        let known = self.sorted.take().filter(|sorted| sorted.width == width);
-        let mut sorted = known.unwrap_or_else(|| {
-            changed.extend(0..nodes);
+        let Some(mut sorted) = self.sorted.take().filter(|sorted| sorted.width == width) else {
             let reach = |topology: &Topology| {
                 let outside = topology.domain_count();
                 let domains = self.candidates.iter().map(|node| topology.domain(node.slot).unwrap_or(outside));
                 Reach::new(domains.collect())
             };
-            let shelves = Shelves::new(nodes, self.soft.small().map(|topology| topology.map(reach)).collect());
-            Sorted { shelves, width, touched: work.touched.len(), stale: Vec::new() }
-        });
-        changed.extend(work.touched[sorted.touched..].iter().chain(&sorted.stale).filter_map(position));
-        sorted.touched = work.touched.len();
-        sorted.stale.clear();
-        let profile = work.state.profile(pod);
+            let reaches = self.soft.small().map(|topology| topology.map(reach)).collect();
+            let mut shelves = Shelves::new(self.candidates.len(), reaches);
+            shelves.fill(|at, traits| self.describe(work, pod, at, traits));
+            return Sorted { shelves, width, touched: work.touched.len(), stale: Vec::new() };
+        };
         let mut traits = Vec::new();
-        for at in changed {
-            let candidate = &self.candidates[at];
-            match points(work, profile, pod, candidate) {
+        for slot in work.touched[sorted.touched..].iter().chain(&sorted.stale) {
+            let Some(at) = position(&self.candidates, *slot) else { continue };
+            traits.clear();
+            match self.describe(work, pod, at, &mut traits) {
+                Some(points) => sorted.shelves.put(at, &traits, points),
                 None => sorted.shelves.take(at),
-                Some(points) => {
-                    traits.clear();
-                    let slot = candidate.slot;
-                    let siblings = self.siblings.as_ref().map_or(0, |siblings| siblings.on_node(slot));
-                    traits.extend([candidate.taints, candidate.preference, siblings]);
-                    traits.extend(self.counts().map(|counts| counts.trait_of(slot)));
-                    traits.extend(self.company(work, pod, slot));
-                    sorted.shelves.put(at, &traits, points);
-                }
             }
         }
+        sorted.touched = work.touched.len();
+        sorted.stale.clear();
         sorted
+    }
+
+    /// Adds the traits of a candidate to a list, and gives its points; `None`
+    /// without room.
+    fn describe(&self, work: &Work<'_>, pod: &PodInfo, at: usize, traits: &mut Vec<i64>) -> Option<i64> {
+        let candidate = &self.candidates[at];
+        let points = points(work, work.state.profile(pod), pod, candidate)?;
+        let slot = candidate.slot;
+        let siblings = self.siblings.as_ref().map_or(0, |siblings| siblings.on_node(slot));
+        traits.extend([candidate.taints, candidate.preference, siblings]);
+        traits.extend(self.counts().map(|counts| counts.trait_of(slot)));
+        traits.extend(self.company(work, pod, slot));
+        Some(points)
     }
 
     /// What those for which room is kept on a node mean for this Pod: they set the
@@ -344,7 +383,7 @@ impl GeneralGroup {
 
     /// The best node by the shelves: the same as by a look at all nodes.
     fn best_sorted(&mut self, work: &Work<'_>, pod: &PodInfo) -> Option<Slot> {
-        self.catch_up(work, pod.owner.as_ref());
+        self.catch_up(work);
         let sorted = self.sort(work, pod);
         let (profile, gone) = (work.state.profile(pod), HashSet::new());
         let mut open = Vec::new();
@@ -416,6 +455,11 @@ impl GeneralGroup {
         self.last = Some((work.stamp(), refusal.clone()));
         Err(refusal)
     }
+}
+
+/// See [`ClusterState::kin`](crate::state::ClusterState::kin).
+fn kin(work: &Work<'_>, pod: &PodInfo) -> i64 {
+    pod.owner.as_ref().map_or(0, |owner| i64::from(work.state.kin(owner)))
 }
 
 /// The weighted points of a node for which no comparison with others is

@@ -81,6 +81,32 @@ impl Shelves {
         Self { shelves: BTreeMap::new(), places: vec![None; nodes], reaches }
     }
 
+    /// Puts all nodes on shelves that are still empty, faster than one by one.
+    /// `describe` adds a node's traits to an empty list and gives its points;
+    /// `None` leaves it out.
+    pub fn fill(&mut self, describe: impl Fn(usize, &mut Vec<i64>) -> Option<i64>) {
+        let mut piles: BTreeMap<Traits, Vec<(Reverse<i64>, usize)>> = BTreeMap::new();
+        let mut traits = Vec::new();
+        for node in 0..self.places.len() {
+            traits.clear();
+            let Some(points) = describe(node, &mut traits) else { continue };
+            if let Some(pile) = piles.get_mut(traits.as_slice()) {
+                pile.push((Reverse(points), node));
+            } else {
+                piles.insert(Arc::from(traits.as_slice()), vec![(Reverse(points), node)]);
+            }
+        }
+        for (traits, pile) in piles {
+            for &(Reverse(points), node) in &pile {
+                for reach in self.reaches.iter_mut().flatten() {
+                    reach.shift(node, &traits, true);
+                }
+                self.places[node] = Some((Arc::clone(&traits), points));
+            }
+            self.shelves.insert(traits, pile.into_iter().collect());
+        }
+    }
+
     /// Puts a node where it belongs now.
     pub fn put(&mut self, node: usize, traits: &[i64], points: i64) {
         if let Some((known, before)) = &mut self.places[node]

@@ -1,14 +1,15 @@
 //! Groups in which a placement changes only the node that was chosen.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
 
-use super::{Candidate, Refusal, candidates, refuse};
+use super::kept::Change;
+use super::shelves::Shelves;
+use super::{Candidate, Refusal, candidates, position, refuse};
 use crate::failure::Failure;
 use crate::node::{NodeInfo, Usage};
 use crate::pod::PodInfo;
 use crate::room::{has_room, reject_room};
-use crate::score::{self, Crowd, Marks, Scale};
+use crate::score::{self, Marks, Scale};
 use crate::spread::Siblings;
 use crate::state::Slot;
 use crate::work::Work;
@@ -16,19 +17,14 @@ use crate::work::Work;
 /// Where the weight of a score stands in a profile.
 const SPREAD: usize = 3;
 
-/// Score without the part for siblings, node, version of the node, candidate.
-type Ranked = (i64, Reverse<Slot>, u32, usize);
-
-/// Number of the zone, if the node has one, and siblings on the node.
-type Place = (Option<usize>, i64);
-
 /// See the module's documentation.
 pub struct SimpleGroup {
     candidates: Vec<Candidate>,
     failed: Failure,
     scale: Scale,
-    heaps: BTreeMap<Place, BinaryHeap<Ranked>>,
-    siblings: Option<Siblings>,
+    /// By zone and siblings on the node; the points are without those for siblings.
+    shelves: Shelves,
+    siblings: Siblings,
     /// The version in which each candidate was last ranked.
     ranked: Vec<u32>,
     /// Entries of [`Work::placed`] that are taken in...
@@ -48,11 +44,12 @@ impl SimpleGroup {
     pub fn new(work: &Work<'_>, pod: &PodInfo) -> Self {
         let profile = work.state.profile(pod);
         let (candidates, failed) = candidates(work, profile, pod, None);
-        let mut siblings = Siblings::new(work.state, pod.owner.as_ref());
-        if pod.owner.is_some() {
-            let own = |placed: &PodInfo| placed.owner == pod.owner && !placed.terminating;
-            for (_, slot) in work.placed.iter().filter(|(placed, _)| own(placed)) {
-                siblings.add(*slot);
+        // Without a choice, as for the Pods of a DaemonSet, siblings make no difference.
+        let owner = pod.owner.as_ref().filter(|_| profile.spreads_siblings && candidates.len() > 1);
+        let mut siblings = Siblings::new(work.state, owner);
+        if owner.is_some() {
+            for (placed, slot) in &work.placed {
+                siblings.shift(placed, *slot, 1);
             }
         }
         let mut scale = Scale::default();
@@ -64,26 +61,57 @@ impl SimpleGroup {
             candidates,
             failed,
             scale,
-            heaps: BTreeMap::new(),
-            siblings: (pod.owner.is_some() && profile.spreads_siblings).then_some(siblings),
+            shelves: Shelves::new(0, Vec::new()),
+            siblings,
             counted: work.placed.len(),
             touched: work.touched.len(),
             risen: work.risen.len(),
             prefers_emptier: profile.prefers_emptier(),
             exhausted: None,
         };
-        let mut entries: BTreeMap<Place, Vec<Ranked>> = BTreeMap::new();
-        for at in 0..group.candidates.len() {
-            if let Some((key, entry)) = group.rank(work, pod, at) {
-                entries.entry(key).or_default().push(entry);
-            }
-        }
-        group.heaps = entries.into_iter().map(|(key, entries)| (key, BinaryHeap::from(entries))).collect();
+        let mut shelves = Shelves::new(group.candidates.len(), Vec::new());
+        shelves.fill(|at, traits| {
+            let (shelf, points) = group.describe(work, pod, at)?;
+            traits.extend(shelf);
+            Some(points)
+        });
+        group.shelves = shelves;
         group
     }
 
-    /// The heap in which a node belongs, and its entry. `None` without room.
-    fn rank(&self, work: &Work<'_>, pod: &PodInfo, at: usize) -> Option<(Place, Ranked)> {
+    /// The plan is over: what it has placed counts no more.
+    pub(super) fn rewind(&mut self, work: &Work<'_>) {
+        for (placed, slot) in work.placed.iter().take(self.counted) {
+            self.siblings.shift(placed, *slot, -1);
+        }
+        self.exhausted = None;
+    }
+
+    /// Goes on in another plan: counts the changes since the last one, and ranks
+    /// the nodes in `stale` anew.
+    pub(super) fn resume<'a>(
+        &mut self,
+        work: &Work<'_>,
+        pod: &PodInfo,
+        changes: impl Iterator<Item = &'a Change>,
+        stale: &[Slot],
+    ) {
+        for change in changes {
+            self.siblings.shift(&change.pod, change.slot, change.by);
+        }
+        for (placed, slot) in &work.placed {
+            self.siblings.shift(placed, *slot, 1);
+        }
+        (self.counted, self.touched, self.risen) = (work.placed.len(), work.touched.len(), work.risen.len());
+        for slot in stale {
+            if let Some(at) = position(&self.candidates, *slot) {
+                self.rank(work, pod, at);
+            }
+        }
+    }
+
+    /// The traits of a candidate, and its points; `None` without room.
+    fn describe(&self, work: &Work<'_>, pod: &PodInfo, at: usize) -> Option<([i64; 2], i64)> {
         let candidate = &self.candidates[at];
         let slot = candidate.slot;
         let (node, usage) = (work.state.node(slot)?, work.usage(slot, pod.priority)?);
@@ -98,32 +126,22 @@ impl SimpleGroup {
         };
         let mut points = self.scale.points(&marks);
         points[SPREAD] = 0;
-        let place = match &self.siblings {
-            None => (None, 0),
-            Some(siblings) => (siblings.in_zones().topology().domain(slot), siblings.on_node(slot)),
-        };
-        Some((place, (score::total(&points, profile), Reverse(slot), work.version(slot), at)))
+        let zone = self.siblings.in_zones().topology().domain(slot).map_or(-1, |zone| zone as i64);
+        Some(([zone, self.siblings.on_node(slot)], score::total(&points, profile)))
     }
 
-    /// Ranks a node anew, unless that has been done since it changed.
-    fn push(&mut self, work: &Work<'_>, pod: &PodInfo, at: usize) {
-        let version = work.version(self.candidates[at].slot);
-        if std::mem::replace(&mut self.ranked[at], version) == version {
-            return;
-        }
-        if let Some((key, entry)) = self.rank(work, pod, at) {
-            self.heaps.entry(key).or_default().push(entry);
+    /// Puts a candidate where it belongs now.
+    fn rank(&mut self, work: &Work<'_>, pod: &PodInfo, at: usize) {
+        self.ranked[at] = work.version(self.candidates[at].slot);
+        match self.describe(work, pod, at) {
+            Some((traits, points)) => self.shelves.put(at, &traits, points),
+            None => self.shelves.take(at),
         }
     }
 
-    /// Siblings around the nodes of a heap.
-    fn crowd(&self, (zone, near): Place) -> Crowd {
-        let in_zone = |siblings: &Siblings| zone.map_or(0, |zone| siblings.in_zones().of(zone));
-        Crowd { near, zone: self.siblings.as_ref().map_or(0, in_zone) }
-    }
-
-    fn position(&self, slot: Slot) -> Option<usize> {
-        self.candidates.binary_search_by_key(&slot, |candidate| candidate.slot).ok()
+    /// Whether the plan has changed a candidate since it was ranked.
+    fn is_stale(&self, work: &Work<'_>, at: usize) -> bool {
+        self.ranked[at] != work.version(self.candidates[at].slot)
     }
 
     /// Whether a node may have become better by what was placed on it. Where
@@ -141,10 +159,8 @@ impl SimpleGroup {
     /// group.
     fn catch_up(&mut self, work: &Work<'_>, pod: &PodInfo) {
         let mut changed = Vec::new();
-        if let Some(siblings) = &mut self.siblings {
-            let own = |placed: &PodInfo| placed.owner == pod.owner && !placed.terminating;
-            for (_, slot) in work.placed.iter().skip(self.counted).filter(|(placed, _)| own(placed)) {
-                siblings.add(*slot);
+        for (placed, slot) in work.placed.iter().skip(self.counted) {
+            if self.siblings.shift(placed, *slot, 1) {
                 changed.push(*slot);
             }
         }
@@ -155,33 +171,27 @@ impl SimpleGroup {
         while let Some(slot) = work.risen.get(self.risen) {
             self.risen += 1;
             changed.push(*slot);
-            if self.position(*slot).is_some() {
+            if position(&self.candidates, *slot).is_some() {
                 self.exhausted = None;
             }
         }
         for slot in changed {
-            if let Some(at) = self.position(slot) {
-                self.push(work, pod, at);
+            if let Some(at) = position(&self.candidates, slot)
+                && self.is_stale(work, at)
+            {
+                self.rank(work, pod, at);
             }
         }
         // All others have only become worse: it is enough to rank them anew when
         // they are on top.
         let mut stale = Vec::new();
         loop {
-            self.heaps.retain(|_, heap| {
-                while let Some((_, Reverse(slot), version, at)) = heap.peek().copied()
-                    && work.version(slot) != version
-                {
-                    heap.pop();
-                    stale.push(at);
-                }
-                !heap.is_empty()
-            });
+            stale.extend(self.shelves.all().map(|shelf| shelf.top).filter(|at| self.is_stale(work, *at)));
             if stale.is_empty() {
                 return;
             }
             for at in stale.drain(..) {
-                self.push(work, pod, at);
+                self.rank(work, pod, at);
             }
         }
     }
@@ -194,12 +204,12 @@ impl SimpleGroup {
         }
         let weight = work.state.profile(pod).weights[SPREAD];
         let mut around = Scale::default();
-        for key in self.heaps.keys() {
-            around.take_crowd(self.crowd(*key));
+        for shelf in self.shelves.all() {
+            around.take_crowd(self.siblings.crowd(self.candidates[shelf.top].slot));
         }
-        let tops = self.heaps.iter().filter_map(|(key, heap)| {
-            let (score, slot, _, _) = heap.peek()?;
-            Some((score + weight * around.spread(self.crowd(*key)), *slot))
+        let tops = self.shelves.all().map(|shelf| {
+            let slot = self.candidates[shelf.top].slot;
+            (shelf.points + weight * around.spread(self.siblings.crowd(slot)), Reverse(slot))
         });
         let best = tops.max();
         best.map(|(_, Reverse(slot))| slot).ok_or_else(|| self.exhaust(work, pod))

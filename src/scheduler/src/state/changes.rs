@@ -189,6 +189,10 @@ impl ClusterState {
             Some(labels) => self.namespaces.insert(Arc::clone(name), labels.clone()).as_ref() != Some(&labels),
             None => self.namespaces.remove(name).is_some(),
         };
+        if changed {
+            // Terms may select namespaces by their labels.
+            self.kept.forget(|key| key.labels.is_some());
+        }
         Effect::if_changed(changed, Causes::PODS)
     }
 
@@ -217,6 +221,8 @@ impl ClusterState {
                     == NodeInfo { images: BTreeMap::new(), ..NodeInfo::clone(&node) };
                 // Images make a node better, not possible.
                 if same {
+                    let differs = |image: &Arc<str>| before.images.get(image) != node.images.get(image);
+                    self.kept.forget(|key| key.shape.images.iter().any(differs));
                     return Effect::default();
                 }
             }
@@ -243,6 +249,7 @@ impl ClusterState {
     /// A node has come, gone, or changed in more than its images.
     fn nodes_changed(&mut self) {
         self.largest = OnceLock::new();
+        self.kept.forget(|_| true);
     }
 
     fn forget_images(&mut self, node: &NodeInfo) {
