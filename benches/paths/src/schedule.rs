@@ -24,6 +24,13 @@ const ZONES: usize = 3;
 /// Nothing waits longer for binds.
 const PATIENCE: Duration = Duration::from_mins(2);
 
+/// How Pods come, with what decides about all of them.
+const ARRIVALS: [(&str, fn(&mut ClusterState) -> usize); 3] = [
+    ("together", |state| decide(state, SchedulerOptions::default().pods_per_plan)),
+    ("one by one", |state| trickle(state, 1)),
+    ("one by one, owners in turns", |state| trickle(state, REPLICAS)),
+];
+
 /// What Pods ask for beside resources.
 const KINDS: [(&str, fn(&Value) -> Value); 5] = [
     ("plain", |_| json!({})),
@@ -111,6 +118,24 @@ pub fn decide(state: &mut ClusterState, at_once: usize) -> usize {
     decided
 }
 
+/// Decides about all Pods that wait, each in a plan of its own and `stride` places
+/// behind the last one in the queue. Every bind is taken in as the duty does it:
+/// assumed first, and then as the store has it.
+fn trickle(state: &mut ClusterState, stride: usize) -> usize {
+    let (queue, options) = (state.queue(), PlanOptions { preempt: true, ..PlanOptions::default() });
+    let mut decided = 0;
+    for first in 0..stride {
+        for pod in queue.iter().skip(first).step_by(stride) {
+            for bind in plan(state, std::slice::from_ref(pod), &options).binds {
+                state.assume(pod, &bind.node);
+                state.set_pod(PodInfo { node: Some(bind.node), ..PodInfo::clone(pod) });
+                decided += 1;
+            }
+        }
+    }
+    decided
+}
+
 /// For how long this thread has had a processor.
 fn processor_seconds() -> f64 {
     // Without this the kernel's count is as old as its last tick.
@@ -120,22 +145,20 @@ fn processor_seconds() -> f64 {
     nanos / 1e9
 }
 
-/// Prints decisions a second by kind of Pods, and binds a second, each as a
-/// line of JSON.
+/// Prints decisions a second by kind of Pods and by how they come, and binds a
+/// second, each as a line of JSON.
 pub fn measure(options: &[&str]) {
     let number = |at: usize, default| options.get(at).map_or(default, |text| text.parse().expect("a number"));
     let (pods, nodes) = (number(0, 10_000), number(1, 5_000));
-    let many = SchedulerOptions::default().pods_per_plan;
-    // In a calm cluster Pods come one by one.
-    for (pods, at_once) in [(pods, many), (pods / 20, 1)] {
+    for (arrival, place) in ARRIVALS {
         for (kind, more) in KINDS {
             let mut state = cluster(nodes, pods, more);
             let (began, before) = (Instant::now(), processor_seconds());
-            let placed = decide(&mut state, at_once);
+            let placed = place(&mut state);
             let per_processor_second = (pods as f64 / (processor_seconds() - before)) as u64;
             let per_second = (pods as f64 / began.elapsed().as_secs_f64()) as u64;
             let report = json!({
-                "kind": kind, "pods": pods, "nodes": nodes, "at_once": at_once, "placed": placed,
+                "kind": kind, "pods": pods, "nodes": nodes, "arrival": arrival, "placed": placed,
                 "per_second": per_second, "per_processor_second": per_processor_second,
             });
             println!("{report}");

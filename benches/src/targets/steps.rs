@@ -256,15 +256,15 @@ pub async fn decisions(plan: &Plan, report: &mut Report) -> Rows {
     const NODES: usize = 5_000;
     let nodes = plan.size(NODES);
     let lines = from_inside(&["schedule", &(2 * nodes).to_string(), &nodes.to_string()], report).await?;
-    let together = |line: &&Value| line["at_once"].as_u64().is_some_and(|pods| pods > 1);
     let mut rows = Vec::new();
-    for line in lines.as_array().into_iter().flatten().filter(together) {
+    for line in lines.as_array().into_iter().flatten() {
+        let Some(arrival) = line["arrival"].as_str() else { continue };
         if line["placed"] != line["pods"] {
             return Err(format!("not all Pods have a place: {line}"));
         }
         let kind = line["kind"].as_str().unwrap_or_default();
         let aim = if kind == "plain" { 100_000.0 } else { 10_000.0 };
-        let clause = format!("decisions on 5,000 nodes, Pods alike in groups of 500: {kind}");
+        let clause = format!("decisions on 5,000 nodes, Pods alike in groups of 500 that come {arrival}: {kind}");
         let row = Row::at_least(&clause, aim, number(line, "/per_processor_second")?, "a second of one core");
         rows.push(row.sized(nodes, NODES, "nodes"));
     }
