@@ -75,3 +75,27 @@ async fn log_and_state_do_not_grow_with_the_number_of_writes() {
         assert_eq!(value_of(group.store(1), &format!("o{number}")), Some(value(number)));
     }
 }
+
+/// Keeps out a log of few, large entries that fills the disk.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_of_large_entries_is_purged_however_few_they_are() {
+    const FITTING: u64 = 32;
+    let mut group = Group::start_with(3, |options| {
+        options.bounds.snapshot_entries = 1_000_000;
+        options.bounds.log_bytes = (FITTING * VALUE_BYTES) as usize;
+    })
+    .await;
+    for number in 0..4 * FITTING {
+        revision_of(group.write(1, replacement(number)).await.unwrap());
+    }
+    for id in 1..=3 {
+        eventually("the log is purged", || {
+            let status = group.store(id).status();
+            (status.last_log_index? <= status.purged_index? + 2 * FITTING).then_some(())
+        })
+        .await;
+    }
+    group.kill(2).await;
+    group.run(2).await;
+    group.agree().await;
+}
