@@ -37,6 +37,26 @@ pub struct Attributes {
     pub path: String,
 }
 
+/// [`Attributes`] that are only borrowed, in the order of the fields: to compare
+/// them takes no allocation.
+pub(crate) type Texts<'a> = [&'a str; 10];
+
+// Neither has a `..`: with another field they do not compile until it is among the texts.
+impl Attributes {
+    pub(crate) fn texts(&self) -> Texts<'_> {
+        let Self { verb, group, version, resource, subresource, namespace, name, field_selector, label_selector, path } =
+            self;
+        [verb, group, version, resource, subresource, namespace, name, field_selector, label_selector, path]
+            .map(String::as_str)
+    }
+
+    pub(crate) fn from_texts(texts: Texts<'_>) -> Self {
+        let [verb, group, version, resource, subresource, namespace, name, field_selector, label_selector, path] =
+            texts.map(str::to_owned);
+        Self { verb, group, version, resource, subresource, namespace, name, field_selector, label_selector, path }
+    }
+}
+
 /// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {

@@ -11,6 +11,7 @@ use barque_store::{Key, RequestId, Term};
 use serde_json::{Value, json};
 
 use super::Memo;
+use crate::auth::authz::Texts;
 use crate::auth::{Attributes, User};
 
 /// The values of `propagationPolicy`, as upstream lists them.
@@ -95,28 +96,9 @@ impl RequestContext {
     }
 
     /// Whether the very same question was answered with yes.
-    pub(super) fn is_permitted(&self, asked: &Attributes) -> bool {
+    pub(super) fn is_permitted(&self, asked: &Texts<'_>) -> bool {
         let given = self.permission.as_ref();
-        given.is_some_and(|given| Arc::ptr_eq(&given.user, &self.user) && *given.asked == *asked)
-    }
-
-    /// As [`RequestContext::is_permitted`] of [`super::attributes`], without
-    /// making them. A Namespace, which lies in itself, is not recognized.
-    pub(super) fn is_permitted_on(&self, verb: &str, target: &Target, subresource: &str) -> bool {
-        let Some(Permission { user, asked }) = &self.permission else { return false };
-        let row = &target.resource;
-        Arc::ptr_eq(user, &self.user)
-            && &*row.storage != "namespaces"
-            && asked.verb == verb
-            && asked.group == row.group
-            && asked.version == row.version
-            && asked.resource == row.plural
-            && asked.subresource == subresource
-            && asked.namespace == target.namespace
-            && asked.name == target.name
-            && asked.field_selector.is_empty()
-            && asked.label_selector.is_empty()
-            && asked.path.is_empty()
+        given.is_some_and(|given| Arc::ptr_eq(&given.user, &self.user) && given.asked.texts() == *asked)
     }
 
     /// The same context with a memory of its own: what one operation asks and

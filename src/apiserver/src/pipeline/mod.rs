@@ -275,7 +275,7 @@ impl Pipeline {
     /// # Errors
     /// 403 in upstream's words.
     pub fn authorize(&self, context: &RequestContext, request: &Attributes) -> Result<(), StatusError> {
-        if context.trusted || context.is_permitted(request) {
+        if context.trusted || context.is_permitted(&request.texts()) {
             return Ok(());
         }
         judge(&context.user, request, self.decide(&context.user, request))
@@ -292,7 +292,7 @@ impl Pipeline {
         target: &Target,
         subresource: &str,
     ) -> Result<(), StatusError> {
-        if context.trusted || context.is_permitted_on(verb, target, subresource) {
+        if context.trusted || context.is_permitted(&texts(verb, target, subresource)) {
             return Ok(());
         }
         self.authorize(context, &attributes(verb, target, subresource))
@@ -320,18 +320,15 @@ pub(crate) fn judge(user: &crate::auth::User, request: &Attributes, decision: De
 
 /// The authorizer's question about a target.
 pub(crate) fn attributes(verb: &str, target: &Target, subresource: &str) -> Attributes {
+    Attributes::from_texts(texts(verb, target, subresource))
+}
+
+/// What that question consists of. It has neither selectors nor a path.
+fn texts<'a>(verb: &'a str, target: &'a Target, subresource: &'a str) -> authz::Texts<'a> {
+    let (row, name) = (&target.resource, target.name.as_str());
     // A Namespace lies in itself.
-    let itself = &*target.resource.storage == "namespaces";
-    Attributes {
-        verb: verb.to_owned(),
-        group: target.resource.group.to_string(),
-        version: target.resource.version.to_string(),
-        resource: target.resource.plural.to_string(),
-        subresource: subresource.to_owned(),
-        namespace: if itself { target.name.clone() } else { target.namespace.clone() },
-        name: target.name.clone(),
-        ..Attributes::default()
-    }
+    let namespace = if &*row.storage == "namespaces" { name } else { target.namespace.as_str() };
+    [verb, &*row.group, &*row.version, &*row.plural, subresource, namespace, name, "", "", ""]
 }
 
 /// An object in the shape in which its row shows it.

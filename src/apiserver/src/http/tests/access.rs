@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use barque_api::Resource;
 use barque_store::Snapshot;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::auth::token::service_account::{LAST_USED, SECRET_TYPE};
 use crate::auth::{Attributes, Authorizer, Decision, User};
-use crate::pipeline::{ApiService, Permission, RequestContext, attributes};
+use crate::pipeline::{ApiService, Permission, RequestContext, Target, attributes};
 use crate::testing::{Answer, Cluster, config_map, pod, request};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
@@ -136,20 +137,103 @@ async fn each_question_about_a_request_is_asked_once() {
     assert_eq!(*diary.0.lock(), ["patch configmaps", "create configmaps"]);
 }
 
+/// A request of somebody without roles, who was allowed this before.
+fn permitted(asked: &Attributes) -> RequestContext {
+    let user = Arc::new(User { name: "jane".to_owned(), ..User::default() });
+    let permission = Permission { user: Arc::clone(&user), asked: Arc::new(asked.clone()) };
+    RequestContext { permission: Some(permission), ..RequestContext::for_user(user) }
+}
+
+/// A question in which no two attributes are alike, but for the empty ones.
+fn scale_of_web() -> Attributes {
+    Attributes {
+        verb: "get".to_owned(),
+        group: "apps".to_owned(),
+        version: "v1".to_owned(),
+        resource: "deployments".to_owned(),
+        subresource: "scale".to_owned(),
+        namespace: "default".to_owned(),
+        name: "web".to_owned(),
+        ..Attributes::default()
+    }
+}
+
+/// What that question is about.
+fn web(cluster: &Cluster) -> Target {
+    cluster.target("deployments.apps", "default", "web")
+}
+
 #[tokio::test]
-async fn a_permission_is_for_one_user_and_one_question() {
+async fn a_permission_is_for_one_user() {
     let cluster = start().await;
-    let user = |name: &str| Arc::new(User { name: name.to_owned(), ..User::default() });
-    let (jane, target) = (user("jane"), cluster.target("configmaps", "default", "c"));
-    let permission = Permission { user: Arc::clone(&jane), asked: Arc::new(attributes("get", &target, "")) };
-    let context = RequestContext { permission: Some(permission), ..RequestContext::for_user(jane) };
-    let may = |context: &RequestContext, verb: &str, name: &str| {
-        cluster.pipeline.authorize_target(context, verb, &target.named(name), "").is_ok()
+    let (asked, target) = (scale_of_web(), web(&cluster));
+    let may = |context: &RequestContext| {
+        let on_target = cluster.pipeline.authorize_target(context, "get", &target, "scale");
+        (cluster.pipeline.authorize(context, &asked).is_ok(), on_target.is_ok())
     };
-    assert!(may(&context, "get", "c"));
-    assert!(!may(&context, "get", "d"));
-    assert!(!may(&context, "delete", "c"));
-    assert!(!may(&RequestContext { user: user("jane"), ..context }, "get", "c"), "another one of that name");
+    let context = permitted(&asked);
+    assert_eq!(may(&context), (true, true));
+    assert_eq!(may(&RequestContext { permission: None, ..context.clone() }), (false, false));
+    let namesake = Arc::new(User::clone(&context.user));
+    assert_eq!(may(&RequestContext { user: namesake, ..context }), (false, false));
+}
+
+#[tokio::test]
+async fn a_permission_is_for_no_question_that_differs_in_an_attribute() {
+    let cluster = start().await;
+    let (asked, target) = (scale_of_web(), web(&cluster));
+    let may = |given: &Attributes, asked: &Attributes| cluster.pipeline.authorize(&permitted(given), asked).is_ok();
+    for (at, text) in asked.texts().into_iter().enumerate() {
+        // Empty often means "all", and so does the star in roles.
+        let changes = [String::new(), "*".to_owned(), format!("{text}x"), text.to_uppercase()];
+        for changed in changes.iter().filter(|changed| changed.as_str() != text) {
+            let mut texts = asked.texts();
+            texts[at] = changed.as_str();
+            let other = Attributes::from_texts(texts);
+            assert_ne!(other, asked);
+            assert_eq!(other.texts(), texts);
+            assert!(may(&other, &other) && !may(&other, &asked) && !may(&asked, &other), "{other:?}");
+            let on_target = cluster.pipeline.authorize_target(&permitted(&other), "get", &target, "scale");
+            assert!(on_target.is_err(), "{other:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_permission_is_for_no_other_verb_target_or_subresource() {
+    let cluster = start().await;
+    let target = web(&cluster);
+    assert_eq!(attributes("get", &target, "scale"), scale_of_web());
+    let namespace = cluster.target("namespaces", "", "web");
+    assert_eq!(attributes("get", &namespace, "").namespace, "web", "it lies in itself");
+    let of_row = |change: fn(&mut Resource)| {
+        let mut row = Resource::clone(&target.resource);
+        change(&mut row);
+        Target::new(&Arc::new(row), "default", "web")
+    };
+    let requests = [
+        ("get", target.clone(), "scale"),
+        ("update", target.clone(), "scale"),
+        ("get", target.clone(), "status"),
+        ("get", target.clone(), ""),
+        ("get", target.named("db"), "scale"),
+        ("get", target.named(""), "scale"),
+        ("get", Target::new(&target.resource, "other", "web"), "scale"),
+        ("get", Target::new(&target.resource, "", "web"), "scale"),
+        ("get", Target::new(&target.resource, "web", "default"), "scale"),
+        ("get", of_row(|row| row.group = "".into()), "scale"),
+        ("get", of_row(|row| row.version = "v2".into()), "scale"),
+        ("get", of_row(|row| row.plural = "replicasets".into()), "scale"),
+        ("get", namespace.clone(), ""),
+        ("get", namespace.named("db"), ""),
+    ];
+    for (given, (verb, target, subresource)) in requests.iter().enumerate() {
+        let context = permitted(&attributes(verb, target, subresource));
+        for (asked, (verb, target, subresource)) in requests.iter().enumerate() {
+            let allowed = cluster.pipeline.authorize_target(&context, verb, target, subresource).is_ok();
+            assert_eq!(allowed, asked == given, "the permission of request {given} for request {asked}");
+        }
+    }
 }
 
 #[tokio::test]
