@@ -3,6 +3,11 @@
 //!
 //! Who needs only objects of one name follows `configmaps/kube-root-ca.crt`
 //! in place of `configmaps`.
+//!
+//! A [`Lookout`](crate::Lookout) can wait for a name, too, but is made for a
+//! client's watch: it is of one resource, and is told of each change, so that it
+//! can pass over the others. A follower waits for several resources at once, and
+//! is told once for all changes that are published together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
