@@ -31,21 +31,13 @@ const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
 /// # Errors
 /// When the cluster cannot be asked, or refuses.
 pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteError> {
-    let remote = Remote::open(&args)?;
-    let tells_of_masters = matches!(action, MemberAction::Status { .. });
-    let done = order(&remote, action).await;
-    if done.is_ok() && !tells_of_masters {
-        remote.learn().await;
-    }
-    done
-}
-
-async fn order(remote: &Remote, action: MemberAction) -> Result<(), RemoteError> {
+    let remote = &Remote::open(&args)?;
     match action {
         MemberAction::Status { output } => {
             let answer = status(remote).await?;
+            // Of the majority, which a second question might not reach.
             remote.remember(&answer);
-            show(remote, output, answer, status_text)
+            return show(remote, output, answer, status_text);
         }
         MemberAction::TransferLeader { to } => transfer(remote, to).await,
         MemberAction::StepDown => transfer(remote, None).await,
@@ -83,7 +75,9 @@ async fn order(remote: &Remote, action: MemberAction) -> Result<(), RemoteError>
             let answer = remote.json(Method::GET, "/barque/v1/cluster/survive", None).await?;
             show(remote, output, answer, survival_text)
         }
-    }
+    }?;
+    remote.learn().await;
+    Ok(())
 }
 
 /// How the cluster is, as somebody sees it who reaches a majority. A master that is
