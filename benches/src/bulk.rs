@@ -21,6 +21,9 @@ pub async fn run(
     let path = namespace(&targets).await?;
     prepare(&targets, &path, objects, bytes).await?;
     let whole = targets.wire(0, "json").send("GET", &path, "", b"").await?;
+    if whole.status != 200 {
+        return Err(whole.text);
+    }
     let mib = whole.length as f64 / f64::from(1 << 20);
     for clients in clients {
         let sample = load(&targets, &path, Operation::List, *clients, time, bytes).await;

@@ -2,6 +2,7 @@
 //! answer to the last.
 
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,15 @@ pub async fn costly_loop<C: Caller>(
     sample
 }
 
+/// Notes the latency of a call; whether it counts for the rate. One that is
+/// answered after the end does not, but its latency may be the longest.
+fn note(latencies: &mut Vec<u64>, call: Range<Instant>, measured: Range<Instant>) -> bool {
+    if call.end >= measured.start {
+        latencies.push((call.end - call.start).as_micros() as u64);
+    }
+    measured.contains(&call.end)
+}
+
 /// Runs `clients` workers for a time. `make` gives each worker its caller.
 pub async fn closed_loop<C: Caller>(clients: usize, time: Duration, make: impl Fn(usize) -> C) -> Sample {
     let barrier = Arc::new(tokio::sync::Barrier::new(clients));
@@ -79,13 +89,13 @@ pub async fn closed_loop<C: Caller>(clients: usize, time: Duration, make: impl F
         .map(|worker| {
             let (mut caller, barrier) = (make(worker), barrier.clone());
             tokio::spawn(async move {
-                // The first call opens the connection and is not counted.
+                // The first call opens the connection and counts only if it fails.
                 let opened = caller.call(0).await;
                 barrier.wait().await;
                 let begin = Instant::now() + time.mul_f64(WARM_UP);
                 let end = Instant::now() + time;
-                let (mut latencies, mut errors, mut first) = (Vec::new(), 0_u64, opened.err());
-                let (mut in_a_row, mut answered) = (0, 0_u64);
+                let (mut latencies, mut errors, mut first) = (Vec::new(), u64::from(opened.is_err()), opened.err());
+                let (mut in_a_row, mut answered, mut count) = (0, 0_u64, 0_usize);
                 let mut now = Instant::now();
                 for number in 1.. {
                     let start = now;
@@ -98,9 +108,7 @@ pub async fn closed_loop<C: Caller>(clients: usize, time: Duration, make: impl F
                         Ok(()) => {
                             in_a_row = 0;
                             answered += 1;
-                            if now >= begin && now <= end {
-                                latencies.push((now - start).as_micros() as u64);
-                            }
+                            count += usize::from(note(&mut latencies, start..now, begin..end));
                         }
                         Err(reason) => {
                             in_a_row += 1;
@@ -109,24 +117,25 @@ pub async fn closed_loop<C: Caller>(clients: usize, time: Duration, make: impl F
                         }
                     }
                 }
-                (latencies, errors, first, answered)
+                (latencies, errors, first, answered, count)
             })
         })
         .collect();
-    let (mut latencies, mut errors, mut first_error, mut answered) = (Vec::new(), 0, None, 0);
+    let (mut latencies, mut errors, mut first_error, mut answered, mut count) = (Vec::new(), 0, None, 0, 0_usize);
     for worker in workers {
-        let (more, failed, first, all) = worker.await.expect("a worker does not panic");
+        let (more, failed, first, all, in_time) = worker.await.expect("a worker does not panic");
         latencies.extend(more);
         errors += failed;
         answered += all;
+        count += in_time;
         first_error = first_error.or(first);
     }
     latencies.sort_unstable();
     Sample {
-        per_second: latencies.len() as f64 / time.mul_f64(1.0 - WARM_UP).as_secs_f64(),
+        per_second: count as f64 / time.mul_f64(1.0 - WARM_UP).as_secs_f64(),
         p50_us: quantile(&latencies, 0.5),
         p99_us: quantile(&latencies, 0.99),
-        count: latencies.len(),
+        count,
         answered,
         cost: None,
         errors,
@@ -172,6 +181,16 @@ mod tests {
         assert_eq!(sample.first_error.as_deref(), Some("planned"));
         // A worker whose every call fails gives up instead of spinning.
         let sample = closed_loop(1, Duration::from_hours(1), |_| Failing).await;
-        assert_eq!((sample.count, sample.errors), (0, u64::from(MAX_ERRORS_IN_A_ROW)));
+        assert_eq!((sample.count, sample.errors), (0, 1 + u64::from(MAX_ERRORS_IN_A_ROW)));
+    }
+
+    /// Keeps out a good p99 of servers that have stopped answering.
+    #[test]
+    fn a_stall_that_outlasts_the_measurement_shows_in_the_latency() {
+        let (zero, mut latencies) = (Instant::now(), Vec::new());
+        let at = |micros: u64| zero + Duration::from_micros(micros);
+        let calls = [(0, 5), (5, 20), (20, 900)];
+        let counted = calls.map(|(sent, answered)| note(&mut latencies, at(sent)..at(answered), at(10)..at(100)));
+        assert_eq!((counted, latencies), ([false, true, false], vec![15, 880]));
     }
 }

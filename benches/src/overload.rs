@@ -44,6 +44,10 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
         borne.push(measure(&targets, Operation::Create, FEW, time, 1024).await?);
         over.push(measure(&targets, Operation::Create, FEW * TIMES, time, 1024).await?);
     }
+    // The less these get done, the better the ratio would look.
+    if let Some(reason) = borne.iter().find_map(|sample| sample.first_error.as_deref()) {
+        return Err(format!("requests of the {FEW} clients have failed, the first: {reason}"));
+    }
     cluster.await_nodes(NODES as usize).await;
     let rate = |samples: &[Sample]| median(samples.iter().map(|sample| sample.per_second));
     let (peak, good) = (rate(&borne), rate(&over));

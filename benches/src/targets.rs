@@ -115,7 +115,11 @@ pub async fn run(plan: &Plan, report: &mut Report) -> Result<(), String> {
     }
     rows.extend(elsewhere().into_iter().filter(|row| plan.has(row.target)));
     rows.sort_by_key(|row| row.target);
-    report.line(&format!("\nRates are medians of {} × {} s.\n", plan.rounds(), plan.time().as_secs()));
+    report.line(&format!(
+        "\nRates of targets 1 to 3 and 9 are medians of {} × {} s; the others are of one run.\n",
+        plan.rounds(),
+        plan.time().as_secs()
+    ));
     report.line(table::HEAD);
     for row in &rows {
         report.line(&row.to_string());

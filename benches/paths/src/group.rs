@@ -247,6 +247,8 @@ async fn write(store: &RaftStore, id: u64, writers: usize, time: Duration) -> Va
     for writer in all {
         latencies.extend(writer.await.expect("a writer does not panic"));
     }
+    // A replica without writers works for those of the others.
+    tokio::time::sleep_until(end).await;
     let used = (processor_us() - processor) as f64 * (1.0 - WARM_UP);
     json!({"latencies_us": latencies, "processor_us": used as u64, "entries": entries() - before})
 }

@@ -283,11 +283,11 @@ pub async fn quiet_nodes(plan: &Plan, report: &mut Report) -> Rows {
     let each = number(result, "/writes_at_take_over")? / count as f64;
     let quiet = Row::at_most("all work of the leader of 10,000 nodes with 100,000 Pods", 5.0, busy, "% of a core");
     let rows = [
-        quiet.sized(pods, PODS, "Pods"),
+        quiet,
         Row::at_most("10,000 nodes: from kill -9 of the leader until a new Pod is bound", 1.0, seconds, "s"),
         Row::at_most("writes at that take-over", 0.01, each, "for each node"),
     ];
-    Ok(rows.into_iter().map(|row| row.sized(count, NODES, "nodes")).collect())
+    Ok(rows.into_iter().map(|row| row.sized(pods, PODS, "Pods").sized(count, NODES, "nodes")).collect())
 }
 
 pub async fn most_nodes(plan: &Plan, report: &mut Report) -> Rows {
