@@ -4,8 +4,8 @@
 
 Kubernetes is three kube-apiservers, each in front of its own of three etcd
 members, as on the masters of most clusters. Barque is three masters. barque-bench,
-which lies beside `barque`, asks both the same; what is printed at the end is
-Markdown. Both keep their data in DIRECTORY until then.
+which lies beside `barque`, asks both the same, as a ServiceAccount with a role;
+what is printed at the end is Markdown. Both keep their data in DIRECTORY until then.
 
 Needs what tests/tools/systems.py needs. The exit code is 1 when a request failed.
 """
@@ -80,7 +80,7 @@ def compare(systems: list[System], arguments: argparse.Namespace) -> int:
     idle = [resident_mib(system) for system in systems]
     medians = collections.defaultdict(list)
     errors = 0
-    load = ["--clients", arguments.clients, "--seconds", arguments.seconds, "--rounds", "1"]
+    load = ["--service-account", "--clients", arguments.clients, "--seconds", arguments.seconds, "--rounds", "1"]
     for operation in OPERATIONS:
         for _ in range(arguments.rounds):
             for system in systems:

@@ -84,7 +84,7 @@ pub async fn run(plan: &Plan, directory: Option<&Path>, report: &mut Report) -> 
     let mut rows = Vec::new();
     {
         let cluster = Cluster::start(Options { directory: Some(place("barque")), ..Options::default() }).await;
-        let targets = Targets::of(&cluster);
+        let targets = Targets::of(&cluster).ordinary().await?;
         std::fs::create_dir_all(place("etcd")).map_err(|error| error.to_string())?;
         let members = if etcd::available() {
             Some(etcd::Members::start(&place("etcd")).await?)

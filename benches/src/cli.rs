@@ -34,6 +34,10 @@ pub struct LoadArgs {
     /// different servers.
     #[arg(long, value_delimiter = ',')]
     context: Vec<String>,
+    /// Asks as a ServiceAccount, which the user of the kubeconfig makes, with a
+    /// role for all ConfigMaps, and leaves there. A local Barque is always asked so.
+    #[arg(long)]
+    service_account: bool,
     /// Clients, each with one connection and one request at a time.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 512])]
     clients: Vec<usize>,
@@ -382,10 +386,13 @@ struct Chosen {
 
 async fn targets(load: &LoadArgs) -> Result<Chosen, String> {
     if let Some(path) = &load.kubeconfig {
-        return Ok(Chosen { targets: Targets::read(path, &load.context)?, _local: None });
+        let given = Targets::read(path, &load.context)?;
+        let targets = if load.service_account { given.ordinary().await? } else { given };
+        return Ok(Chosen { targets, _local: None });
     }
     let cluster = barque_tests::Cluster::start(barque_tests::Options::default()).await;
-    Ok(Chosen { targets: Targets::of(&cluster), _local: Some(cluster) })
+    let targets = Targets::of(&cluster).ordinary().await?;
+    Ok(Chosen { targets, _local: Some(cluster) })
 }
 
 async fn operation(load: &LoadArgs, operation: Operation, report: &mut Report) -> Result<(), String> {

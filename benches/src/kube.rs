@@ -10,6 +10,7 @@ use barque_tests::kubeconfig::{Access, Kubeconfig};
 use barque_tests::{Client, Cluster, Member};
 use serde_json::{Value, json};
 
+use crate::account;
 use crate::measure::{Caller, Sample, costly_loop};
 use crate::wire::Wire;
 
@@ -70,6 +71,16 @@ impl Targets {
     pub fn with_token(mut self, token: &str) -> Self {
         self.token = Some(token.to_owned());
         self
+    }
+
+    /// The same as an ordinary user, whom this one makes: see [`account`].
+    pub async fn ordinary(self) -> Result<Self, String> {
+        let token = account::token(&self.client(0)).await?;
+        let targets = self.with_token(&token);
+        for server in 0..targets.len() {
+            account::admitted(&targets.client(server)).await?;
+        }
+        Ok(targets)
     }
 
     /// As [`Targets::client`], for load.

@@ -5,6 +5,7 @@
 //! themselves. `docs/performance.md` says how to read the numbers.
 #![allow(clippy::expect_used, reason = "a tool for developers: what cannot go on stops with a message")]
 
+mod account;
 mod admission;
 mod all;
 mod bulk;

@@ -36,7 +36,7 @@ async fn term_and_sessions(client: &Client) -> Result<(u64, u64), String> {
 pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(), String> {
     let cluster = Cluster::start(Options::simulated(NODES)).await;
     cluster.await_nodes(NODES as usize).await;
-    let targets = Targets::of(&cluster);
+    let targets = Targets::of(&cluster).ordinary().await?;
     let leader = cluster.client_of(&cluster.leader().await);
     let before = term_and_sessions(&leader).await?;
     let (mut borne, mut over): (Vec<Sample>, Vec<Sample>) = (Vec::new(), Vec::new());

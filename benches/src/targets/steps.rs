@@ -68,7 +68,7 @@ async fn rate(
 
 pub async fn writes(plan: &Plan, report: &mut Report) -> Rows {
     let cluster = Cluster::start(Options::default()).await;
-    let targets = Targets::of(&cluster);
+    let targets = Targets::of(&cluster).ordinary().await?;
     let mut rows = Vec::new();
     for operation in [Operation::Create, Operation::Patch] {
         let (row, medians) = rate(plan, &targets, operation, "all masters", report).await?;
@@ -107,8 +107,8 @@ pub async fn one_writer(plan: &Plan, report: &mut Report) -> Rows {
 
 pub async fn reads(plan: &Plan, report: &mut Report) -> Rows {
     let cluster = Cluster::start(Options::default()).await;
-    let targets = Targets::of(&cluster);
-    let follower = Targets::among(&cluster, &[cluster.follower().await]);
+    let targets = Targets::of(&cluster).ordinary().await?;
+    let follower = Targets::among(&cluster, &[cluster.follower().await]).ordinary().await?;
     let (of_all, _) = rate(plan, &targets, Operation::Get, "all masters", report).await?;
     let (of_one, _) = rate(plan, &follower, Operation::Get, "one follower", report).await?;
 
