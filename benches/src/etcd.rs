@@ -17,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use crate::measure::{Caller, Sample, costly_loop};
+use crate::values;
 
 const MEMBERS: u16 = 3;
 /// Keys that gets work on.
@@ -155,15 +156,19 @@ impl Keys {
     }
 }
 
+fn value(bytes: usize) -> Bytes {
+    Bytes::from_static(values::next(bytes).as_bytes())
+}
+
 struct Puts {
     client: Grpc<Channel>,
     keys: Keys,
-    value: Bytes,
+    bytes: usize,
 }
 
 impl Caller for Puts {
     async fn call(&mut self, number: u64) -> Result<(), String> {
-        put(&mut self.client, self.keys.with(number as usize), self.value.clone()).await
+        put(&mut self.client, self.keys.with(number as usize), value(self.bytes)).await
     }
 }
 
@@ -190,7 +195,7 @@ pub async fn puts(members: &Members, clients: usize, time: Duration, bytes: usiz
     let make = |worker: usize| Puts {
         client: channels[worker].clone(),
         keys: Keys::new(format!("/registry/configmaps/{run}/w{worker}-")),
-        value: vec![b'x'; bytes].into(),
+        bytes,
     };
     Ok(costly_loop(&members.pids(), clients, time, make).await)
 }
@@ -200,7 +205,7 @@ pub async fn gets(members: &Members, clients: usize, time: Duration, bytes: usiz
     let keys = || Keys::new("/registry/gets/c-".to_owned());
     let mut first = members.client(0)?;
     for number in 0..PREPARED {
-        put(&mut first, keys().with(number), vec![b'x'; bytes].into()).await?;
+        put(&mut first, keys().with(number), value(bytes)).await?;
     }
     let channels = (0..clients).map(|worker| members.client(worker)).collect::<Result<Vec<_>, _>>()?;
     let make = |worker: usize| Gets { client: channels[worker].clone(), keys: keys(), worker };

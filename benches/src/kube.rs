@@ -10,14 +10,17 @@ use barque_tests::kubeconfig::{Access, Kubeconfig};
 use barque_tests::{Client, Cluster, Member};
 use serde_json::{Value, json};
 
-use crate::account;
 use crate::measure::{Caller, Sample, costly_loop};
 use crate::wire::Wire;
+use crate::{account, values};
 
 /// ConfigMaps that reads and patches work on.
 const PREPARED: usize = 500;
 /// Stands in bodies for what differs from request to request.
 const NAME: &str = "NAME";
+/// The text of a [`configmap`] before its value, and behind it.
+const CONFIGMAP: (&str, &str) =
+    (r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"NAME"},"data":{"value":""#, r#""}}"#);
 /// Clients used for preparations.
 const PREPARERS: usize = 16;
 /// The same for Pods, of which there are more.
@@ -141,9 +144,9 @@ impl Operation {
     }
 }
 
-/// A ConfigMap with a value of that many bytes.
+/// A ConfigMap with a value of its own, of that many bytes.
 pub fn configmap(name: &str, bytes: usize) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": "x".repeat(bytes)}})
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": values::next(bytes)}})
 }
 
 /// A Pod that waits at a gate, so that the scheduler leaves it alone.
@@ -271,6 +274,7 @@ struct Requests {
     wire: Wire,
     operation: Operation,
     worker: usize,
+    bytes: usize,
     path: Template,
     body: Template,
 }
@@ -283,15 +287,8 @@ impl Requests {
             Operation::Get | Operation::Patch => format!("{path}/c-"),
             Operation::Create | Operation::List | Operation::ListProtobuf => path.to_owned(),
         };
-        let body = match operation {
-            Operation::Create => configmap(NAME, bytes),
-            Operation::CreatePod => pod(NAME),
-            _ => json!({"metadata": {"annotations": {"n": NAME}}}),
-        }
-        .to_string();
-        let (before, after) = body.split_once(NAME).expect("every body has a name");
-        let (path, body) = (Template::new(path, ""), Template::new(format!("{before}w{worker}-"), after));
-        Self { wire: targets.wire(worker, accept), operation, worker, path, body }
+        let (path, body) = (Template::new(path, ""), Template::body(operation, worker));
+        Self { wire: targets.wire(worker, accept), operation, worker, bytes, path, body }
     }
 }
 
@@ -299,9 +296,11 @@ impl Caller for Requests {
     async fn call(&mut self, number: u64) -> Result<(), String> {
         let one = ((self.worker * 7_919 + number as usize) % PREPARED) as u64;
         let (wanted, method, path, kind, body) = match self.operation {
-            Operation::Create | Operation::CreatePod => {
-                (201, "POST", self.path.start(), "application/json", self.body.with(number))
+            Operation::Create => {
+                let rest = [values::next(self.bytes), CONFIGMAP.1];
+                (201, "POST", self.path.start(), "application/json", self.body.followed(number, &rest))
             }
+            Operation::CreatePod => (201, "POST", self.path.start(), "application/json", self.body.with(number)),
             Operation::Get => (200, "GET", self.path.with(one), "", ""),
             Operation::List | Operation::ListProtobuf => (200, "GET", self.path.start(), "", ""),
             Operation::Patch => {
@@ -326,15 +325,47 @@ impl Template {
         Self { at: start.len(), text: start, end: end.to_owned() }
     }
 
+    /// For the bodies of a worker; that of a ConfigMap ends before its value.
+    fn body(operation: Operation, worker: usize) -> Self {
+        let body = match operation {
+            Operation::Create => CONFIGMAP.0.to_owned(),
+            Operation::CreatePod => pod(NAME).to_string(),
+            _ => json!({"metadata": {"annotations": {"n": NAME}}}).to_string(),
+        };
+        let (before, after) = body.split_once(NAME).expect("every body has a name");
+        Self::new(format!("{before}w{worker}-"), after)
+    }
+
     /// What comes before the number.
     fn start(&self) -> &str {
         &self.text[..self.at]
     }
 
     fn with(&mut self, number: u64) -> &str {
+        self.followed(number, &[])
+    }
+
+    /// With more behind its end.
+    fn followed(&mut self, number: u64, rest: &[&str]) -> &str {
         self.text.truncate(self.at);
         write!(self.text, "{number}").expect("a string takes everything");
         self.text.push_str(&self.end);
+        self.text.extend(rest.iter().copied());
         &self.text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_configmap_is_a_configmap() {
+        let mut body = Template::body(Operation::Create, 3);
+        for number in [10, 7] {
+            let wanted = configmap(&format!("w3-{number}"), 20);
+            let text = body.followed(number, &[wanted["data"]["value"].as_str().unwrap(), CONFIGMAP.1]);
+            assert_eq!(serde_json::from_str::<Value>(text).unwrap(), wanted);
+        }
     }
 }

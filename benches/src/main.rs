@@ -27,6 +27,7 @@ mod schedule;
 mod store;
 mod takeover;
 mod targets;
+mod values;
 mod watch;
 mod watchers;
 mod wire;

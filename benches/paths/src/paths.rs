@@ -2,6 +2,7 @@
 //! admission and the state machine, to the bytes that go back; and an entry's
 //! way through the log. One thread, no sockets, one file.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use barque_api::Object;
@@ -206,8 +207,24 @@ fn get(number: usize) -> Request<Full<Bytes>> {
 fn configmap(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "default"},
-        "data": {"value": "x".repeat(VALUE_BYTES)},
+        "data": {"value": letters(name)},
     })
+}
+
+/// A value that follows from a name and cannot be compressed, as one letter
+/// repeated could: `A` to `P` and `a` to `p`, from SplitMix64 seeded by FNV-1a.
+fn letters(name: &str) -> String {
+    let hash = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let mut state = name.bytes().fold(0xcbf2_9ce4_8422_2325, hash);
+    let mut letters = Vec::with_capacity(VALUE_BYTES);
+    for _ in 0..VALUE_BYTES / 8 {
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let bits = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        let eight = ((bits ^ (bits >> 31)) & 0x2f2f_2f2f_2f2f_2f2f) + 0x4141_4141_4141_4141;
+        letters.extend_from_slice(&eight.to_le_bytes());
+    }
+    String::from_utf8(letters).expect("they are letters")
 }
 
 fn pod(number: usize) -> Value {
@@ -250,10 +267,17 @@ fn decisions(kind: &str, pods: usize) -> Work {
 
 /// The transaction of a new ConfigMap.
 pub fn creation(namespace: &str, name: &str, request: u128) -> Txn {
-    let mut value = configmap(name);
-    value["metadata"]["uid"] = json!(format!("{request:032x}"));
+    thread_local! {
+        /// Used again and again: to build objects is not the store's work.
+        static LAST: RefCell<Object> = RefCell::new(object(configmap("")));
+    }
     let key = Key::new("configmaps", namespace, name);
-    let draft = Draft::encode(&object(value));
+    let draft = LAST.with_borrow_mut(|last| {
+        last.set(&["metadata", "name"], Value::from(name));
+        last.set(&["metadata", "uid"], Value::String(format!("{request:032x}")));
+        last.set(&["data", "value"], Value::String(letters(name)));
+        Draft::encode(last)
+    });
     Txn {
         request_id: RequestId(request),
         actor_term: None,
