@@ -128,7 +128,8 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         pods: usize,
     },
-    /// What is still done when ten times as many clients ask as can be served.
+    /// What is still done when ten times the peak rate of creates is offered.
+    /// Needs more than 4,096 open files.
     Overload {
         /// Seconds of each measurement.
         #[arg(long, default_value_t = 5.0)]

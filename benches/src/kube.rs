@@ -270,7 +270,7 @@ pub async fn load(
 }
 
 /// One worker's requests, with everything put together that they have in common.
-struct Requests {
+pub struct Requests {
     wire: Wire,
     operation: Operation,
     worker: usize,
@@ -280,7 +280,8 @@ struct Requests {
 }
 
 impl Requests {
-    fn new(targets: &Targets, path: &str, operation: Operation, worker: usize, bytes: usize) -> Self {
+    /// On a [`stage`].
+    pub fn new(targets: &Targets, path: &str, operation: Operation, worker: usize, bytes: usize) -> Self {
         let accept = if operation == Operation::ListProtobuf { "vnd.kubernetes.protobuf" } else { "json" };
         let path = match operation {
             Operation::CreatePod => path.replace("/configmaps", "/pods"),
@@ -290,6 +291,11 @@ impl Requests {
         let (path, body) = (Template::new(path, ""), Template::body(operation, worker));
         Self { wire: targets.wire(worker, accept), operation, worker, bytes, path, body }
     }
+}
+
+/// Whether the failure of one of [`Requests`] is a server's "too many requests".
+pub fn is_refusal(reason: &str) -> bool {
+    reason.starts_with("429 ")
 }
 
 impl Caller for Requests {

@@ -13,6 +13,7 @@ mod cli;
 mod environment;
 mod etcd;
 mod failover;
+mod flood;
 mod inside;
 mod kube;
 mod measure;

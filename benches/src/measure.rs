@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::work::{Cost, Usage};
 
 /// Part of the time that is thrown away at the beginning.
-const WARM_UP: f64 = 0.15;
+pub const WARM_UP: f64 = 0.15;
 /// Errors in a row after which a client gives up.
 const MAX_ERRORS_IN_A_ROW: u32 = 100;
 

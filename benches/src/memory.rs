@@ -13,6 +13,8 @@ use crate::kube::{Targets, namespace, prepare};
 const SETTLED: Duration = Duration::from_secs(5);
 /// Nothing waits longer for that.
 const GIVE_UP: Duration = Duration::from_mins(1);
+/// Between two looks at processes that work.
+const LOOK: Duration = Duration::from_millis(50);
 
 /// The result.
 #[derive(Debug, Serialize)]
@@ -57,6 +59,26 @@ pub async fn local(objects: u64, bytes: usize, directory: Option<&Path>) -> Resu
     let fill_seconds = start.elapsed().as_secs_f64();
     let full_mib = settled(&cluster).await;
     Ok(Memory { objects, value_bytes: bytes, idle_mib, full_mib, fill_seconds })
+}
+
+/// Resident memory of a process.
+pub fn resident_mib(pid: u32) -> f64 {
+    process::resident_bytes(pid).unwrap_or(0) as f64 / f64::from(1 << 20)
+}
+
+/// What some work gives, and the most MiB that each process had meanwhile.
+pub async fn most_during<T>(pids: &[u32], work: impl Future<Output = T>) -> (T, Vec<f64>) {
+    let mut work = std::pin::pin!(work);
+    let mut all: Vec<f64> = pids.iter().copied().map(resident_mib).collect();
+    loop {
+        let outcome = tokio::time::timeout(LOOK, work.as_mut()).await;
+        for (most, pid) in all.iter_mut().zip(pids) {
+            *most = most.max(resident_mib(*pid));
+        }
+        if let Ok(result) = outcome {
+            return (result, all);
+        }
+    }
 }
 
 /// Waits until no master grows any more; their sizes in MiB.

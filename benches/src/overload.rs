@@ -2,24 +2,45 @@
 
 use std::time::Duration;
 
-use barque_tests::{Client, Cluster, Options, process};
+use barque_tests::{Client, Cluster, Options};
+use serde::Serialize;
 use serde_json::json;
 
-use crate::kube::{Operation, Targets, measure};
+use crate::flood::{self, Tally};
+use crate::kube::{Operation, Requests, Targets, measure, stage};
 use crate::measure::{Sample, median};
+use crate::memory::{most_during, resident_mib};
 use crate::report::Report;
 
-/// Clients of a load that is just borne.
-const FEW: usize = 64;
-/// A cluster under load is asked with this many times as many clients, who
-/// ask again at once when they are turned away.
-const TIMES: usize = 10;
+/// The peak is the best rate of so many clients, none of whom is turned away.
+const CLIENTS: [usize; 4] = [64, 256, 1_024, 2_048];
+/// So many times the peak is to be offered.
+pub const TIMES: usize = 10;
+/// Clients that offer it, each with its connection: more than three masters
+/// have seats and places in queues for one user.
+const FLOODERS: usize = 4_096;
 /// Nodes whose agents must not notice.
 const NODES: u32 = 50;
+/// Bytes of a value.
+const BYTES: usize = 1024;
 
-fn mib(cluster: &Cluster) -> u64 {
-    let sizes = cluster.masters().into_iter().map(|master| process::resident_bytes(master.pid()).unwrap_or(0) >> 20);
-    sizes.max().unwrap_or(0)
+/// What one cluster went through.
+#[derive(Debug, Serialize)]
+struct Round {
+    /// One for each of [`CLIENTS`].
+    borne: Vec<Sample>,
+    /// The best of their rates.
+    peak: f64,
+    over: Tally,
+    /// Of the largest master, before the overload and the most during it.
+    before_mib: f64,
+    most_mib: f64,
+    elections: u64,
+    sessions_opened: u64,
+}
+
+fn most(values: impl IntoIterator<Item = f64>) -> f64 {
+    values.into_iter().fold(0.0, f64::max)
 }
 
 /// The term that a master knows, and the sessions that agents have opened with it.
@@ -32,38 +53,73 @@ async fn term_and_sessions(client: &Client) -> Result<(u64, u64), String> {
     Ok((term, opened.ok_or("the metrics do not count sessions")? as u64))
 }
 
-/// Creates by few clients and by ten times as many, in turns.
-pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(), String> {
+/// Finds the peak of a new cluster, and then overloads it.
+async fn round(time: Duration) -> Result<Round, String> {
     let cluster = Cluster::start(Options::simulated(NODES)).await;
     cluster.await_nodes(NODES as usize).await;
     let targets = Targets::of(&cluster).ordinary().await?;
     let leader = cluster.client_of(&cluster.leader().await);
     let before = term_and_sessions(&leader).await?;
-    let (mut borne, mut over): (Vec<Sample>, Vec<Sample>) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        borne.push(measure(&targets, Operation::Create, FEW, time, 1024).await?);
-        over.push(measure(&targets, Operation::Create, FEW * TIMES, time, 1024).await?);
+    let mut borne = Vec::new();
+    for clients in CLIENTS {
+        let sample = measure(&targets, Operation::Create, clients, time, BYTES).await?;
+        // The less these get done, the better the ratio would look.
+        if let Some(reason) = &sample.first_error {
+            return Err(format!("requests of {clients} clients have failed, the first: {reason}"));
+        }
+        borne.push(sample);
     }
-    // The less these get done, the better the ratio would look.
-    if let Some(reason) = borne.iter().find_map(|sample| sample.first_error.as_deref()) {
-        return Err(format!("requests of the {FEW} clients have failed, the first: {reason}"));
+    let peak = most(borne.iter().map(|sample| sample.per_second));
+    if peak <= 0.0 {
+        return Err("nothing was created in time".to_owned());
     }
+    let path = stage(&targets, Operation::Create, BYTES).await?;
+    let before_mib = most(targets.pids().iter().copied().map(resident_mib));
+    let creates = |worker: usize| Requests::new(&targets, &path, Operation::Create, worker, BYTES);
+    let (over, sizes) = most_during(targets.pids(), flood::run(FLOODERS, peak * TIMES as f64, time, creates)).await;
+    let over = over?;
     cluster.await_nodes(NODES as usize).await;
-    let rate = |samples: &[Sample]| median(samples.iter().map(|sample| sample.per_second));
-    let (peak, good) = (rate(&borne), rate(&over));
-    let turned_away: u64 = over.iter().map(|sample| sample.errors).sum();
     let after = term_and_sessions(&leader).await?;
-    let (elections, sessions) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
-    let (ratio, largest) = (good / peak.max(f64::EPSILON), mib(&cluster));
-    report.line(&format!(
-        "overload       {} clients get {good:.0} creates/s done, {FEW} clients {peak:.0}: {ratio:.2}; {turned_away} turned away, \
-         largest master {largest} MiB, {elections} elections, {sessions} sessions opened anew",
-        FEW * TIMES,
-    ));
+    let (elections, sessions_opened) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
+    Ok(Round { borne, peak, over, before_mib, most_mib: most(sizes), elections, sessions_opened })
+}
+
+/// Creates at [`TIMES`] their peak rate, or as near to that as this machine
+/// gets. Rates are medians of the rounds, memory is their most, the rest their sum.
+pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(), String> {
+    let rate = |count: u64| flood::per_second(count, time);
+    let mut all: Vec<Round> = Vec::new();
+    for _ in 0..rounds {
+        let one = round(time).await?;
+        let borne: Vec<f64> = one.borne.iter().map(|sample| sample.per_second).collect();
+        let trouble = one.over.first_failure.as_ref();
+        let trouble = trouble.map_or(String::new(), |reason| format!("  {} ERRORS, one: {reason}", one.over.failed));
+        report.line(&format!(
+            "overload       {CLIENTS:?} clients create {borne:.0?}/s; of {:.0}/s offered {:.0} are done, {:.0} turned away; \
+             largest master {:.0} MiB before, {:.0} at most; {} elections, {} sessions opened anew{trouble}",
+            rate(one.over.offered),
+            rate(one.over.done),
+            rate(one.over.refused),
+            one.before_mib,
+            one.most_mib,
+            one.elections,
+            one.sessions_opened,
+        ));
+        all.push(one);
+    }
+    let of_peak = |count: fn(&Tally) -> u64| median(all.iter().map(|one| rate(count(&one.over)) / one.peak));
+    let sum = |count: fn(&Round) -> u64| all.iter().map(count).sum::<u64>();
+    let (offered, done) = (of_peak(|over| over.offered), of_peak(|over| over.done));
+    let (refused, failed) = (of_peak(|over| over.refused), sum(|one| one.over.failed));
+    let (elections, sessions) = (sum(|one| one.elections), sum(|one| one.sessions_opened));
+    let peak = median(all.iter().map(|one| one.peak));
+    let (before_mib, most_mib) = (most(all.iter().map(|one| one.before_mib)), most(all.iter().map(|one| one.most_mib)));
+    report.line(&format!("offered : peak = {offered:.2}, done : peak = {done:.2}"));
     report.add(
         "overload",
         json!({
-            "borne": borne, "over": over, "ratio": ratio, "largest_mib": largest, "elections": elections,
+            "rounds": all, "peak": peak, "of_peak": {"offered": offered, "done": done, "refused": refused},
+            "failed": failed, "before_mib": before_mib, "most_mib": most_mib, "elections": elections,
             "sessions_opened": sessions,
         }),
     );

@@ -367,12 +367,18 @@ pub async fn idle_masters(report: &mut Report) -> Rows {
 pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
     overload::run(plan.time(), plan.rounds(), report).await?;
     let result = report.last("overload");
-    let largest = format!("{:.0} MB, with all that was created", number(result, "/largest_mib")? * MB_PER_MIB);
+    let (peak, times) = (number(result, "/peak")?, number(result, "/of_peak/offered")?);
+    let (refused, failed) = (number(result, "/of_peak/refused")?, number(result, "/failed")?);
+    let load = format!("{times:.1} × {peak:.0}/s; turned away: {refused:.1} × that peak; {failed} requests failed");
+    let (most, before) = (number(result, "/most_mib")? * MB_PER_MIB, number(result, "/before_mib")? * MB_PER_MIB);
+    let largest = format!("{most:.0} MB at most, with all that was created; {before:.0} MB before");
+    let goodput = Row::at_least("goodput meanwhile", 80.0, number(result, "/of_peak/done")? * 100.0, "% of the peak");
     Ok(vec![
-        Row::at_least("goodput of 640 clients", 80.0, number(result, "/ratio")? * 100.0, "% of that of 64"),
+        Row::new("creates offered", "10 × the peak", &load, Verdict::Shown),
+        goodput.sized(times.round() as usize, overload::TIMES, "× the peak offered"),
         Row::at_most("leadership meanwhile", 0.0, number(result, "/elections")?, "elections"),
         Row::at_most("agents meanwhile", 0.0, number(result, "/sessions_opened")?, "sessions opened anew"),
-        Row::new("memory of the largest master afterwards", "bounded", &largest, Verdict::Shown),
+        Row::new("memory of the largest master meanwhile", "bounded", &largest, Verdict::Shown),
     ])
 }
 
