@@ -3,14 +3,19 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
+use std::sync::Barrier;
 use std::time::Duration;
 
 use serde::Serialize;
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use crate::measure::quantile;
+
+/// Files that are synced at once, as the logs of three replicas on one disk are.
+const REPLICAS: usize = 3;
 
 /// The result.
 #[derive(Debug, Serialize)]
@@ -19,6 +24,8 @@ pub struct Probe {
     fsyncs_per_second: f64,
     pub fsync_p50_us: u64,
     fsync_p99_us: u64,
+    /// When [`REPLICAS`] files are synced at once.
+    pub shared_fsync_p50_us: u64,
     round_trips_per_second: f64,
     pub round_trip_p50_us: u64,
     round_trip_p99_us: u64,
@@ -34,6 +41,8 @@ impl std::fmt::Display for Probe {
             self.fsync_p50_us as f64 / 1_000.0,
             self.fsync_p99_us as f64 / 1_000.0
         )?;
+        let shared_ms = self.shared_fsync_p50_us as f64 / 1_000.0;
+        writeln!(f, "the same to {REPLICAS} files at once: p50 {shared_ms:.3} ms")?;
         write!(
             f,
             "loopback round trip of {} B, one at a time: {:.0}/s, p50 {:.3} ms, p99 {:.3} ms",
@@ -45,10 +54,15 @@ impl std::fmt::Display for Probe {
     }
 }
 
-/// Measures both, one after the other.
+/// Measures them, one after the other.
 pub async fn run(directory: &Path, bytes: usize, time: Duration) -> Result<Probe, String> {
     let path = directory.to_path_buf();
-    let fsyncs = tokio::task::spawn_blocking(move || fsync_loop(&path, bytes, time))
+    let disk = move || -> std::io::Result<(Vec<u64>, Vec<u64>)> {
+        let alone = fsync_loop(&path, bytes, time)?;
+        let shared = shared_fsyncs(&path, bytes, alone.len().div_ceil(REPLICAS))?;
+        Ok((alone, shared))
+    };
+    let (fsyncs, shared) = tokio::task::spawn_blocking(disk)
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("{}: {error}", directory.display()))?;
@@ -59,10 +73,19 @@ pub async fn run(directory: &Path, bytes: usize, time: Duration) -> Result<Probe
         fsyncs_per_second: rate(&fsyncs),
         fsync_p50_us: quantile(&fsyncs, 0.5),
         fsync_p99_us: quantile(&fsyncs, 0.99),
+        shared_fsync_p50_us: quantile(&shared, 0.5),
         round_trips_per_second: rate(&trips),
         round_trip_p50_us: quantile(&trips, 0.5),
         round_trip_p99_us: quantile(&trips, 0.99),
     })
+}
+
+/// Appends and syncs; how many microseconds that took.
+fn append(file: &mut File, block: &[u8]) -> std::io::Result<u64> {
+    let start = Instant::now();
+    file.write_all(block)?;
+    file.sync_data()?;
+    Ok(start.elapsed().as_micros() as u64)
 }
 
 fn fsync_loop(directory: &Path, bytes: usize, time: Duration) -> std::io::Result<Vec<u64>> {
@@ -72,12 +95,32 @@ fn fsync_loop(directory: &Path, bytes: usize, time: Duration) -> std::io::Result
     let mut latencies = Vec::new();
     let begin = Instant::now();
     while begin.elapsed() < time {
-        let start = Instant::now();
-        file.write_all(&block)?;
-        file.sync_data()?;
-        latencies.push(start.elapsed().as_micros() as u64);
+        latencies.push(append(&mut file, &block)?);
     }
     std::fs::remove_file(&path)?;
+    latencies.sort_unstable();
+    Ok(latencies)
+}
+
+/// In each round all files begin together. Left to themselves they would wait
+/// for each other's syncs of the round before, which those of one write do not.
+fn shared_fsyncs(directory: &Path, bytes: usize, rounds: usize) -> std::io::Result<Vec<u64>> {
+    let files = (0..REPLICAS).map(|_| NamedTempFile::new_in(directory)).collect::<std::io::Result<Vec<_>>>()?;
+    let (block, barrier) = (vec![0x55; bytes], Barrier::new(REPLICAS));
+    // It goes on after a failure, because the others wait for it.
+    let replica = |mut file: NamedTempFile| {
+        let mut results = Vec::with_capacity(rounds);
+        for _ in 0..rounds {
+            barrier.wait();
+            results.push(append(file.as_file_mut(), &block));
+        }
+        results
+    };
+    let mut latencies = std::thread::scope(|scope| {
+        let threads: Vec<_> = files.into_iter().map(|file| scope.spawn(move || replica(file))).collect();
+        let results = threads.into_iter().flat_map(|thread| thread.join().expect("it does not panic"));
+        results.collect::<std::io::Result<Vec<u64>>>()
+    })?;
     latencies.sort_unstable();
     Ok(latencies)
 }
@@ -110,4 +153,16 @@ async fn socket_loop(bytes: usize, time: Duration) -> std::io::Result<Vec<u64>> 
     echo.abort();
     latencies.sort_unstable();
     Ok(latencies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_is_synced_in_every_round_and_none_is_left() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(shared_fsyncs(directory.path(), 16, 2).unwrap().len(), 2 * REPLICAS);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
 }

@@ -14,17 +14,35 @@ use crate::{etcd, inside, report};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Alone {
     writers: usize,
+    /// `leader` or `follower`.
+    first_writer_on: String,
     per_second: f64,
     p50_us: u64,
     p99_us: u64,
     processor_us_each: f64,
 }
 
-async fn alone(writers: usize, time: Duration, directory: &Path) -> Result<Alone, String> {
+/// One result; for a lone writer one on the leader and one on a follower.
+async fn alone(writers: usize, time: Duration, directory: &Path) -> Result<Vec<Alone>, String> {
     let (writers, seconds) = (writers.to_string(), time.as_secs_f64().to_string());
     let directory = directory.display().to_string();
-    let mut lines = inside::run(&["store", &writers, &seconds, &directory]).await?;
-    serde_json::from_value(lines.pop().unwrap_or_default()).map_err(|error| error.to_string())
+    let lines = inside::run(&["store", &writers, &seconds, &directory]).await?;
+    serde_json::from_value(serde_json::Value::Array(lines)).map_err(|error| error.to_string())
+}
+
+/// Prints and adds some rounds; the medians of their rates and of their median
+/// latencies, in microseconds.
+fn add_rounds(report: &mut Report, name: &str, writers: usize, rounds: &[Alone]) -> (f64, f64) {
+    let of = |value: fn(&Alone) -> f64| median(rounds.iter().map(value));
+    let (rate, p50_us) = (of(|one| one.per_second), of(|one| one.p50_us as f64));
+    report.line(&format!(
+        "{name:<14} {writers:>4} writers  {rate:>9.0}/s  p50 {:>8.2} ms  p99 {:>8.2} ms  {:>5.0} µs of the servers each",
+        p50_us / 1_000.0,
+        of(|one| one.p99_us as f64 / 1_000.0),
+        of(|one| one.processor_us_each),
+    ));
+    report.add(name, serde_json::json!(rounds));
+    (rate, p50_us)
 }
 
 /// Writes of both with so many writers, in turns; the median of each.
@@ -38,23 +56,17 @@ pub async fn run(
     for writers in writers {
         let (mut ours, mut theirs): (Vec<Alone>, Vec<Sample>) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            ours.push(alone(*writers, time, directory).await?);
+            ours.extend(alone(*writers, time, directory).await?);
             if etcd::available() {
                 let place = tempfile::tempdir_in(directory).map_err(|error| error.to_string())?;
                 let members = etcd::Members::start(place.path()).await?;
                 theirs.push(etcd::puts(&members, *writers, time, 1024).await?);
             }
         }
-        let of = |value: fn(&Alone) -> f64| median(ours.iter().map(value));
-        let rate = of(|one| one.per_second);
-        report.line(&format!(
-            "{:<14} {writers:>4} writers  {rate:>9.0}/s  p50 {:>8.2} ms  p99 {:>8.2} ms  {:>5.0} µs of the servers each",
-            "store alone",
-            of(|one| one.p50_us as f64 / 1_000.0),
-            of(|one| one.p99_us as f64 / 1_000.0),
-            of(|one| one.processor_us_each),
-        ));
-        report.add("store alone", serde_json::json!(ours));
+        let (ours, forwarded): (Vec<Alone>, Vec<Alone>) =
+            ours.into_iter().partition(|one| one.first_writer_on == "leader");
+        let (rate, p50_us) = add_rounds(report, "store alone", *writers, &ours);
+        let follower = (!forwarded.is_empty()).then(|| add_rounds(report, "on a follower", *writers, &forwarded).1);
         let mut ratio = None;
         if !theirs.is_empty() {
             let etcd = report::add_samples(report, "etcd put", *writers, &theirs);
@@ -62,8 +74,10 @@ pub async fn run(
             report.line(&format!("store : etcd = {times:.2}"));
             ratio = (etcd.errors == 0).then_some(times);
         }
-        let p50_us = of(|one| one.p50_us as f64);
-        report.add("store", serde_json::json!({"writers": writers, "p50_us": p50_us, "ratio_to_etcd": ratio}));
+        let result = serde_json::json!({
+            "writers": writers, "p50_us": p50_us, "follower_p50_us": follower, "ratio_to_etcd": ratio,
+        });
+        report.add("store", result);
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::{Bounds, MASTER_PREFIX, MASTERS_GROUP, MEMBERS, Member, Options, PeerTls, RaftStore, incoming};
+use barque_raft::{Bounds, MASTER_PREFIX, MASTERS_GROUP, MEMBERS, Member, Options, PeerTls, RaftStore, Role, incoming};
 use barque_store::{MasterId, Store, TxnOutcome};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_mins(1);
 const WARM_UP: f64 = 0.15;
 
 /// Measures a group and prints one line of JSON; with several values for
-/// [`Bounds::prompt_entries`], a group and a line for each, in turns.
+/// [`Bounds::prompt_entries`], a group and a line for each, in turns. A lone
+/// writer has two: on the leader, and on a follower.
 pub fn measure(options: &[&str]) {
     let number = |at: usize, default: f64| options.get(at).map_or(default, |text| text.parse().expect("a number"));
     let (writers, seconds) = (number(0, 512.0) as usize, number(1, 5.0));
@@ -33,14 +34,18 @@ pub fn measure(options: &[&str]) {
     if prompt.is_empty() {
         prompt.push(Bounds::default().prompt_entries);
     }
+    let roles: &[Role] = if writers == 1 { &[Role::Leader, Role::Follower] } else { &[Role::Leader] };
     for prompt_entries in prompt {
-        println!("{}", measure_one(writers, seconds, &parent, prompt_entries));
+        for first in roles {
+            println!("{}", measure_one(writers, *first, seconds, &parent, prompt_entries));
+        }
     }
 }
 
 /// Starts the replicas and lets them write for a while: writes a second,
-/// latencies, processor time of a write.
-fn measure_one(writers: usize, seconds: f64, parent: &Path, prompt_entries: usize) -> Value {
+/// latencies, processor time of a write. The writers are dealt out in turn,
+/// beginning with a replica whose role is `first`.
+fn measure_one(writers: usize, first: Role, seconds: f64, parent: &Path, prompt_entries: usize) -> Value {
     let directory = tempfile::Builder::new().prefix("barque-store-").tempdir_in(parent).expect("a directory");
     issue(directory.path());
     let start = |id| Replica::start(directory.path(), id, prompt_entries);
@@ -50,17 +55,21 @@ fn measure_one(writers: usize, seconds: f64, parent: &Path, prompt_entries: usiz
     for member in &mut members {
         member.tell(&addresses.join(" "));
     }
-    for member in &mut members {
-        assert_eq!(member.hear(), "ready");
-    }
+    // Each says its role when it is ready.
+    let first = first.as_str();
+    let roles: Vec<String> = members.iter_mut().map(Replica::hear).collect();
+    members.rotate_left(roles.iter().position(|role| role == first).expect("a leader and followers"));
     for (index, member) in members.iter_mut().enumerate() {
         let share = writers / 3 + usize::from(index < writers % 3);
         member.tell(&format!("{share} {seconds}"));
     }
     let mut latencies: Vec<u64> = Vec::new();
     let (mut processor_us, mut entries) = (0, 0);
-    for member in &mut members {
+    let mut count = 0_u64;
+    for (index, member) in members.iter_mut().enumerate() {
         let report: Value = serde_json::from_str(&member.hear()).expect("a report");
+        assert!(writers > 1 || index > 0 || report["role"] == first, "the writer's replica is no {first} any more");
+        count += report["count"].as_u64().unwrap_or_default();
         processor_us += report["processor_us"].as_u64().unwrap_or_default();
         // All have the same log, but see slightly different parts of it.
         entries = entries.max(report["entries"].as_u64().unwrap_or_default());
@@ -70,14 +79,13 @@ fn measure_one(writers: usize, seconds: f64, parent: &Path, prompt_entries: usiz
         member.tell("stop");
     }
     latencies.sort_unstable();
-    let count = latencies.len();
-    let at = |part: f64| latencies.get((count as f64 * part) as usize).copied().unwrap_or_default();
+    let at = |part: f64| latencies.get((latencies.len() as f64 * part) as usize).copied().unwrap_or_default();
     let counted = seconds * (1.0 - WARM_UP);
     json!({
         "writers": writers, "per_second": count as f64 / counted, "p50_us": at(0.5), "p99_us": at(0.99),
         "processor_us_each": processor_us as f64 / count.max(1) as f64,
         "writes_per_entry": count as f64 / (entries as f64 * (1.0 - WARM_UP)).max(1.0),
-        "prompt_entries": prompt_entries,
+        "prompt_entries": prompt_entries, "first_writer_on": first,
     })
 }
 
@@ -171,7 +179,7 @@ async fn run(directory: &Path, id: u64, bounds: Bounds) {
         })
         .collect();
     let store = open(directory, id, &members, listener, bounds).await;
-    println!("ready");
+    println!("{}", store.status().role.as_str());
     let order = tokio::task::spawn_blocking(hear).await.expect("a line");
     let (writers, seconds) = order.split_once(' ').expect("two numbers");
     let time = Duration::from_secs_f64(seconds.parse().expect("a number"));
@@ -224,7 +232,7 @@ async fn write(store: &RaftStore, id: u64, writers: usize, time: Duration) -> Va
         .map(|writer| {
             let store = Arc::clone(&shared);
             tokio::spawn(async move {
-                let mut latencies: Vec<u64> = Vec::new();
+                let (mut latencies, mut count) = (Vec::new(), 0_u64);
                 for number in 0_u32.. {
                     let request = (u128::from(id) << 96) | ((writer as u128) << 64) | u128::from(number);
                     let txn = creation("default", &format!("w{id}-{writer}-{number}"), request);
@@ -235,22 +243,29 @@ async fn write(store: &RaftStore, id: u64, writers: usize, time: Duration) -> Va
                     let outcome = store.propose(txn, PATIENCE).await.expect("written");
                     assert!(matches!(outcome, TxnOutcome::Committed { .. }), "{outcome:?}");
                     let now = Instant::now();
-                    if now >= begin && now <= end {
+                    if now >= begin {
+                        // An answer after the end is no part of the rate, but may be the slowest.
                         latencies.push((now - started).as_micros() as u64);
+                        count += u64::from(now <= end);
                     }
                 }
-                latencies
+                (latencies, count)
             })
         })
         .collect();
-    let mut latencies: Vec<u64> = Vec::new();
+    let (mut latencies, mut count): (Vec<u64>, u64) = (Vec::new(), 0);
     for writer in all {
-        latencies.extend(writer.await.expect("a writer does not panic"));
+        let (more, in_time) = writer.await.expect("a writer does not panic");
+        latencies.extend(more);
+        count += in_time;
     }
     // A replica without writers works for those of the others.
     tokio::time::sleep_until(end).await;
     let used = (processor_us() - processor) as f64 * (1.0 - WARM_UP);
-    json!({"latencies_us": latencies, "processor_us": used as u64, "entries": entries() - before})
+    json!({
+        "latencies_us": latencies, "count": count, "processor_us": used as u64, "entries": entries() - before,
+        "role": store.status().role.as_str(),
+    })
 }
 
 /// Processor time of this process, in microseconds.
