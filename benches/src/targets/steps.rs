@@ -170,6 +170,9 @@ pub async fn slow_list(plan: &Plan, report: &mut Report) -> Rows {
         let extra = (result.most_mib - result.before_mib) * MB_PER_MIB;
         let row = Row::at_most("memory for a list of 150,000 Pods (JSON) that is not read", 16.0, extra, "MB");
         rows.push(row.sized(pods, PODS, "Pods"));
+        let clause = format!("the same after {} patches of them, beyond a follower without the reader", result.patches);
+        let extra = (result.grown_mib - result.other_grown_mib) * MB_PER_MIB;
+        rows.push(Row::at_most(&clause, 16.0, extra, "MB").sized(pods, PODS, "Pods"));
     }
     Ok(rows)
 }
