@@ -15,6 +15,9 @@ use tokio::time::Instant;
 use crate::kube::is_refusal;
 use crate::measure::{Caller, WARM_UP};
 
+/// Connections opened at once: thousands of handshakes would run out of time.
+const OPENED_AT_ONCE: usize = 256;
+
 /// What became of the requests.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub struct Tally {
@@ -67,20 +70,15 @@ pub async fn run<C: Caller>(
     time: Duration,
     make: impl Fn(usize) -> C,
 ) -> Result<Tally, String> {
-    // The first call opens the connection.
-    let opening = (0..clients).map(make).map(|mut caller| {
-        tokio::spawn(async move {
-            let opened = caller.call(0).await;
-            (caller, opened)
-        })
-    });
-    let mut callers = Vec::new();
-    for outcome in join_all(opening).await {
-        let (caller, opened) = outcome.map_err(|error| error.to_string())?;
-        if let Some(reason) = opened.err().filter(|reason| !is_refusal(reason)) {
+    let mut callers: Vec<C> = Vec::with_capacity(clients);
+    while callers.len() < clients {
+        // The first call opens the connection.
+        let mut more: Vec<C> = (callers.len()..clients).take(OPENED_AT_ONCE).map(&make).collect();
+        let opened = join_all(more.iter_mut().map(|caller| caller.call(0))).await;
+        if let Some(reason) = opened.into_iter().filter_map(Result::err).find(|reason| !is_refusal(reason)) {
             return Err(format!("one of {clients} clients cannot begin: {reason}"));
         }
-        callers.push(caller);
+        callers.append(&mut more);
     }
     let (zero, taken) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let working = callers.into_iter().map(|caller| tokio::spawn(offer(caller, Arc::clone(&taken), rate, zero, time)));

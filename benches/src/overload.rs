@@ -95,8 +95,8 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
         let trouble = one.over.first_failure.as_ref();
         let trouble = trouble.map_or(String::new(), |reason| format!("  {} ERRORS, one: {reason}", one.over.failed));
         report.line(&format!(
-            "overload       {CLIENTS:?} clients create {borne:.0?}/s; of {:.0}/s offered {:.0} are done, {:.0} turned away; \
-             largest master {:.0} MiB before, {:.0} at most; {} elections, {} sessions opened anew{trouble}",
+            "overload       {CLIENTS:?} clients create {borne:.0?}/s; of {:.0}/s offered {:.0} are done, {:.0} turned \
+             away; largest master {:.0} MiB before, {:.0} at most; {} elections, {} sessions opened anew{trouble}",
             rate(one.over.offered),
             rate(one.over.done),
             rate(one.over.refused),

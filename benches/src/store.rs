@@ -36,7 +36,8 @@ fn add_rounds(report: &mut Report, name: &str, writers: usize, rounds: &[Alone])
     let of = |value: fn(&Alone) -> f64| median(rounds.iter().map(value));
     let (rate, p50_us) = (of(|one| one.per_second), of(|one| one.p50_us as f64));
     report.line(&format!(
-        "{name:<14} {writers:>4} writers  {rate:>9.0}/s  p50 {:>8.2} ms  p99 {:>8.2} ms  {:>5.0} µs of the servers each",
+        "{name:<14} {writers:>4} writers  {rate:>9.0}/s  p50 {:>8.2} ms  p99 {:>8.2} ms  \
+         {:>5.0} µs of the servers each",
         p50_us / 1_000.0,
         of(|one| one.p99_us as f64 / 1_000.0),
         of(|one| one.processor_us_each),
