@@ -1,6 +1,6 @@
 //! The paths: requests as they come out of HTTP, through authorization,
 //! admission and the state machine, to the bytes that go back; and an entry's
-//! way through the log. One thread, no sockets, one file.
+//! way through the log. One thread, no sockets, no disk.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -240,11 +240,10 @@ fn pod(number: usize) -> Value {
 }
 
 /// The way of transactions in entries: encoded by the leader, decoded and
-/// applied by a follower, written as a file for the database.
+/// applied by a follower, put together for the database.
 fn entries(txns: usize) -> Work {
     let all: Vec<Txn> = (0..txns).map(|number| creation("default", &format!("new-{number}"), number as u128)).collect();
     let batches: Vec<Vec<Txn>> = all.chunks(ENTRY_TXNS).map(<[Txn]>::to_vec).collect();
-    let file = tempfile::NamedTempFile::new().expect("a file");
     let vault = Vault::new(&KeyRing::parse(&KeyRing::new_line()).expect("a key"));
     Box::new(move |_| {
         let (mut replica, mut changes) = (Replica::new(Limits::default()), Changes::default());
@@ -255,7 +254,7 @@ fn entries(txns: usize) -> Work {
             changes.add(replica.apply(Term(1), &txns));
             replica.publish();
         }
-        changes.close(&replica, Meta::default()).write(file.path(), &vault).expect("written");
+        drop(changes.close(&replica, Meta::default()).batch(&vault));
     })
 }
 

@@ -288,6 +288,16 @@ impl View {
         Ok((events, complete))
     }
 
+    /// All changes of a resource after a revision that are still kept, oldest
+    /// first: for whoever applies them, and has to persist them.
+    #[must_use]
+    pub fn kept(&self, resource: &str, after: Revision) -> Vec<Arc<Event>> {
+        let Some(ring) = self.rings.read().get(resource).cloned() else { return Vec::new() };
+        let ring = ring.lock();
+        let start = ring.events.partition_point(|(revision, _)| *revision <= after);
+        ring.events.range(start..).map(|(_, event)| Arc::clone(event)).collect()
+    }
+
     /// The objects of a resource as they were at an earlier revision, rebuilt
     /// by undoing the changes since.
     ///

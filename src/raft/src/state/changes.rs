@@ -1,24 +1,23 @@
 //! What the state's database lacks. Applying an entry only takes notes here;
-//! many entries later they become one sorted file, on another thread. An
+//! many entries later they become one batch of rows, on another thread. An
 //! object that changed ten times meanwhile is written once, and an event that
 //! has left the history again is never written. Until then the log has it all.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
 use std::sync::Arc;
 
 use barque_store::{Applied, Event, Key, Remembered, Replica, Revision, Snapshot};
-use rocksdb::SstFileWriter;
+use rocksdb::WriteBatch;
 
 use crate::envelope::seal;
 use crate::features::{LEAN_HISTORY, feature_level};
 use crate::state::db::{
-    self, HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, floor_key, number_key, object_key,
+    HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, floor_key, number_key, object_key,
 };
 use crate::vault::Vault;
 
 /// What a transaction counts for besides its objects, in bytes.
-const TXN_BYTES: usize = 128;
+const TXN_BYTES: usize = 256;
 
 /// Notes on what was applied. They hold no objects: former versions may have
 /// been decoded, which takes many times their bytes.
@@ -69,16 +68,12 @@ impl Changes {
         self.bytes
     }
 
-    /// Ends these notes and begins new ones. The replica has published all that
-    /// it has applied, and `meta` says how far that is.
+    /// Ends these notes and begins new ones. `meta` says how far the replica is.
     pub fn close(&mut self, replica: &Replica, meta: Meta) -> Increment {
         let (state, view) = (replica.state().clone(), replica.view());
         let changes = std::mem::replace(self, Self::since(state.revision()));
-        let mut history = Vec::new();
-        for resource in state.changed_since(changes.since) {
-            let kept = view.changes(resource, changes.since.max(view.floor(resource)), usize::MAX);
-            history.extend(kept.expect("what is above the floor and published can be told").0);
-        }
+        let changed = state.changed_since(changes.since);
+        let history = changed.into_iter().flat_map(|resource| view.kept(resource, changes.since)).collect();
         Increment { changes, state, history, meta }
     }
 }
@@ -93,57 +88,43 @@ pub struct Increment {
 }
 
 impl Increment {
-    /// Writes it as a synced file for [`db::ingest`], which needs the rows in
-    /// the order of their keys.
-    pub fn write(&self, path: &Path, vault: &Vault) -> Result<(), rocksdb::Error> {
-        let options = db::file_options(vault);
-        let mut file = SstFileWriter::create(&options);
-        file.open(path)?;
-        for (resource, floor) in &self.changes.floors {
+    /// Its rows. They go through RocksDB's memory like any others: a file that is
+    /// handed over is deleted when the manifest cannot be synced, though the
+    /// manifest may name it by then.
+    pub fn batch(&self, vault: &Vault) -> WriteBatch {
+        let Changes { keys, dropped, floors, remembered, forgotten, bytes, .. } = &self.changes;
+        let mut batch = WriteBatch::with_capacity_bytes(*bytes);
+        for (resource, floor) in floors {
             let key = floor_key(resource);
-            file.put(&key, seal(&key, floor))?;
+            batch.put(&key, seal(&key, floor));
         }
-        self.write_history(&mut file, vault)?;
-        file.put(META_KEY, seal(META_KEY, &self.meta))?;
-        self.write_objects(&mut file, vault)?;
-        for sequence in &self.changes.forgotten {
-            file.delete(number_key(REMEMBERED_PREFIX, *sequence))?;
-        }
-        for remembered in &self.changes.remembered {
-            let key = number_key(REMEMBERED_PREFIX, remembered.sequence);
-            file.put(key, vault.seal(&key, remembered))?;
-        }
-        file.finish()
-    }
-
-    fn write_history(&self, file: &mut SstFileWriter<'_>, vault: &Vault) -> Result<(), rocksdb::Error> {
-        let mut dropped = self.changes.dropped.clone();
-        dropped.sort_unstable();
         for revision in dropped {
-            file.delete(number_key(HISTORY_PREFIX, revision.0))?;
+            batch.delete(number_key(HISTORY_PREFIX, revision.0));
         }
         // In the form that the group is at: snapshots go from one member to another.
         let lean = feature_level(&self.state) >= LEAN_HISTORY;
-        let mut events: Vec<_> = self.history.iter().map(|event| (event.revision(), event)).collect();
-        events.sort_unstable_by_key(|(revision, _)| *revision);
-        for (revision, event) in events {
-            let key = number_key(HISTORY_PREFIX, revision.0);
-            file.put(key, vault.seal(&key, &HistoryRow::of(event, lean)))?;
+        for event in &self.history {
+            let key = number_key(HISTORY_PREFIX, event.revision().0);
+            batch.put(key, vault.seal(&key, &HistoryRow::of(event, lean)));
         }
-        Ok(())
-    }
-
-    fn write_objects(&self, file: &mut SstFileWriter<'_>, vault: &Vault) -> Result<(), rocksdb::Error> {
-        let mut objects: Vec<_> = self.changes.keys.iter().map(|name| (object_key(name), name)).collect();
+        batch.put(META_KEY, seal(META_KEY, &self.meta));
+        let mut objects: Vec<_> = keys.iter().map(|name| (object_key(name), name)).collect();
         objects.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         objects.dedup_by(|(one, _), (other, _)| one == other);
         for (key, name) in objects {
             match self.state.get(name) {
-                Some(record) => file.put(&key, vault.seal(&key, record))?,
-                None => file.delete(&key)?,
+                Some(record) => batch.put(&key, vault.seal(&key, record)),
+                None => batch.delete(&key),
             }
         }
-        Ok(())
+        for sequence in forgotten {
+            batch.delete(number_key(REMEMBERED_PREFIX, *sequence));
+        }
+        for answer in remembered {
+            let key = number_key(REMEMBERED_PREFIX, answer.sequence);
+            batch.put(key, vault.seal(&key, answer));
+        }
+        batch
     }
 }
 
@@ -158,6 +139,7 @@ mod tests {
 
     use super::*;
     use crate::features;
+    use crate::state::db;
 
     const RESOURCES: [&str; 3] = ["configmaps", "pods", "features.barque"];
 
@@ -196,12 +178,11 @@ mod tests {
             self.apply(put(features::key(), json!({"level": LEAN_HISTORY})));
         }
 
-        /// Gives the size of the file.
-        fn write(&mut self) -> u64 {
-            let path = self.dir.path().join("increment");
-            self.changes.close(&self.replica, self.meta.clone()).write(&path, &Vault::default()).expect("written");
-            let bytes = path.metadata().expect("it is there").len();
-            db::ingest(&self.db, &path).expect("taken in");
+        /// Gives the size of the batch.
+        fn write(&mut self) -> usize {
+            let batch = self.changes.close(&self.replica, self.meta.clone()).batch(&Vault::default());
+            let bytes = batch.size_in_bytes();
+            db::write(&self.db, batch).expect("written");
             bytes
         }
 
@@ -257,16 +238,15 @@ mod tests {
 
     #[test]
     fn only_what_is_left_of_many_changes_is_written_and_a_new_object_once() {
-        const OBJECT_BYTES: u64 = 64 << 10;
+        const OBJECT_BYTES: usize = 64 << 10;
         let mut both = Both::new(Limits { history_events_per_resource: 1, ..Limits::default() });
         both.turn_lean();
-        // Files are compressed.
-        let noise = || (0..OBJECT_BYTES).map(|_| rand::random_range('a'..='z')).collect::<String>();
+        let content = |number: usize| json!({"data": number.to_string().repeat(OBJECT_BYTES)});
         let key = Key::new("configmaps", "default", "a");
-        both.apply(put(key.clone(), json!({"data": noise()})));
+        both.apply(put(key.clone(), content(0)));
         assert_eq!(both.write() / OBJECT_BYTES, 1);
-        for _ in 0..10 {
-            both.apply(put(key.clone(), json!({"data": noise()})));
+        for number in 1..10 {
+            both.apply(put(key.clone(), content(number)));
         }
         assert_eq!(both.write() / OBJECT_BYTES, 2, "the object, and the version before it for the history");
     }

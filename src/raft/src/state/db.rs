@@ -1,5 +1,5 @@
-//! The state's database. It grows by whole files, each with everything that
-//! applying some entries changed and with the index of the last one: after a
+//! The state's database. One batch holds everything that
+//! applying some entries changed, with the index of the last one: after a
 //! crash the database is the state at some earlier index, and the log leads on
 //! from there. It therefore needs no log of its own; it is brought up to date
 //! before a snapshot counts as durable and before the Raft log is purged.
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use barque_faults::Bug;
 use barque_store::{Event, EventKind, Key, Record, Remembered, Restored, Revision};
 use rocksdb::{
-    BlockBasedOptions, DB, DBCompressionType, FlushOptions, IngestExternalFileOptions, IteratorMode, MemtableFactory,
-    Options, WriteBatch, WriteOptions,
+    BlockBasedOptions, DB, DBCompressionType, FlushOptions, IteratorMode, MemtableFactory, Options, WriteBatch,
+    WriteOptions,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -187,8 +187,7 @@ impl Rows {
     }
 }
 
-/// How the database's files look.
-pub(super) fn file_options(vault: &Vault) -> Options {
+fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
     let mut options = Options::default();
     // What is encrypted does not get smaller.
     let compression = if vault.encrypts() { DBCompressionType::None } else { DBCompressionType::Lz4 };
@@ -198,11 +197,6 @@ pub(super) fn file_options(vault: &Vault) -> Options {
     // No block is read twice.
     table.disable_cache();
     options.set_block_based_table_factory(&table);
-    options
-}
-
-fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
-    let mut options = file_options(vault);
     options.create_if_missing(true);
     options.set_paranoid_checks(true);
     options.set_write_buffer_size(write_buffer_bytes);
@@ -245,14 +239,6 @@ pub(crate) fn read_resting_meta(path: &Path) -> Result<Meta, OpenError> {
         DB::open_for_read_only(&Options::default(), path, false).map_err(|error| OpenError::database(path, error))?;
     let stored = db.get(META_KEY).map_err(|error| OpenError::database(path, error))?;
     stored.map_or_else(|| Ok(Meta::default()), |stored| value(path, META_KEY, &stored))
-}
-
-/// Makes a file of rows a part of the database: all of them or none, durably.
-/// The file is moved.
-pub fn ingest(db: &DB, file: &Path) -> Result<(), rocksdb::Error> {
-    let mut options = IngestExternalFileOptions::default();
-    options.set_move_files(true);
-    db.ingest_external_file_opts(&options, vec![file])
 }
 
 /// Writes a batch. It is in memory then, and on disk after [`flush`].

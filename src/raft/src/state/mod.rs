@@ -167,13 +167,7 @@ impl StateShared {
             barque_faults::check(Place::ApplyWrite)?;
             let database = self.database.db.read();
             let db = database.as_ref().ok_or_else(|| io::Error::other("the state is closed"))?;
-            let file = self.new_snapshot_path("increment");
-            let written = increment.write(&file, &self.vault).and_then(|()| db::ingest(db, &file));
-            if let Err(error) = written {
-                // It may not have come into being; the next start removes it, too.
-                let _ = fs::remove_file(&file);
-                return Err(io_error(error));
-            }
+            db::write(db, increment.batch(&self.vault)).and_then(|()| db::flush(db)).map_err(io_error)?;
             barque_faults::reach(Place::ApplyWritten);
             self.unwritten.lock().pop_front();
         }
@@ -187,6 +181,7 @@ impl StateShared {
             let done = tokio::task::spawn_blocking(move || work(&shared)).await;
             match done.map_err(|error| io::Error::other(error.to_string())).flatten() {
                 Err(error) if is_out_of_space(&error) && !self.stopping.load(Ordering::Relaxed) => {
+                    // RocksDB resumes by itself when there is room.
                     warn!(%error, "no space for the state: waiting");
                     self.disk.write_failed();
                     tokio::time::sleep(FULL_RETRY).await;
@@ -267,7 +262,7 @@ impl StateShared {
 fn is_out_of_space(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::StorageFull || {
         let text = error.get_ref().map(|inner| crate::error::chain(inner)).unwrap_or_default();
-        text.contains("No space left") || text.contains("NoSpace")
+        ["No space left", "NoSpace", "Disk quota exceeded"].iter().any(|words| text.contains(words))
     }
 }
 
