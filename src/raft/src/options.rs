@@ -195,8 +195,7 @@ pub struct Bounds {
     /// Below so much free space, in bytes, only deletes are accepted. Small
     /// file systems get an eighth of their size instead.
     pub disk_reserve_bytes: u64,
-    /// Memory for writes in the log's database, in bytes. That of the state is
-    /// written whenever twice as much has been applied, and for each snapshot.
+    /// Memory for writes in each database, in bytes.
     pub write_buffer_bytes: usize,
 }
 

@@ -1,7 +1,7 @@
 //! What the state's database lacks. Applying an entry only takes notes here;
-//! many entries later they become one batch of rows, on another thread. An
-//! object that changed ten times meanwhile is written once, and an event that
-//! has left the history again is never written. Until then the log has it all.
+//! many entries later they become one batch of rows, on another thread, so that
+//! no writer waits for it. An object that changed ten times meanwhile is written
+//! once. Until then the log has it all.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -88,12 +88,11 @@ pub struct Increment {
 }
 
 impl Increment {
-    /// Its rows. They go through RocksDB's memory like any others: a file that is
-    /// handed over is deleted when the manifest cannot be synced, though the
-    /// manifest may name it by then.
+    /// Its rows.
     pub fn batch(&self, vault: &Vault) -> WriteBatch {
         let Changes { keys, dropped, floors, remembered, forgotten, bytes, .. } = &self.changes;
-        let mut batch = WriteBatch::with_capacity_bytes(*bytes);
+        // A version is written as the object, and once more in the history when it ends.
+        let mut batch = WriteBatch::with_capacity_bytes(2 * bytes);
         for (resource, floor) in floors {
             let key = floor_key(resource);
             batch.put(&key, seal(&key, floor));

@@ -1,7 +1,7 @@
-//! The state's database. One batch holds everything that
-//! applying some entries changed, with the index of the last one: after a
-//! crash the database is the state at some earlier index, and the log leads on
-//! from there. It therefore needs no log of its own; it is brought up to date
+//! The state's database. One batch holds everything that applying some
+//! entries changed, with the index of the last one: after a crash the
+//! database is the state at some earlier index, and the log leads on from
+//! there. It therefore needs no log of its own and no syncs; it is flushed
 //! before a snapshot counts as durable and before the Raft log is purged.
 
 use std::collections::HashMap;
@@ -210,7 +210,7 @@ fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
     options.set_allow_concurrent_memtable_write(false);
     // For the same reason many files may lie beside each other before they are
     // written once more, as one.
-    options.set_level_zero_file_num_compaction_trigger(8);
+    options.set_level_zero_file_num_compaction_trigger(16);
     options.set_level_zero_slowdown_writes_trigger(40);
     options.set_level_zero_stop_writes_trigger(64);
     options

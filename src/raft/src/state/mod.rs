@@ -44,8 +44,10 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotDir
 /// Bytes and entries that are applied before they are made visible.
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ENTRIES: usize = 1024;
-/// An increment stands for so many times `write_buffer_bytes` of the log.
-const BUFFERS_IN_INCREMENT: usize = 2;
+/// So many increments fill `write_buffer_bytes`. Large ones save little, and each
+/// needs memory that the kernel has to clear first: with 32 MiB that was a fifth
+/// of a busy replica's time.
+const INCREMENTS_IN_BUFFER: usize = 8;
 /// The digest is remembered at log indexes divisible by this.
 const DIGEST_INTERVAL: u64 = 64;
 /// Digests remembered.
@@ -167,7 +169,7 @@ impl StateShared {
             barque_faults::check(Place::ApplyWrite)?;
             let database = self.database.db.read();
             let db = database.as_ref().ok_or_else(|| io::Error::other("the state is closed"))?;
-            db::write(db, increment.batch(&self.vault)).and_then(|()| db::flush(db)).map_err(io_error)?;
+            db::write(db, increment.batch(&self.vault)).map_err(io_error)?;
             barque_faults::reach(Place::ApplyWritten);
             self.unwritten.lock().pop_front();
         }
@@ -381,7 +383,7 @@ impl StateMachine {
     /// Has the database written when it lacks enough. A disk that has not even
     /// taken the last increment by then holds `apply` up: memory stays bounded.
     async fn write_behind(&mut self) -> io::Result<()> {
-        let is_due = self.changes.bytes() >= self.shared.write_buffer_bytes * BUFFERS_IN_INCREMENT;
+        let is_due = self.changes.bytes() >= self.shared.write_buffer_bytes / INCREMENTS_IN_BUFFER;
         if let Some(writer) = self.writer.take_if(|writer| is_due || writer.is_finished()) {
             writer.await.map_err(|error| io::Error::other(error.to_string())).flatten()?;
         }
@@ -471,10 +473,11 @@ impl Drop for StateMachine {
     fn drop(&mut self) {
         // Saves replaying the log; a crash does without.
         self.close_increment();
-        if let Err(error) = self.shared.write() {
-            warn!(%error, "cannot write the state");
-        }
+        let written = self.shared.write();
         if let Some(db) = self.shared.database.db.write().take() {
+            if let Err(error) = written.and_then(|()| db::flush(&db).map_err(io_error)) {
+                warn!(%error, "cannot write the state");
+            }
             db.cancel_all_background_work(true);
         }
         self.shared.closed.cancel();

@@ -57,9 +57,11 @@ impl std::fmt::Debug for SnapshotDir {
     }
 }
 
-/// Makes a checkpoint; it contains only synced files, and so does the state as
-/// of the checkpoint.
+/// Makes a checkpoint; it contains only flushed, synced files, and so does
+/// the state as of the checkpoint.
 pub fn build(db: &DB, path: PathBuf) -> Result<(Meta, SnapshotDir), OpenError> {
+    // Without a log of its own, only what is flushed gets into a checkpoint.
+    db::flush(db).map_err(|error| OpenError::database(&path, error))?;
     let checkpoint = || Checkpoint::new(db)?.create_checkpoint(&path);
     checkpoint().map_err(|error| OpenError::database(&path, error))?;
     let dir = SnapshotDir::new(path);

@@ -50,7 +50,8 @@ impl Pipeline {
         row: &Resource,
         record: &Record,
     ) -> Result<Arc<Object>, StatusError> {
-        let object = record.object();
+        // This version is about to end: what it kept would be left for `apply` to free.
+        let object = &record.object_once();
         let Some(custom) = row.custom() else { return Ok(model::completed(object)) };
         if custom.is_canonical(object) {
             return Ok(Arc::clone(object));
