@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus};
-use barque_api::typed::{Encode, to_value};
+use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
+use barque_api::typed::Encode;
 use barque_proto::v1::{AgentEvent, Assignment, NodeUsage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -191,12 +191,9 @@ impl Member {
         } else if confirmed {
             self.renew_unique(inner);
         }
-        let compare = |desired: &Desired| {
-            if self.outbox.is_confirmed(desired.uid()) {
-                let shown = desired.pod.status.as_ref().map(to_value).unwrap_or_default();
-                self.outbox.compare(desired.uid(), &shown);
-            }
-        };
+        let none = PodStatus::default();
+        let compare =
+            |desired: &Desired| self.outbox.compare(desired.uid(), desired.pod.status.as_ref().unwrap_or(&none));
         if complete {
             inner.views.pods().for_each(|desired| compare(desired));
         } else {

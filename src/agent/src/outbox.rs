@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use barque_api::json;
-use barque_api::k8s_openapi::api::core::v1::{ContainerState, PodStatus};
-use barque_api::typed::{self, Decode, Encode};
+use barque_api::k8s_openapi::api::core::v1::{ContainerState, PodCondition, PodStatus};
+use barque_api::typed::{Decode, Encode};
 use barque_proto::v1::{AgentEvent, ObjectRef, PodStatusUpdate, StatusBatch, StatusReceipt};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::Notify;
 
 use crate::pods::status::OWN_CONDITIONS;
@@ -26,17 +25,6 @@ const MAX_BATCH_VOLUMES: usize = 100;
 const MAX_EVENTS: usize = 500;
 /// Reason of the event that a container has started.
 const STARTED: &str = "Started";
-/// Fields of a Pod's status that the masters set, or keep as they were first.
-const MASTER_FIELDS: [&str; 6] = [
-    "qosClass",
-    "nominatedNodeName",
-    "resourceClaimStatuses",
-    "extendedResourceClaimStatus",
-    "nodeAllocatableResourceClaimStatuses",
-    "startTime",
-];
-/// Fields that are final once a Pod has ended.
-const FINAL_FIELDS: [&str; 3] = ["phase", "reason", "message"];
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -161,38 +149,32 @@ impl Outbox {
         }
     }
 
-    /// Whether the leader has confirmed the newest status of a Pod; otherwise
-    /// there is nothing to [`compare`](Self::compare).
-    pub fn is_confirmed(&self, uid: &str) -> bool {
-        let inner = self.inner.lock();
-        inner.confirmed.contains_key(uid) && !inner.pods.contains_key(uid)
-    }
-
-    /// Sends again what the leader does not show. `shown` is the status in the
-    /// object that the leader assigned. What others decide stays as shown.
-    pub fn compare(&self, uid: &str, shown: &Value) {
+    /// Sends again what the leader has confirmed and does not show. `shown` is the
+    /// status in the object that the leader assigned. What others decide stays as
+    /// shown.
+    pub fn compare(&self, uid: &str, shown: &PodStatus) {
         let mut inner = self.inner.lock();
         if inner.pods.contains_key(uid) {
             return;
         }
         let Some(update) = inner.confirmed.get(uid) else { return };
-        let Ok(reported) = serde_json::from_slice::<Value>(&update.status) else { return };
-        let (own, own_shown) = (own_part(&reported, shown), own_part(shown, shown));
-        if own == own_shown {
+        let Ok(reported) = PodStatus::decode(&update.status) else { return };
+        let (own, own_shown) = (own_part(reported, shown), own_part(shown.clone(), shown));
+        // No status shows that the object may be removed; that it is there shows the opposite.
+        let is_overdue = update.terminated && inner.deleted.contains(uid);
+        if own == own_shown && !is_overdue {
             inner.repeated.remove(uid);
             return;
         }
+        let Ok(reported) = PodStatus::decode(&update.status) else { return };
         let mut hasher = DefaultHasher::new();
-        (own, own_shown).hash(&mut hasher);
+        (own.encode(), own_shown.encode()).hash(&mut hasher);
         let attempt = hasher.finish();
         if inner.repeated.insert(uid.to_owned(), attempt) == Some(attempt) {
             return;
         }
-        // Through the type, for the same bytes that the Pod's worker would report.
-        let merged = typed::from_value::<PodStatus>(with_foreign_conditions(reported, shown));
-        let Ok(status) = merged.map(|status| status.encode()) else { return };
         let Some(mut update) = inner.confirmed.remove(uid) else { return };
-        update.status = status.into();
+        update.status = with_foreign_conditions(reported, shown).encode().into();
         inner.replaced += 1;
         let version = inner.replaced;
         inner.pods.insert(uid.to_owned(), (version, update));
@@ -332,45 +314,49 @@ fn only_starts(update: &PodStatusUpdate) -> bool {
         && containers.map(|container| &container.state).all(|state| state.as_ref().is_some_and(is_created))
 }
 
-fn is_own(condition: &Value) -> bool {
-    condition.get("type").and_then(Value::as_str).is_some_and(|kind| OWN_CONDITIONS.contains(&kind))
+fn is_own(condition: &PodCondition) -> bool {
+    OWN_CONDITIONS.contains(&condition.type_.as_str())
 }
 
-/// Members of a JSON object, borrowed.
-type Members<'a> = Vec<(&'a String, &'a Value)>;
-
-/// What the node decides in a status, given what the leader shows: its conditions
-/// by their types, and the rest.
-fn own_part<'a>(status: &'a Value, shown: &Value) -> (Vec<Members<'a>>, Members<'a>) {
-    let ended = matches!(shown.get("phase").and_then(Value::as_str), Some("Succeeded" | "Failed"));
-    let rest = members_but(status, |field| {
-        field == "conditions" || MASTER_FIELDS.contains(&field) || ended && FINAL_FIELDS.contains(&field)
-    });
-    let conditions = status.get("conditions").and_then(Value::as_array).into_iter().flatten();
-    let mut own: Vec<&Value> = conditions.filter(|condition| is_own(condition)).collect();
-    own.sort_by(|a, b| a["type"].as_str().cmp(&b["type"].as_str()));
-    // The leader keeps the times it has.
-    let is_time = |field: &str| matches!(field, "lastTransitionTime" | "lastProbeTime");
-    (own.into_iter().map(|condition| members_but(condition, is_time)).collect(), rest)
-}
-
-/// The members that are neither null nor left aside.
-fn members_but(object: &Value, aside: impl Fn(&str) -> bool) -> Members<'_> {
-    let members = object.as_object().into_iter().flatten();
-    members.filter(|(field, value)| !value.is_null() && !aside(field.as_str())).collect()
+/// What the node decides in a status, given what the leader shows.
+fn own_part(status: PodStatus, shown: &PodStatus) -> PodStatus {
+    // The masters set these, or keep them as they were first.
+    let mut own = PodStatus {
+        qos_class: None,
+        nominated_node_name: None,
+        resource_claim_statuses: None,
+        extended_resource_claim_status: None,
+        node_allocatable_resource_claim_statuses: None,
+        start_time: None,
+        ..status
+    };
+    if matches!(shown.phase.as_deref(), Some("Succeeded" | "Failed")) {
+        // They are final.
+        (own.phase, own.reason, own.message) = (None, None, None);
+    }
+    let conditions = own.conditions.get_or_insert_default();
+    conditions.retain(is_own);
+    conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
+    for condition in conditions {
+        // The leader keeps the times it has.
+        (condition.last_transition_time, condition.last_probe_time) = (None, None);
+    }
+    let lists = [&mut own.init_container_statuses, &mut own.container_statuses, &mut own.ephemeral_container_statuses];
+    for container in lists.into_iter().flatten().flatten() {
+        // It is stored with one, if only an empty one.
+        container.last_state.get_or_insert_default();
+    }
+    own
 }
 
 /// A report with the conditions of others as they are shown now: sent again, it
 /// must not undo what they wrote since.
-fn with_foreign_conditions(mut reported: Value, shown: &Value) -> Value {
-    let of = |status: &Value| status.get("conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let mut conditions = of(&reported);
-    conditions.retain(is_own);
-    conditions.extend(of(shown).into_iter().filter(|condition| !is_own(condition)));
-    if let Some(status) = reported.as_object_mut()
-        && (!conditions.is_empty() || status.contains_key("conditions"))
-    {
-        status.insert("conditions".to_owned(), Value::Array(conditions));
+fn with_foreign_conditions(mut reported: PodStatus, shown: &PodStatus) -> PodStatus {
+    if let Some(conditions) = &mut reported.conditions {
+        conditions.retain(is_own);
+    }
+    for condition in shown.conditions.iter().flatten().filter(|condition| !is_own(condition)) {
+        reported.conditions.get_or_insert_default().push(condition.clone());
     }
     reported
 }
@@ -380,6 +366,11 @@ mod tests {
     use super::*;
     use barque_proto::v1::StatusRefusal;
     use bytes::Bytes;
+    use serde_json::{Value, json};
+
+    fn status(json: Value) -> PodStatus {
+        PodStatus::decode(json.to_string().as_bytes()).expect("a status")
+    }
 
     fn update(uid: &str, status: &'static str) -> PodStatusUpdate {
         PodStatusUpdate { uid: uid.into(), status: Bytes::from_static(status.as_bytes()), ..Default::default() }
@@ -528,9 +519,9 @@ mod tests {
         outbox.report(update("a", r#"{"phase":"Running"}"#));
         let batch = outbox.next_batch().expect("something");
         outbox.receipt(&receipt(batch.sequence, vec![]));
-        outbox.compare("a", &serde_json::json!({"phase": "Running"}));
+        outbox.compare("a", &status(json!({"phase": "Running"})));
         assert!(outbox.next_batch().is_none());
-        outbox.compare("a", &serde_json::json!({"phase": "Pending"}));
+        outbox.compare("a", &status(json!({"phase": "Pending"})));
         assert_eq!(outbox.next_batch().expect("something").pods.len(), 1);
     }
 
@@ -545,18 +536,54 @@ mod tests {
         let outbox = Outbox::default();
         confirmed(
             &outbox,
-            r#"{"phase":"Running","startTime":"t0","conditions":[
-                {"type":"Ready","status":"True","lastTransitionTime":"t0"},
+            r#"{"phase":"Running","startTime":"2026-01-01T00:00:00Z","conditions":[
+                {"type":"Ready","status":"True","lastTransitionTime":"2026-01-01T00:00:00Z"},
+                {"type":"Initialized","status":"True"},
                 {"type":"PodScheduled","status":"True"},{"type":"example.com/gate","status":"False"}]}"#,
         );
-        outbox.compare(
-            "a",
-            &serde_json::json!({"phase": "Running", "startTime": "t1", "qosClass": "Burstable", "conditions": [
-                {"type": "PodScheduled", "status": "True", "lastTransitionTime": "t0"},
-                {"type": "example.com/gate", "status": "True"},
-                {"type": "Ready", "status": "True", "lastTransitionTime": "t1"}]}),
-        );
+        let later = "2026-01-01T00:00:01Z";
+        let shown = json!({"phase": "Running", "startTime": later, "qosClass": "Burstable", "conditions": [
+            {"type": "PodScheduled", "status": "True", "lastTransitionTime": later},
+            {"type": "example.com/gate", "status": "True"},
+            {"type": "Initialized", "status": "True"},
+            {"type": "Ready", "status": "True", "lastTransitionTime": later}]});
+        outbox.compare("a", &status(shown));
         assert!(outbox.next_batch().is_none());
+    }
+
+    /// Keeps out that every new leader is told the status of every Pod.
+    #[test]
+    fn an_empty_last_state_is_none() {
+        let outbox = Outbox::default();
+        confirmed(&outbox, r#"{"containerStatuses":[{"name":"c"}],"initContainerStatuses":[{"name":"i"}]}"#);
+        let shown = |last: Value| {
+            status(json!({
+                "containerStatuses": [{"name": "c", "lastState": last}],
+                "initContainerStatuses": [{"name": "i", "lastState": {}}],
+            }))
+        };
+        outbox.reset();
+        outbox.compare("a", &shown(json!({})));
+        assert!(outbox.next_batch().is_none());
+        outbox.compare("a", &shown(json!({"terminated": {"exitCode": 1}})));
+        assert!(outbox.next_batch().is_some());
+    }
+
+    #[test]
+    fn the_end_of_a_deleted_pod_that_is_still_there_is_told_once_more() {
+        let (outbox, shown) = (Outbox::default(), status(json!({"phase": "Failed"})));
+        let told = || {
+            let Some(batch) = outbox.next_batch() else { return false };
+            outbox.receipt(&receipt(batch.sequence, vec![]));
+            batch.pods[0].terminated
+        };
+        outbox.report(PodStatusUpdate { terminated: true, ..update("a", r#"{"phase":"Failed"}"#) });
+        assert!(told());
+        for (is_deleted, expected) in [(false, false), (true, true), (true, false)] {
+            outbox.expect("a", is_deleted);
+            outbox.compare("a", &shown);
+            assert_eq!(told(), expected);
+        }
     }
 
     #[test]
@@ -567,13 +594,13 @@ mod tests {
             r#"{"conditions":[{"type":"Ready","status":"True"},{"type":"example.com/gate","status":"False"}]}"#,
         );
         let shown = |ready: &str| {
-            serde_json::json!({"conditions": [
-                {"type": "Ready", "status": ready}, {"type": "example.com/gate", "status": "True"}]})
+            status(json!({"conditions": [
+                {"type": "Ready", "status": ready}, {"type": "example.com/gate", "status": "True"}]}))
         };
         for _ in 0..2 {
             outbox.compare("a", &shown("False"));
             let batch = outbox.next_batch().expect("repaired");
-            let sent: Value = serde_json::from_slice(&batch.pods[0].status).expect("JSON");
+            let sent = PodStatus::decode(&batch.pods[0].status).expect("a status");
             assert_eq!(sent, shown("True"));
             outbox.receipt(&receipt(batch.sequence, vec![]));
             outbox.compare("a", &shown("True"));
@@ -593,7 +620,7 @@ mod tests {
     #[test]
     fn the_end_of_a_pod_that_is_back_is_not_told() {
         let outbox = Outbox::default();
-        let shown = serde_json::json!({"phase": "Running"});
+        let shown = status(json!({"phase": "Running"}));
         for uid in ["deleting", "told", "gone"] {
             outbox.expect(uid, false);
             outbox.expect(uid, true);

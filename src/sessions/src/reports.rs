@@ -91,7 +91,7 @@ async fn attempt(
             refused.insert(uid, refusal(false, "the status is not a JSON object".to_owned()));
             continue;
         };
-        // A new leader hears of every Pod that nothing has changed: none is decoded.
+        // An agent that has started anew tells of every Pod that nothing has changed: none is decoded.
         let stored = stored_status(record);
         let merged = status::merge(&stored, &reported);
         if merged == stored {
