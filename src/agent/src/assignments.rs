@@ -2,7 +2,7 @@
 //! Orders of a lower term than one already obeyed are ignored, and a change
 //! that does not follow on what is held is refused rather than guessed at.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
 use barque_api::k8s_openapi::api::node::v1::RuntimeClass;
 use barque_api::node_volumes::FINALIZER;
 use barque_api::typed::{self, Decode};
+use barque_proto::fingerprint::{self, Fingerprint};
 use barque_proto::v1::{AssignedObject, Assignment, ObjectRef};
 use bytes::Bytes;
 
@@ -89,6 +90,9 @@ pub enum Rejected {
         /// Version that is there.
         held: u64,
     },
+    /// A complete one leaves out what is not here.
+    #[error("objects that are to be kept are not held")]
+    NotHeld,
     /// It cannot be an order.
     #[error("malformed assignment: {0}")]
     Malformed(&'static str),
@@ -107,7 +111,7 @@ pub enum Touched {
 impl Assignments {
     /// Takes over an assignment.
     pub fn apply(&mut self, assignment: Assignment) -> Result<Touched, Rejected> {
-        let Assignment { term, complete, applies_to, results_in, upserts, removals } = assignment;
+        let Assignment { term, complete, applies_to, results_in, upserts, removals, kept } = assignment;
         if term < self.highest_term {
             return Err(Rejected::LowerTerm { got: term, held: self.highest_term });
         }
@@ -117,7 +121,8 @@ impl Assignments {
         if upserts.iter().any(|object| object.r#ref.is_none()) {
             return Err(Rejected::Malformed("an object without a reference"));
         }
-        if upserts.len() + if complete { 0 } else { self.objects.len() } > MAX_OBJECTS {
+        let replaced = if complete { self.all_but(&kept)? } else { Vec::new() };
+        if upserts.len() + self.objects.len() - replaced.len() > MAX_OBJECTS {
             return Err(Rejected::Malformed("too many objects"));
         }
         let named = removals.iter().chain(upserts.iter().filter_map(|object| object.r#ref.as_ref()));
@@ -130,8 +135,8 @@ impl Assignments {
             };
             Touched::Pods(named.cloned().map(key).map(with_uid).collect())
         };
-        if complete {
-            self.objects.clear();
+        for place in &replaced {
+            self.objects.remove(place);
         }
         self.highest_term = term;
         self.version = results_in;
@@ -151,6 +156,20 @@ impl Assignments {
             self.objects.insert(key(reference), Held { uid, revision, json });
         }
         Ok(touched)
+    }
+
+    /// The fingerprints of all objects, one after the other.
+    pub fn fingerprints(&self) -> Vec<u8> {
+        self.objects.iter().flat_map(|(key, held)| fingerprint_of(key, held)).collect()
+    }
+
+    /// The places of all objects but those with these fingerprints, each of which
+    /// must be there: a Pod that is missing would be taken for one that has to go.
+    fn all_but(&self, kept: &[u8]) -> Result<Vec<Key>, Rejected> {
+        let mut kept: HashSet<Fingerprint> = fingerprint::all_in(kept).iter().copied().collect();
+        let others = self.objects.iter().filter(|(key, held)| !kept.remove(&fingerprint_of(key, held)));
+        let others: Vec<Key> = others.map(|(key, _)| key.clone()).collect();
+        if kept.is_empty() { Ok(others) } else { Err(Rejected::NotHeld) }
     }
 
     /// The Pods, by namespace and name.
@@ -179,6 +198,10 @@ impl Assignments {
             }
         }
     }
+}
+
+fn fingerprint_of(key: &Key, held: &Held) -> Fingerprint {
+    fingerprint::of(&key.resource, &key.namespace, &key.name, &held.uid, held.revision)
 }
 
 fn key(reference: ObjectRef) -> Key {
@@ -461,11 +484,11 @@ mod tests {
     }
 
     fn complete(term: u64, results_in: u64, upserts: Vec<AssignedObject>) -> Assignment {
-        Assignment { term, complete: true, applies_to: 0, results_in, upserts, removals: vec![] }
+        Assignment { term, complete: true, results_in, upserts, ..Assignment::default() }
     }
 
     fn change(term: u64, from: u64, upserts: Vec<AssignedObject>, removals: Vec<ObjectRef>) -> Assignment {
-        Assignment { term, complete: false, applies_to: from, results_in: from + 1, upserts, removals }
+        Assignment { term, applies_to: from, results_in: from + 1, upserts, removals, ..Assignment::default() }
     }
 
     fn uids(changes: &[PodChange]) -> Vec<String> {
@@ -490,6 +513,28 @@ mod tests {
         // The removal of an older namesake does not touch the newer one.
         held.apply(change(6, 11, vec![], vec![reference("pods", "b", "old")])).expect("taken");
         assert_eq!(held.objects.len(), 1);
+    }
+
+    #[test]
+    fn a_complete_assignment_keeps_what_it_names_and_nothing_else() {
+        let (mut held, mut views) = (Assignments::default(), Views::default());
+        let touched =
+            held.apply(complete(5, 1, vec![pod("a", "1", 1), pod("b", "2", 1), pod("c", "3", 1)])).expect("taken");
+        views.refresh(&held, &touched);
+        held.drop_decoded(&views, &touched);
+        let keeping = |term: u64, revision: u64| Assignment {
+            kept: fingerprint::of("pods", "ns", "a", "1", revision).to_vec().into(),
+            ..complete(term, 9, vec![pod("b", "2", 2)])
+        };
+        let before = held.clone();
+        assert_eq!(held.apply(keeping(4, 1)), Err(Rejected::LowerTerm { got: 4, held: 5 }));
+        assert_eq!(held.apply(keeping(6, 2)), Err(Rejected::NotHeld));
+        assert_eq!(held, before);
+        let touched = held.apply(keeping(6, 1)).expect("taken");
+        let (changes, unreadable) = views.refresh(&held, &touched);
+        assert_eq!(uids(&changes), ["+2", "-3"]);
+        assert!(unreadable.is_empty());
+        assert_eq!((held.version, held.highest_term, held.objects.len()), (9, 6, 2));
     }
 
     #[test]

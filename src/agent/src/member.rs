@@ -65,6 +65,8 @@ pub struct Introduction {
     pub highest_term: u64,
     /// Version of the assignment held, 0 to ask for everything.
     pub assignment_version: u64,
+    /// Fingerprints of the objects that need not be sent again.
+    pub held: Vec<u8>,
     /// JSON of the Node.
     pub node: Vec<u8>,
     /// See [`PodRuntime::serves_services`].
@@ -135,6 +137,7 @@ impl Member {
             cluster_id: inner.assignments.cluster_id.clone(),
             highest_term: inner.assignments.highest_term,
             assignment_version: if inner.want_complete { 0 } else { inner.assignments.version },
+            held: if inner.want_complete { Vec::new() } else { inner.assignments.fingerprints() },
             node: inner.node.encode(),
             serves_services: self.runtime.serves_services(),
         }
@@ -167,8 +170,9 @@ impl Member {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         let new_term = assignment.term > inner.assignments.highest_term;
+        let (brings_nothing, objects) = (assignment.upserts.is_empty(), inner.assignments.objects.len());
         let applied = inner.assignments.apply(assignment);
-        inner.want_complete |= matches!(applied, Err(Rejected::Gap { .. }));
+        inner.want_complete |= matches!(applied, Err(Rejected::Gap { .. } | Rejected::NotHeld));
         let touched = applied?;
         self.version.store(inner.assignments.version, Ordering::Relaxed);
         let (mut lifted, mut confirmed) = (false, false);
@@ -182,7 +186,8 @@ impl Member {
             // An order is obeyed only once a restart cannot forget its term.
             inner.copies += 1;
             self.save(inner.copies, &inner.assignments);
-        } else {
+        } else if lifted || !brings_nothing || inner.assignments.objects.len() != objects {
+            // Not for the version alone: after a restart everything is asked for.
             self.unsaved.notify_one();
         }
         let changed = self.run(inner, &touched, complete);

@@ -1,5 +1,7 @@
 //! Code generated from `proto/`: what masters say to each other and to agents.
 
+pub mod fingerprint;
+
 /// Package `barque.v1`.
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used)]
 pub mod v1 {

@@ -35,6 +35,8 @@ counters! {
     heartbeats,
     /// Complete assignments sent.
     complete_assignments,
+    /// Objects that these left out, because the agent held them.
+    objects_kept,
     /// Changes of assignments sent.
     assignment_changes,
     /// Status batches received.

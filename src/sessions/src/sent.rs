@@ -1,10 +1,12 @@
 //! What one session has sent, and the difference to what its node shall have.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use barque_proto::fingerprint::{self, Fingerprint};
 use barque_proto::v1::{AssignedObject, Assignment, ObjectRef};
 use barque_runtime::{Event, EventKind, Key, Record, Revision, Term};
+use bytes::Bytes;
 
 /// What a node shall have.
 pub struct Wanted {
@@ -41,9 +43,17 @@ pub struct Sent {
     common_at: Option<Revision>,
     own: HashMap<Key, Held>,
     round: u64,
+    /// Fingerprints of what the agent has from earlier sessions, until the first
+    /// message.
+    brought: Bytes,
 }
 
 impl Sent {
+    /// For an agent that holds the objects with these fingerprints.
+    pub fn new(brought: Bytes) -> Self {
+        Self { brought, ..Self::default() }
+    }
+
     /// Up to where changes of common objects have been sent; `None` if they
     /// have to be sent all.
     pub fn common_at(&self) -> Option<Revision> {
@@ -82,7 +92,8 @@ impl Sent {
         // Versions rise with every message, and with the store across leaders.
         let results_in = wanted.at.0.max(applies_to + 1);
         self.version = Some(results_in);
-        Some(Assignment { term: term.0, complete, applies_to, results_in, upserts, removals })
+        let kept = leave_out(&std::mem::take(&mut self.brought), &mut upserts);
+        Some(Assignment { term: term.0, complete, applies_to, results_in, upserts, removals, kept })
     }
 
     fn compare(&mut self, wanted: &[Arc<Record>], upserts: &mut Vec<AssignedObject>, removals: &mut Vec<ObjectRef>) {
@@ -112,6 +123,25 @@ impl Sent {
             removals.extend(left.iter().map(|(key, held)| reference(key, &held.uid)));
         }
     }
+}
+
+/// Takes out the objects that have one of these fingerprints; gives theirs.
+fn leave_out(brought: &[u8], upserts: &mut Vec<AssignedObject>) -> Bytes {
+    if brought.is_empty() {
+        return Bytes::new();
+    }
+    let brought: HashSet<Fingerprint> = fingerprint::all_in(brought).iter().copied().collect();
+    let mut kept: Vec<u8> = Vec::new();
+    upserts.retain(|object| {
+        let Some(it) = &object.r#ref else { return true };
+        let print = fingerprint::of(&it.resource, &it.namespace, &it.name, &it.uid, object.revision);
+        let is_there = brought.contains(&print);
+        if is_there {
+            kept.extend_from_slice(&print);
+        }
+        !is_there
+    });
+    Bytes::from(kept)
 }
 
 fn assigned(record: &Record) -> AssignedObject {
@@ -190,5 +220,33 @@ mod tests {
         let changes = vec![change(EventKind::Added, "y", 6), change(EventKind::Deleted, "x", 7)];
         assert_eq!(said(&mut sent, 7, &[&pod], Common::Changes(changes)), news(false, &["y"], &["x"]));
         assert_eq!(said(&mut sent, 9, &[&pod], all()), news(true, &["x", "p"], &[]));
+    }
+
+    #[test]
+    fn what_an_agent_brings_along_is_named_and_not_sent() {
+        let print =
+            |resource: &str, name: &str, uid: &str, revision: u64| fingerprint::of(resource, "ns", name, uid, revision);
+        let same = [print("services", "x", "x", 1), print("pods", "same", "same", 2)];
+        let others = [
+            print("pods", "newer", "newer", 3),
+            // As after a restore.
+            print("pods", "older", "older", 9),
+            print("pods", "namesake", "another", 5),
+            print("pods", "gone", "gone", 6),
+        ];
+        let mut sent = Sent::new([same.concat(), others.concat()].concat().into());
+        let own = [("same", 2), ("newer", 7), ("older", 4), ("namesake", 5)];
+        let own: Vec<_> = own.into_iter().map(|(name, revision)| record("pods", name, revision)).collect();
+        let wanted = Wanted { at: Revision(8), own, common: Common::All(vec![record("services", "x", 1)]) };
+        let first = sent.difference(&wanted, Term(1)).unwrap();
+        assert!(first.complete);
+        assert_eq!(fingerprint::all_in(&first.kept), same);
+        let names: Vec<_> = first.upserts.into_iter().filter_map(|object| Some(object.r#ref?.name)).collect();
+        assert_eq!(names, ["newer", "older", "namesake"]);
+
+        let rest: Vec<_> = wanted.own.iter().skip(1).collect();
+        assert_eq!(said(&mut sent, 9, &rest, Common::Changes(Vec::new())), news(false, &[], &["same"]));
+        let again = sent.difference(&wanted, Term(1)).unwrap();
+        assert_eq!((again.upserts.len(), again.kept.len()), (5, 0), "what it brought may be gone by now");
     }
 }

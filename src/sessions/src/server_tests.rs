@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_api::node_volumes;
+use barque_proto::fingerprint;
 use barque_proto::v1::agent_message::Body as Said;
 use barque_proto::v1::master_message::Body;
 use barque_proto::v1::{AgentEvent, AgentMessage, Heartbeat, Hello, NodeUsage, ObjectRef, StatusBatch};
@@ -63,6 +64,22 @@ async fn assignments_are_complete_first_and_chained_then() {
     let update = agent.assignment().await;
     assert_eq!(names(&update).0, ["pods/p"]);
     assert!(String::from_utf8_lossy(&update.upserts[0].json).contains("deletionTimestamp"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_an_agent_holds_is_not_sent_again() {
+    let master = Master::new(SessionOptions::default()).await;
+    master.client.put("configmaps", config_map("a", "1")).await;
+    let stored = master.client.put("pods", pod("p", "n-1", "a")).await;
+    master.lead();
+    let (_earlier, first) = master.agent("n-1").await;
+    assert!(first.kept.is_empty());
+    let held = fingerprint::of("pods", "default", "p", stored.uid(), stored.revision().0);
+    let mut agent = master.hello(Hello { held: held.to_vec().into(), ..hello("n-1") }).await;
+    let first = agent.assignment().await;
+    assert!(first.complete);
+    assert_eq!(names(&first).0, ["configmaps/a"]);
+    assert_eq!(fingerprint::all_in(&first.kept), [held]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

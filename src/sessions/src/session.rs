@@ -3,9 +3,11 @@
 //! assignments at the agent's pace, and committing reports.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use barque_faults::Place;
+use barque_proto::fingerprint;
 use barque_proto::v1::agent_message::Body as Said;
 use barque_proto::v1::master_message::Body;
 use barque_proto::v1::{
@@ -120,9 +122,21 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
         masters_told: Mutex::new(inner.masters.addresses()),
         stretch: 1.0 + f64::from(byte[0]) / 2560.0,
     };
-    info!(node = %session.name, term = %active.term(), "session opened");
-    let end = session.serve(incoming).await;
-    info!(node = %session.name, "session ended");
+    // That all nodes come to a new leader, and leave an old one, is no news.
+    if hello.assignment_version == 0 || hello.highest_term == active.term().0 {
+        info!(node = %session.name, term = %active.term(), "session opened");
+    } else {
+        debug!(node = %session.name, term = %active.term(), "session opened");
+    }
+    let sent = Sent::new(hello.held.clone());
+    // A session lasts long, and these are large.
+    drop((hello, agent));
+    let end = session.serve(incoming, sent).await;
+    if matches!(end, End::Redirect) {
+        debug!(node = %session.name, "session ended");
+    } else {
+        info!(node = %session.name, "session ended");
+    }
     end
 }
 
@@ -174,7 +188,7 @@ struct Beats {
 }
 
 impl Session<'_> {
-    async fn serve(&self, incoming: &mut Streaming<AgentMessage>) -> End {
+    async fn serve(&self, incoming: &mut Streaming<AgentMessage>, sent: Sent) -> End {
         let welcome = Welcome {
             term: self.active.term().0,
             cluster_id: self.inner.options.cluster_id.clone(),
@@ -189,7 +203,7 @@ impl Session<'_> {
             () = self.active.closed.cancelled() => End::Redirect,
             () = self.handle.replaced.cancelled() => End::Replaced,
             end = self.listen(incoming, batches) => end,
-            end = self.assign() => end,
+            end = self.assign(sent) => end,
             end = self.commit(waiting) => end,
         }
     }
@@ -282,8 +296,7 @@ impl Session<'_> {
     }
 
     /// Keeps the agent's assignment up to date, at the agent's pace.
-    async fn assign(&self) -> End {
-        let mut sent = Sent::default();
+    async fn assign(&self, mut sent: Sent) -> End {
         loop {
             let wanted = self.active.wanted(&self.name, self.handle, sent.common_at());
             if let Some(assignment) = sent.difference(&wanted, self.active.term()) {
@@ -292,6 +305,8 @@ impl Session<'_> {
                 } else {
                     &self.inner.metrics.assignment_changes
                 });
+                let kept = fingerprint::all_in(&assignment.kept).len();
+                self.inner.metrics.objects_kept.fetch_add(kept as u64, Ordering::Relaxed);
                 if self.send(Body::Assignment(assignment)).await.is_err() {
                     return End::Gone;
                 }

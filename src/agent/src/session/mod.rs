@@ -177,6 +177,7 @@ impl Session {
             node: introduction.node.into(),
             assignment_version: introduction.assignment_version,
             serves_services: introduction.serves_services,
+            held: introduction.held.into(),
         };
         if say.try_send(AgentMessage { body: Some(Say::Hello(hello)) }).is_err() {
             return End::Failed;

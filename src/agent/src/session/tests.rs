@@ -200,7 +200,7 @@ fn pod(uid: &str, owner: &str) -> AssignedObject {
 }
 
 fn complete(term: u64, results_in: u64, upserts: Vec<AssignedObject>) -> Heard {
-    Heard::Assignment(Assignment { term, complete: true, applies_to: 0, results_in, upserts, removals: vec![] })
+    Heard::Assignment(Assignment { term, complete: true, results_in, upserts, ..Default::default() })
 }
 
 /// Keeps out nodes that are lost with the only master that there was when their
@@ -325,6 +325,35 @@ async fn a_dead_leader_is_replaced_and_a_restarted_agent_remembers() {
     assert_eq!(*recorder.updates.lock(), ["upsert p1", "upsert p2"], "it carries on without masters");
     let hello = again.introduction();
     assert_eq!((hello.highest_term, hello.cluster_id.as_str(), hello.assignment_version), (4, "c", 0));
+    assert!(hello.held.is_empty(), "what comes from the disk is not relied on");
+}
+
+#[tokio::test]
+async fn a_new_leader_need_only_name_what_is_held() {
+    let certificates = certificates();
+    let (leader, mut heard, _leader) = certificates.master().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = start(&certificates, dir.path().into(), &[leader], None);
+    let (talk, _) = conversation(&mut heard).await;
+    talk.welcome(1).await;
+    talk.say(complete(1, 1, vec![pod("p1", "ReplicaSet"), pod("p2", "StatefulSet")])).await;
+    node.recorder.until("complete 2").await;
+    node.recorder.updates.lock().clear();
+    drop(talk);
+    let (talk, hello) = conversation(&mut heard).await;
+    let keeping = |kept: bytes::Bytes| {
+        Heard::Assignment(Assignment { term: 2, complete: true, results_in: 5, kept, ..Default::default() })
+    };
+    talk.welcome(2).await;
+    talk.say(keeping(hello.held)).await;
+    let (upserts, term) = (vec![pod("p3", "ReplicaSet")], 2);
+    talk.say(Heard::Assignment(Assignment { term, applies_to: 5, results_in: 6, upserts, ..Default::default() })).await;
+    node.recorder.until("upsert p3").await;
+    // What is not there cannot be kept.
+    talk.say(keeping(vec![0_u8; 16].into())).await;
+    let (_talk, hello) = conversation(&mut heard).await;
+    assert_eq!((hello.assignment_version, hello.held.len()), (0, 0));
+    assert_eq!(*node.recorder.updates.lock(), ["complete 2", "upsert p3"]);
 }
 
 /// Keeps out Pods of a restored cluster that end there because they had been
@@ -419,7 +448,7 @@ async fn what_cannot_be_taken_back_waits_for_a_leader_after_a_restart() {
     let volume = AssignedObject { r#ref: Some(reference), revision: 1, json: object.to_string().into() };
     let order = |version| {
         let all = vec![pod("p1", "ReplicaSet"), pod("p2", "StatefulSet"), volume.clone()];
-        Assignment { term: 1, complete: true, applies_to: 0, results_in: version, upserts: all, removals: vec![] }
+        Assignment { term: 1, complete: true, results_in: version, upserts: all, ..Default::default() }
     };
     member(dir.path(), &Arc::default(), &Arc::default()).assign(order(1)).expect("taken");
     let recorder = Arc::<Recorder>::default();
