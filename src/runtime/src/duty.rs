@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::world::World;
 use barque_faults::Place;
-use barque_store::{RequestId, Store, Term, Txn};
+use barque_store::{Record, RequestId, Store, Term, Txn, View};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::client::Client;
 use crate::metrics::Leading;
+use crate::outline::Outline;
 
 /// Proof of leadership under one term. It is handed out when leadership is
 /// established and revoked when it is lost; the real fence is `apply`, which
@@ -124,6 +126,7 @@ pub async fn run_duties(
             };
             info!(term = %current.term, "leadership established, duties start");
             let running = async {
+                read_ahead(store.view()).await;
                 let mut tasks = JoinSet::new();
                 for duty in duties.iter().filter(|duty| !switched_off.contains(duty.name())) {
                     tasks.spawn(supervise(Arc::clone(duty), context.clone()));
@@ -162,6 +165,34 @@ pub async fn run_duties(
     }
 }
 
+/// Objects that one task of [`read_ahead`] reads.
+const OBJECTS_PER_TASK: usize = 512;
+
+/// Reads what most duties begin with, the Nodes and the outlines of Pods, with all
+/// threads. Left to the duties, which walk in the same order, they are read at the
+/// pace of one thread: who has caught up with the first reads the same object as
+/// that one, at the same time.
+async fn read_ahead(view: &View) {
+    let readers: [(&str, fn(&Record)); 2] =
+        [("nodes", |node| drop(node.typed::<Node>())), ("pods", |pod| drop(Outline::of(pod)))];
+    let snapshot = view.snapshot();
+    let mut tasks = JoinSet::new();
+    for (resource, read) in readers {
+        let all: Vec<Arc<Record>> = snapshot.list(resource, None).cloned().collect();
+        // Fewer are not worth a task.
+        for part in all.as_chunks::<OBJECTS_PER_TASK>().0 {
+            let part = part.to_vec();
+            tasks.spawn(async move {
+                for record in &part {
+                    read(record);
+                }
+            });
+        }
+    }
+    // An object that cannot be read, or over which reading panics, is the duties' to deal with.
+    while tasks.join_next().await.is_some() {}
+}
+
 /// Pause before a duty that ended by itself is started again.
 const RESTART_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
@@ -177,5 +208,33 @@ async fn supervise(duty: Arc<dyn Duty>, context: DutyContext) {
             _ => warn!(duty = duty.name(), "duty ended early and is started again"),
         }
         tokio::time::sleep(RESTART_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::Object;
+    use barque_store::{Draft, Key, Limits, Op, Replica};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn pods_are_read_ahead_also_if_one_cannot_be() {
+        let mut replica = Replica::new(Limits::default());
+        for number in 0..2 * OBJECTS_PER_TASK {
+            let name = format!("p{number}");
+            let node = if number == 0 { json!(5) } else { json!("n") };
+            let pod = Object::from_value(json!({"metadata": {"name": name}, "spec": {"nodeName": node}})).unwrap();
+            let ops = vec![Op::Put(Key::new("pods", "default", name), Draft::encode(&pod))];
+            let txn =
+                Txn { request_id: RequestId(number as u128 + 1), actor_term: None, preconditions: Vec::new(), ops };
+            replica.apply(Term(1), &[txn]);
+        }
+        replica.publish();
+        read_ahead(replica.view()).await;
+        let snapshot = replica.view().snapshot();
+        let read = snapshot.list("pods", None).filter(|pod| pod.outline::<Outline, ()>(|_| Err(())).is_ok()).count();
+        assert_eq!(read, 2 * OBJECTS_PER_TASK - 1);
     }
 }
