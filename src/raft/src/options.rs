@@ -174,8 +174,8 @@ pub struct Bounds {
     pub entries_in_flight: usize,
     /// As long as fewer log entries are under way, the next one leaves at once;
     /// then it waits a few milliseconds for more transactions, unless it is full.
-    /// The same for requests to the leader. From 1 to `entries_in_flight`, with
-    /// which no entry waits.
+    /// Under load, when entries hold several transactions, one counts for all. The
+    /// same for requests to the leader. From 1 to `entries_in_flight`.
     pub prompt_entries: usize,
     /// Transactions that wait to be proposed; more are refused.
     pub waiting_txns: usize,

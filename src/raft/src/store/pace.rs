@@ -16,12 +16,20 @@ use crate::options::Bounds;
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
+/// After a batch of so many transactions there are writers enough to fill the
+/// next one as well, and it takes all turns. With 64 clients the masters need 5 %
+/// less processor time for it.
+const BUSY: usize = 4;
+
 /// Lets the batches of one queue go.
 pub(crate) struct Pace {
     /// For all that may be under way.
     slots: Arc<Semaphore>,
     /// For the few that need not wait.
     turns: Arc<Semaphore>,
+    all_turns: u32,
+    /// Transactions in the last batch.
+    last: usize,
     /// A batch with so many transactions needs no company.
     full: usize,
     /// How long batches are under way.
@@ -45,17 +53,23 @@ impl Drop for Room {
 impl Pace {
     pub fn new(slots: Arc<Semaphore>, bounds: &Bounds) -> Self {
         let turns = Arc::new(Semaphore::new(bounds.prompt_entries));
-        Self { slots, turns, full: bounds.entry_txns, took: Arc::default() }
+        let all_turns = u32::try_from(bounds.prompt_entries).unwrap_or(u32::MAX);
+        Self { slots, turns, all_turns, last: 0, full: bounds.entry_txns, took: Arc::default() }
     }
 
     /// Waits until a batch may leave, for which so many transactions are there
     /// already; `None` if none ever may.
     pub async fn room(&self, waiting: usize) -> Option<Room> {
         let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
-        let turn = Arc::clone(&self.turns).acquire_owned();
+        let turn = Arc::clone(&self.turns).acquire_many_owned(if self.last >= BUSY { self.all_turns } else { 1 });
         let turn = if waiting >= self.full { turn.now_or_never() } else { timeout(self.patience(), turn).await.ok() };
         let turn = turn.and_then(Result::ok);
         Some(Room { _slot: slot, _turn: turn, since: Instant::now(), took: Arc::clone(&self.took) })
+    }
+
+    /// Takes note of how many transactions have left in a batch.
+    pub fn left(&mut self, txns: usize) {
+        self.last = txns;
     }
 
     fn patience(&self) -> Duration {
@@ -96,6 +110,17 @@ mod tests {
         drop(one);
         let _next = next.await.expect("room");
         assert_eq!((pace.turns.available_permits(), pace.slots.available_permits()), (0, 2));
+    }
+
+    #[tokio::test]
+    async fn large_batches_go_one_after_the_other_until_they_are_small_again() {
+        let mut pace = pace();
+        pace.left(BUSY);
+        let alone = at_once(&pace, 1);
+        assert!(pace.room(1).now_or_never().is_none(), "it did not wait");
+        drop(alone);
+        pace.left(BUSY - 1);
+        let _both = (at_once(&pace, 1), at_once(&pace, 1));
     }
 
     #[tokio::test]

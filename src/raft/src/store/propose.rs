@@ -398,11 +398,12 @@ impl Proposer {
 
 /// Makes log entries of what waits, while this master leads.
 pub(crate) async fn run_local(core: Arc<Core>, mut queue: Arrivals) {
-    let pace = Pace::new(Arc::clone(&core.entries), &core.bounds);
+    let mut pace = Pace::new(Arc::clone(&core.entries), &core.bounds);
     while let Some(first) = queue.recv().await {
         // Not before: when nothing is to be written, all of it can be had.
         let Some(room) = pace.room(first.txns.len() + queue.len()).await else { return };
         let waiting = gather(first, &mut queue, core.bounds.entry_txns, core.bounds.entry_bytes);
+        pace.left(waiting.iter().map(|pending| pending.txns.len()).sum());
         let leadership = *core.leadership.borrow();
         let mut txns = Vec::with_capacity(waiting.iter().map(|pending| pending.txns.len()).sum());
         let mut proposers = Vec::with_capacity(waiting.len());
@@ -462,11 +463,12 @@ async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room:
 
 /// Forwards what waits to the master that leads.
 pub(crate) async fn run_forward(core: Arc<Core>, mut queue: Arrivals) {
-    let pace = Pace::new(Arc::new(Semaphore::new(FORWARDS_IN_FLIGHT)), &core.bounds);
+    let mut pace = Pace::new(Arc::new(Semaphore::new(FORWARDS_IN_FLIGHT)), &core.bounds);
     let kept = Arc::new(Semaphore::new(REPLIES_KEPT));
     while let Some(first) = queue.recv().await {
         let Some(room) = pace.room(first.txns.len() + queue.len()).await else { return };
         let waiting = gather(first, &mut queue, core.bounds.entry_txns, core.bounds.entry_bytes);
+        pace.left(waiting.iter().map(|pending| pending.txns.len()).sum());
         let leader = core.leadership.borrow().leader.filter(|leader| *leader != core.id);
         let (core, kept) = (Arc::clone(&core), Arc::clone(&kept));
         tokio::spawn(async move { forward(&core, leader, waiting, room, &kept).await });
