@@ -9,11 +9,12 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nix::fcntl::posix_fallocate;
+use nix::fcntl::{OFlag, posix_fallocate};
 use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
@@ -41,6 +42,15 @@ pub fn system_probe() -> SpaceProbe {
         let unit = stat.fragment_size();
         Ok(Space { free: stat.blocks_available() * unit, total: stat.blocks() * unit })
     })
+}
+
+/// Whether the file system of a database lets files be written past the page
+/// cache. Tables are hardly ever read, and making room for them there, to write
+/// them out all at once, cost a busy replica a quarter of its rate.
+pub(crate) fn writes_directly(database: &Path) -> bool {
+    // A file without a name leaves nothing behind.
+    let flags = (OFlag::O_TMPFILE | OFlag::O_DIRECT).bits();
+    database.parent().is_some_and(|dir| File::options().write(true).custom_flags(flags).open(dir).is_ok())
 }
 
 /// See the module's documentation.

@@ -8,6 +8,7 @@ use rocksdb::{BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Op
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
+use crate::disk::writes_directly;
 use crate::envelope;
 use crate::error::OpenError;
 use crate::log::cache::size_of;
@@ -64,7 +65,7 @@ impl Paths {
     }
 }
 
-fn options(write_buffer_bytes: usize, create: bool) -> Options {
+fn options(path: &Path, write_buffer_bytes: usize, create: bool) -> Options {
     let mut options = Options::default();
     options.create_if_missing(create);
     // A torn end is what a crash leaves, so recovery stops at the first bad
@@ -72,6 +73,7 @@ fn options(write_buffer_bytes: usize, create: bool) -> Options {
     // damage, is decided by the tail marker.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_paranoid_checks(true);
+    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
     options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_write_buffer_number(3);
     options.set_max_background_jobs(2);
@@ -111,7 +113,7 @@ pub(crate) fn open_database(path: &Path, write_buffer_bytes: usize, create: bool
         records::check_manifest(path)?;
         records::cut_torn_ends(path)?;
     }
-    DB::open(&options(write_buffer_bytes, create), path).map_err(|error| OpenError::database(path, error))
+    DB::open(&options(path, write_buffer_bytes, create), path).map_err(|error| OpenError::database(path, error))
 }
 
 /// Opens the log, or makes a new one when nothing exists and `may_create`.

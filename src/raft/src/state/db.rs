@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
+use crate::disk::writes_directly;
 use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::records;
@@ -187,7 +188,7 @@ impl Rows {
     }
 }
 
-fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
+fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     let mut options = Options::default();
     // What is encrypted does not get smaller.
     let compression = if vault.encrypts() { DBCompressionType::None } else { DBCompressionType::Lz4 };
@@ -199,6 +200,7 @@ fn options(write_buffer_bytes: usize, vault: &Vault) -> Options {
     options.set_block_based_table_factory(&table);
     options.create_if_missing(true);
     options.set_paranoid_checks(true);
+    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
     options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_write_buffer_number(4);
     options.set_max_background_jobs(2);
@@ -221,7 +223,7 @@ pub fn open(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Result<DB,
     if path.join("CURRENT").exists() {
         records::check_manifest(path)?;
     }
-    DB::open(&options(write_buffer_bytes, vault), path).map_err(|error| OpenError::database(path, error))
+    DB::open(&options(path, write_buffer_bytes, vault), path).map_err(|error| OpenError::database(path, error))
 }
 
 /// Reads the meta row of a database that nobody writes, as of a checkpoint.

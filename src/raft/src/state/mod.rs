@@ -47,7 +47,7 @@ const BATCH_ENTRIES: usize = 1024;
 /// So many increments fill `write_buffer_bytes`. Large ones save little, and each
 /// needs memory that the kernel has to clear first: with 32 MiB that was a fifth
 /// of a busy replica's time.
-const INCREMENTS_IN_BUFFER: usize = 8;
+const INCREMENTS_IN_BUFFER: usize = 32;
 /// The digest is remembered at log indexes divisible by this.
 const DIGEST_INTERVAL: u64 = 64;
 /// Digests remembered.
