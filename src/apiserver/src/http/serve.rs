@@ -37,6 +37,8 @@ use crate::options::ServerOptions;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Largest head of an HTTP/1 request and largest header list of an HTTP/2 one.
 const MAX_HEAD_BYTES: usize = 64 << 10;
+/// Most headers of a request. Front proxies send one for each group of a user.
+const MAX_HEADERS: usize = 128;
 /// HTTP/2 pings that find dead peers.
 const PING_PERIOD: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -260,14 +262,13 @@ fn standing(api: &Api, chain: &[CertificateDer<'_>]) -> Standing {
     proxy.standing(chain, UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
 }
 
-/// The limit of 100 headers is hyper's own, and that of Envoy and Apache. A higher
-/// one would cost every request two arrays on the heap.
 fn http1_builder(options: &ServerOptions) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(options.header_read_timeout)
         .max_buf_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_HEADERS)
         .half_close(false);
     builder
 }

@@ -180,9 +180,9 @@ async fn heads_that_never_end_are_cut() {
 }
 
 #[tokio::test]
-async fn a_request_may_have_a_hundred_headers() {
+async fn a_request_may_have_128_headers() {
     let server = Server::start(ServerOptions::default()).await;
-    for (headers, expected) in [(100, b"HTTP/1.1 200"), (101, b"HTTP/1.1 431")] {
+    for (headers, expected) in [(128, b"HTTP/1.1 200"), (129, b"HTTP/1.1 431")] {
         let mut socket = server.connect(Some("jane"), b"http/1.1").await.expect("connected");
         let head = format!("GET /version HTTP/1.1\r\nHost: localhost\r\n{}\r\n", "X-More: 1\r\n".repeat(headers - 1));
         socket.write_all(head.as_bytes()).await.expect("sent");
