@@ -154,7 +154,15 @@ impl Outbox {
     /// shown.
     pub fn compare(&self, uid: &str, shown: &PodStatus) {
         let mut inner = self.inner.lock();
-        if inner.pods.contains_key(uid) {
+        if let Some((_, waiting)) = inner.pods.get(uid) {
+            // What was sent again may show its effect before its receipt comes.
+            let is_shown = |sent| own_part(sent, shown) == own_part(shown.clone(), shown);
+            if inner.repeated.contains_key(uid)
+                && !waiting.terminated
+                && PodStatus::decode(&waiting.status).is_ok_and(is_shown)
+            {
+                inner.repeated.remove(uid);
+            }
             return;
         }
         let Some(update) = inner.confirmed.get(uid) else { return };
@@ -549,6 +557,20 @@ mod tests {
             {"type": "Ready", "status": "True", "lastTransitionTime": later}]});
         outbox.compare("a", &status(shown));
         assert!(outbox.next_batch().is_none());
+    }
+
+    /// Keeps out a Pod that stays not ready when it is marked so a second time.
+    #[test]
+    fn a_repair_counts_when_it_shows_before_its_receipt() {
+        let outbox = Outbox::default();
+        confirmed(&outbox, r#"{"conditions":[{"type":"Ready","status":"True"}]}"#);
+        let shown = |ready: &str| status(json!({"conditions": [{"type": "Ready", "status": ready}]}));
+        for _ in 0..2 {
+            outbox.compare("a", &shown("False"));
+            let batch = outbox.next_batch().expect("repaired");
+            outbox.compare("a", &shown("True"));
+            outbox.receipt(&receipt(batch.sequence, vec![]));
+        }
     }
 
     /// Keeps out that every new leader is told the status of every Pod.
