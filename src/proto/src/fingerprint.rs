@@ -2,7 +2,8 @@
 //! on what need not be sent again. See `Hello.held` in `session.proto`.
 //!
 //! A revision is never given twice, not by a restored cluster either, so the same
-//! fingerprint means the same bytes.
+//! fingerprint means the same bytes. Only `barque recover`, which takes a master's
+//! unconfirmed entries for true, can show another change under a known revision.
 
 use sha2::{Digest as _, Sha256};
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use barque_faults::{Bug, Place};
 use barque_store::{Limits, Replica, Revision, Term, TxnOutcome, View};
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryFutureExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -389,7 +389,10 @@ impl StateMachine {
         }
         if is_due {
             self.close_increment();
-            self.writer = Some(tokio::spawn(Arc::clone(&self.shared).with_room(StateShared::write)));
+            let written = Arc::clone(&self.shared).with_room(StateShared::write);
+            // Raft learns of it with the next entry only.
+            let written = written.inspect_err(|error| warn!(%error, "cannot write the state"));
+            self.writer = Some(tokio::spawn(written));
         }
         Ok(())
     }
@@ -554,6 +557,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.replica.restore(restored);
         self.changes = Changes::since(self.meta.revision);
         (self.is_ahead, self.is_torn) = (false, false);
+        // How it went with the former database does not matter any more.
+        self.writer = None;
         self.shared.digests.lock().clear();
         if !hollow {
             *self.shared.current.lock() = Some(Snapshot { meta: meta.clone(), snapshot });

@@ -205,6 +205,12 @@ impl GeneralGroup {
         differs
     }
 
+    /// How many things are counted by domain. None is given up, also when the last
+    /// Pod whose terms have brought it in is gone.
+    pub(super) fn width(&self) -> usize {
+        self.counts().count()
+    }
+
     /// All that is counted by domain and may matter for the choice of a node.
     fn counts(&self) -> impl Iterator<Item = &Counts> {
         let zones = self.siblings.iter().chain([&self.zones]).map(Siblings::in_zones);
@@ -332,7 +338,7 @@ impl GeneralGroup {
 
     /// Sorts the nodes that have changed, or all of them.
     fn sort(&mut self, work: &Work<'_>, pod: &PodInfo) -> Sorted {
-        let width = self.counts().count();
+        let width = self.width();
         let Some(mut sorted) = self.sorted.take().filter(|sorted| sorted.width == width) else {
             let reach = |topology: &Topology| {
                 let outside = topology.domain_count();

@@ -21,6 +21,8 @@ use crate::work::Work;
 
 /// Groups that are kept: those that were used last.
 const MAX_GROUPS: usize = 32;
+/// A group that counts more things by domain is made anew.
+const MAX_WIDTH: usize = 32;
 /// Changes by which a group may be behind: to follow more is no less work than to
 /// begin anew in a large cluster.
 const MAX_CHANGES: usize = 8_192;
@@ -103,12 +105,16 @@ impl Kept {
     /// Takes the groups of a plan that is over.
     pub fn keep(&self, work: &Work<'_>, groups: impl Iterator<Item = (Key, Group)>) {
         let next = self.first + self.changes.len();
+        let mut altered: Vec<Slot> = work.altered().collect();
+        altered.sort_unstable();
+        altered.dedup();
         for (key, mut group) in groups.filter(|(key, _)| key.lasts()).take(MAX_GROUPS) {
             match &mut group {
                 Group::Simple(group) => group.rewind(work),
+                Group::General(group) if group.width() > MAX_WIDTH => continue,
                 Group::General(group) => group.rewind(work),
             }
-            let resting = Resting { key, group, next, altered: work.altered().collect() };
+            let resting = Resting { key, group, next, altered: altered.clone() };
             let mut kept = self.groups.lock();
             if kept.len() >= MAX_GROUPS {
                 kept.pop_front();
