@@ -84,6 +84,17 @@ async fn await_running(client: &Client, pods: &str) -> Result<(), String> {
     .await
 }
 
+/// Waits until the master that leads has a session with each node.
+async fn await_sessions(cluster: &Cluster, nodes: u32) -> Result<(), String> {
+    wait_for(GIVE_UP, || async {
+        let client = cluster.client_of(&cluster.leader().await);
+        let metrics = client.get("/metrics").await.map_err(|error| error.to_string())?.text();
+        let open = metrics.lines().find_map(|line| line.strip_prefix("barque_sessions_open ")?.parse::<f64>().ok());
+        if open >= Some(f64::from(nodes)) { Ok(()) } else { Err(format!("{open:?} sessions")) }
+    })
+    .await
+}
+
 /// Creates a Pod and waits until it has a node.
 async fn place(client: &Client, name: &str) -> Result<(), String> {
     let (path, pod) = ("/api/v1/namespaces/default/pods", pod(name));
@@ -129,13 +140,15 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
     let killed = Instant::now();
     place(&client, "second").await?;
     let took_over = killed.elapsed().as_secs_f64();
+    await_sessions(&cluster, nodes).await?;
+    let all_back = killed.elapsed().as_secs_f64();
     // Long enough for most nodes to be given up if they do not find the new leader.
     tokio::time::sleep_until(killed + Duration::from_millis(grace_ms.into()) * 9 / 10).await;
     let after = revision(&client).await?;
     let (writes_at_take_over, by_resource) = (after - before, written(&client, before, after).await?);
     report.line(&format!(
         "nodes          {nodes:>6} quiet ones (there after {joined:.0} s) with {pods} Pods: leader {:.1} % of a core ({:.0} switches/s, µs/s by thread {:.0?}), {resident} MiB, {:.1} writes/s; \
-         after kill -9 a new Pod is bound after {took_over:.2} s, {writes_at_take_over} writes in all: {by_resource:?}",
+         after kill -9 a new Pod is bound after {took_over:.2} s, all nodes are back after {all_back:.1} s, {writes_at_take_over} writes in all: {by_resource:?}",
         used * 100.0,
         cost.switches,
         cost.threads_us,
@@ -147,6 +160,7 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
             "nodes": nodes, "pods": pods, "joined_s": joined, "leader_cores": used, "leader_mib": resident,
             "writes": writes, "take_over_s": took_over, "writes_at_take_over": writes_at_take_over,
             "written_at_take_over": by_resource, "leader_each_second": cost, "grace_ms": grace_ms,
+            "all_back_s": all_back,
         }),
     );
     Ok(())

@@ -92,6 +92,13 @@ fn jittered(full: Duration) -> Duration {
     full.mul_f64(rand::random_range(0.5..=1.0))
 }
 
+/// How long a node stays away after a session with this period. Thousands that
+/// come back at once keep a new leader from starting its duties, for seconds. A
+/// period is about half the grace at most, so there is time for this.
+fn absence_after(period: Duration) -> Duration {
+    if period < CROWDED { Duration::ZERO } else { period.mul_f64(rand::random_range(0.125..=0.5)) }
+}
+
 impl Session {
     /// A session of `member`; `quiet` for one of thousands.
     pub fn new(member: Arc<Member>, masters: Arc<Masters>, fence_after: Option<Duration>, quiet: bool) -> Self {
@@ -148,13 +155,14 @@ impl Session {
                 return End::Refused;
             }
         };
-        let end = self.converse(&lease, cut_off_since).await;
+        let mut absence = Duration::ZERO;
+        let end = self.converse(&lease, cut_off_since, &mut absence).await;
         self.member.outbox.reset();
+        let end = match end {
+            End::Redirected(Some(leader)) if leader == address => End::Redirected(None),
+            end => end,
+        };
         match &end {
-            End::Redirected(Some(leader)) if leader == address => {
-                self.masters.doubt(address);
-                return End::Redirected(None);
-            }
             End::Redirected(None) => self.masters.doubt(address),
             End::Redirected(Some(_)) => {}
             End::Lost | End::Failed => {
@@ -164,10 +172,14 @@ impl Session {
             End::Refused => self.masters.doubt(address),
             End::Shutdown => {}
         }
+        drop(lease);
+        if !absence.is_zero() {
+            sleep(absence).await;
+        }
         end
     }
 
-    async fn converse(&self, lease: &Lease<'_>, cut_off_since: &mut Instant) -> End {
+    async fn converse(&self, lease: &Lease<'_>, cut_off_since: &mut Instant, absence: &mut Duration) -> End {
         let (say, outgoing) = mpsc::channel(SEND_QUEUE);
         let introduction = self.member.introduction();
         let hello = Hello {
@@ -244,6 +256,7 @@ impl Session {
         let end = self.follow(&mut incoming, &say, &period).await;
         drop(beats);
         *cut_off_since = Instant::now();
+        *absence = absence_after(*period.borrow());
         if self.quiet {
             tracing::debug!(node = self.member.name, master = lease.address, "session ended");
         } else {

@@ -476,3 +476,12 @@ fn pauses_end_at_a_tick_and_never_later() {
         assert_eq!(until_tick(Duration::from_millis(pause), now_ms), Duration::from_millis(expected));
     }
 }
+
+#[test]
+fn only_nodes_of_large_clusters_stay_away_and_each_for_its_own_time() {
+    assert_eq!(absence_after(CROWDED / 2), Duration::ZERO);
+    let period = CROWDED * 2;
+    let absences: Vec<_> = (0..100).map(|_| absence_after(period)).collect();
+    assert!(absences.iter().all(|absence| (period / 8..=period / 2).contains(absence)));
+    assert!(absences.iter().any(|absence| *absence != absences[0]));
+}
