@@ -235,9 +235,9 @@ pub(super) fn bump_generation(row: &Resource, new: &mut Object, old: &Object) {
 }
 
 /// Compares the version and uid that a caller gave with what is there.
-pub(super) fn check_lock(target: &Target, given: &Object, current: &Object, revision: u64) -> Result<(), StatusError> {
+pub(super) fn check_lock(target: &Target, given: &Object, current: &Record) -> Result<(), StatusError> {
     check_uid(target, given, current.uid())?;
-    check_version(target, given, revision)
+    check_version(target, given, current.revision().0)
 }
 
 /// As [`check_lock`], for a patch: with another uid it is refused like any change of
@@ -251,7 +251,7 @@ pub(super) fn check_patch_lock(
 ) -> Result<(), StatusError> {
     let uid = given.uid();
     if context.trusted || uid.is_empty() || uid == record.uid() {
-        return check_lock(target, given, record.object(), record.revision().0);
+        return check_lock(target, given, record);
     }
     check_version(target, given, record.revision().0)?;
     Err(target.invalid(&target.name, &[FieldError::invalid("metadata.uid", &json!(uid), "field is immutable")]))

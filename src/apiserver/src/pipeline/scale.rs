@@ -191,7 +191,7 @@ impl Pipeline {
         let written = self
             .execute(context, target, &mut |snapshot, notes| {
                 let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
-                meta::check_lock(target, &intent, record.object(), record.revision().0)?;
+                meta::check_lock(target, &intent, record)?;
                 let current = Self::current(context, row, record)?;
                 let now = context.memo.now(&self.world);
                 let mut new = model::apply(context, row, Some(&*current), &config, Door::Scale, now)?;
@@ -231,7 +231,7 @@ impl Pipeline {
                 let shown = Record::seal(record.key().clone(), &Draft::encode(&current), record.revision());
                 let scale = change(scale_of(row, &shown))?;
                 let replicas = replicas_of(target, &scale)?;
-                meta::check_lock(target, &scale, record.object(), record.revision().0)?;
+                meta::check_lock(target, &scale, record)?;
                 let mut new = Object::clone(&current);
                 match row.custom().and_then(|custom| custom.version().scale.as_ref()) {
                     Some(scale) => scale.set_replicas(&mut new, replicas),

@@ -86,7 +86,7 @@ impl Pipeline {
                 Some(record) => {
                     let object = next()?;
                     require_version(&target, &object)?;
-                    meta::check_lock(&target, &object, record.object(), record.revision().0)?;
+                    meta::check_lock(&target, &object, record)?;
                     self.plan_change(context, &target, door, snapshot, notes, record, object)
                 }
                 None if may_create => {
