@@ -39,7 +39,8 @@ async fn open_shared(clients: &[Client], path: &str, count: usize, each: usize) 
 /// 10,000 connections. So many are `sharing` an HTTP/2 connection; with 0, each
 /// has one of its own and speaks HTTP/1.
 pub async fn run(watchers: usize, sharing: usize, time: Duration, report: &mut Report) -> Result<(), String> {
-    let cluster = Cluster::start(Options::default()).await;
+    // These watchers do not open another connection when theirs is told to go.
+    let cluster = Cluster::start(Options::default().config("connections:\n  goawayChance: 0\n")).await;
     let targets = Targets::of(&cluster);
     let path = namespace(&targets).await?;
     let resident = || targets.pids().iter().filter_map(|pid| process::resident_bytes(*pid)).sum::<u64>() as f64;
