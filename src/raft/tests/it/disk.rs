@@ -199,14 +199,15 @@ async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
     group.settled(1).await;
     let store = group.store(1).clone();
     let filler = small.join("filler");
-    for round in 0..3 {
+    for _ in 0..3 {
         let space = nix::sys::statvfs::statvfs(&small).unwrap();
         let free = space.blocks_available() * space.fragment_size();
         std::fs::write(&filler, vec![1; free as usize - (100 << 10)]).unwrap();
         let writer = store.clone();
         let writing = tokio::spawn(async move {
             for n in 0..100 {
-                let value = format!("{round}-{n}-").repeat(3000);
+                // One that could be compressed would fit.
+                let value: String = (0..12_000).map(|_| rand::random_range('a'..='z')).collect();
                 revision_of(writer.propose(put(&format!("n{n}"), &value), PATIENCE).await.unwrap());
             }
         });
