@@ -52,7 +52,7 @@ pub(crate) enum Attempt {
     NotProposed,
     /// Perhaps in a log.
     Unknown,
-    /// Surely in no log, and trying again is pointless now.
+    /// Surely in no log, and trying again there is pointless now.
     Refused(Refusal),
 }
 
@@ -262,10 +262,12 @@ impl Core {
                     let remembered = place.and_then(|_| self.view.first_outcome(txn.request_id));
                     return Ok(remembered.unwrap_or(outcome));
                 }
+                // If it is the leader that stops, its successor will take it; if it
+                // is this master, the next turn says so.
+                Attempt::NotProposed | Attempt::Refused(Refusal::ShuttingDown) => {}
                 Attempt::Refused(refusal) => {
                     return Err(if perhaps { StoreError::OutcomeUnknown } else { refusal.into() });
                 }
-                Attempt::NotProposed => {}
                 Attempt::Unknown if barque_faults::bug(Bug::UnknownIsRefused) => return Err(StoreError::Overloaded),
                 Attempt::Unknown => perhaps = true,
             }

@@ -89,6 +89,23 @@ async fn writes_under_way_while_leaders_die_are_neither_lost_nor_doubled() {
     }
 }
 
+/// Keeps out a healthy master that tells its callers that it is shutting down,
+/// because the leader told it so of itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_an_ending_leader_refuses_goes_to_its_successor() {
+    let mut group = Group::start(3).await;
+    let leader = group.leader().await;
+    let survivor = group.other(leader);
+    let term = group.store(survivor).status().term;
+    let remains = group.abandon(leader);
+    let ending = async {
+        eventually("there is an election", || (group.store(survivor).status().term > term).then_some(())).await;
+        drop(remains);
+    };
+    let (outcome, ()) = tokio::join!(group.write(survivor, put("a", "x")), ending);
+    revision_of(outcome.unwrap());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_graceful_stop_hands_leadership_over_first() {
     let mut group = Group::start(3).await;

@@ -209,16 +209,20 @@ impl Proxy {
     }
 }
 
-pub struct Running {
-    pub store: RaftStore,
-    runtime: Option<Runtime>,
+struct Running {
+    /// They end first.
+    threads: Threads,
+    store: RaftStore,
 }
 
-impl Drop for Running {
+/// The runtime of a master.
+pub struct Threads(Option<Runtime>);
+
+impl Drop for Threads {
     fn drop(&mut self) {
         // The databases' threads must be gone before the process ends; and a
         // runtime must not be waited for from within another.
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(runtime) = self.0.take() {
             let waiting = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));
             let _ = waiting.join();
         }
@@ -336,21 +340,19 @@ impl Group {
         let master = self.masters.get_mut(&id).unwrap();
         // Proxies connect to wherever it is now.
         master.address.send_replace(address);
-        master.running = Some(Running { store, runtime: Some(runtime) });
+        master.running = Some(Running { threads: Threads(Some(runtime)), store });
     }
 
     /// Ends a master without any farewell.
     pub async fn kill(&mut self, id: u64) {
-        let mut running = self.masters.get_mut(&id).unwrap().running.take().unwrap();
-        let runtime = running.runtime.take().unwrap();
-        let store = running.store.clone();
-        drop(running);
-        tokio::task::spawn_blocking(move || {
-            runtime.shutdown_timeout(Duration::from_secs(10));
-            drop(store);
-        })
-        .await
-        .unwrap();
+        let running = self.masters.get_mut(&id).unwrap().running.take().unwrap();
+        tokio::task::spawn_blocking(move || drop(running)).await.unwrap();
+    }
+
+    /// Leaves a master as it is for a moment when it ends: it has stopped its work,
+    /// and still answers its peers, until the result is dropped.
+    pub fn abandon(&mut self, id: u64) -> Threads {
+        self.masters.get_mut(&id).unwrap().running.take().unwrap().threads
     }
 
     pub fn store(&self, id: u64) -> &RaftStore {
