@@ -208,7 +208,16 @@ async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
             for n in 0..100 {
                 // One that could be compressed would fit.
                 let value: String = (0..12_000).map(|_| rand::random_range('a'..='z')).collect();
-                revision_of(writer.propose(put(&format!("n{n}"), &value), PATIENCE).await.unwrap());
+                loop {
+                    match writer.propose(put(&format!("n{n}"), &value), PATIENCE).await {
+                        Ok(outcome) => break revision_of(outcome),
+                        // Until the next look at the disk finds room.
+                        Err(StoreError::DiskFull(_)) => {
+                            eventually("there is room", || (!writer.status().disk_full).then_some(())).await
+                        }
+                        Err(error) => panic!("{error}"),
+                    }
+                }
             }
         });
         eventually("no space is left", || {
