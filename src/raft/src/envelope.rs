@@ -30,6 +30,9 @@ fn checksum(key: &[u8], content: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(key), content)
 }
 
+/// What stands before the content of a stored value.
+pub(crate) const CHECKSUM_BYTES: usize = 4;
+
 /// Room for most values, so that they need not grow.
 pub(crate) const USUAL_BYTES: usize = 2 << 10;
 
@@ -43,11 +46,11 @@ pub fn seal<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
 /// there already.
 pub(crate) fn seal_written(key: &[u8], bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     // The checksum's place is kept free, so that the content is not copied.
-    let mut out = Vec::with_capacity(4 + bytes);
-    out.extend_from_slice(&[0; 4]);
+    let mut out = Vec::with_capacity(CHECKSUM_BYTES + bytes);
+    out.extend_from_slice(&[0; CHECKSUM_BYTES]);
     write(&mut out);
-    let sum = checksum(key, &out[4..]);
-    out[..4].copy_from_slice(&sum.to_le_bytes());
+    let sum = checksum(key, &out[CHECKSUM_BYTES..]);
+    out[..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
     out
 }
 
@@ -61,7 +64,7 @@ pub fn open<T: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<T, Envelop
 
 /// The checked content of a stored value.
 pub(crate) fn content<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
-    let (sum, content) = stored.split_first_chunk::<4>().ok_or(EnvelopeError::Short(stored.len()))?;
+    let (sum, content) = stored.split_first_chunk::<CHECKSUM_BYTES>().ok_or(EnvelopeError::Short(stored.len()))?;
     if u32::from_le_bytes(*sum) != checksum(key, content) {
         return Err(EnvelopeError::Checksum);
     }

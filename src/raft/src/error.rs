@@ -174,3 +174,10 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     }
     text
 }
+
+/// Whether a write failed for want of space. RocksDB says so in words only, which
+/// are those of the system.
+pub(crate) fn is_out_of_space(error: &dyn std::error::Error) -> bool {
+    let text = chain(error);
+    ["No space left", "NoSpace", "Disk quota exceeded"].iter().any(|words| text.contains(words))
+}

@@ -12,6 +12,7 @@
 //! - [`store`]: the way of a write and of a read, leadership, membership.
 
 pub mod backup;
+mod database;
 pub mod disk;
 pub mod envelope;
 pub mod epoch;
@@ -24,6 +25,7 @@ pub mod options;
 pub mod peers;
 mod records;
 pub mod recovery;
+mod retention;
 pub mod state;
 pub mod store;
 pub mod types;

@@ -191,7 +191,8 @@ pub struct Bounds {
     pub keep_entries: u64,
     /// A log of so many bytes is halved, behind a snapshot, however few entries it
     /// has. Not that of a witness, which has nothing else to give; and a leader
-    /// waits with it while it sends a peer what is to go.
+    /// waits for a peer that it sends what is to go, until the log is half as large
+    /// again.
     pub log_bytes: usize,
     /// Below so much free space, in bytes, only deletes are accepted. Small
     /// file systems get an eighth of their size instead.

@@ -8,7 +8,6 @@
 use std::fs;
 use std::path::Path;
 
-use rocksdb::{LogLevel, Options};
 use tracing::warn;
 
 use crate::error::OpenError;
@@ -16,20 +15,6 @@ use crate::error::OpenError;
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
 const TYPES: std::ops::RangeInclusive<u8> = 1..=4;
-
-/// Size at which RocksDB begins a new manifest.
-const MANIFEST_BYTES: usize = 1 << 20;
-
-/// Bounds what RocksDB notes about its own work. Left alone, its messages grow
-/// until a restart, and the manifest, which is read at every start and sent with
-/// every snapshot, to a gigabyte.
-pub(crate) fn bound(options: &mut Options) {
-    options.set_max_manifest_file_size(MANIFEST_BYTES);
-    // Not a limit on the file's size: RocksDB crashes when it cannot begin the next.
-    options.set_log_level(LogLevel::Warn);
-    options.set_stats_dump_period_sec(0);
-    options.set_keep_log_file_num(2);
-}
 
 fn masked(sum: u32) -> u32 {
     sum.rotate_right(15).wrapping_add(0xa282_ead8)

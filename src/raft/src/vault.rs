@@ -26,7 +26,7 @@ use rand::RngExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::envelope::{self, EnvelopeError, USUAL_BYTES};
+use crate::envelope::{self, CHECKSUM_BYTES, EnvelopeError, USUAL_BYTES};
 
 /// Bytes of a master key.
 pub const KEY_BYTES: usize = 32;
@@ -208,11 +208,17 @@ impl Vault {
         let Some(keys) = &self.0 else {
             return if encrypted { Err(EnvelopeError::UnknownKey(unknown(content))) } else { Ok(None) };
         };
-        if encrypted && content.get(1..=ID_BYTES) == Some(&keys.active[..]) {
+        if keys.has_encrypted(content) {
             return Ok(None);
         }
         let plain = if encrypted { self.decrypt(key, content)? } else { content.to_vec() };
         Ok(Some(keys.seal(key, plain.len(), |out| out.extend_from_slice(&plain))))
+    }
+
+    /// Whether [`Vault::renew`] would make another value of one that can be opened.
+    pub(crate) fn would_renew(&self, stored: &[u8]) -> bool {
+        let content = stored.get(CHECKSUM_BYTES..).unwrap_or_default();
+        self.0.as_ref().is_some_and(|keys| !keys.has_encrypted(content))
     }
 
     fn decrypt(&self, key: &[u8], content: &[u8]) -> Result<Vec<u8>, EnvelopeError> {
@@ -239,6 +245,11 @@ fn unknown(content: &[u8]) -> String {
 }
 
 impl Keys {
+    /// Whether a content is under the first key.
+    fn has_encrypted(&self, content: &[u8]) -> bool {
+        content.first() == Some(&ENCRYPTED) && content.get(1..=ID_BYTES) == Some(&self.active[..])
+    }
+
     /// Seals the content, of about so many bytes, that is written behind what is
     /// there already, encrypted where it stands.
     fn seal(&self, key: &[u8], bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
@@ -317,6 +328,8 @@ mod tests {
         let both = vault(&[&new, &old]);
         let under_new = both.renew(b"k", &under_old).expect("intact").expect("was under the old key");
         assert_eq!(vault(&[&new]).open::<u64>(b"k", &under_new).expect("intact"), 7);
+        assert_eq!([&plain, &under_old, &under_new].map(|stored| both.would_renew(stored)), [true, true, false]);
+        assert!(!Vault::default().would_renew(&plain));
         assert!(Vault::default().renew(b"k", &under_new).is_err(), "a replica without keys says so");
     }
 

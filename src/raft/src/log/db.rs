@@ -8,7 +8,7 @@ use rocksdb::{BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Op
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use crate::disk::writes_directly;
+use crate::database;
 use crate::envelope;
 use crate::error::OpenError;
 use crate::log::cache::size_of;
@@ -66,25 +66,15 @@ impl Paths {
 }
 
 fn options(path: &Path, write_buffer_bytes: usize, create: bool) -> Options {
-    let mut options = Options::default();
+    let mut options = database::options(path, write_buffer_bytes);
     options.create_if_missing(create);
     // A torn end is what a crash leaves, so recovery stops at the first bad
     // record. Whether what follows was ever synced, and the end therefore is
     // damage, is decided by the tail marker.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    options.set_paranoid_checks(true);
-    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
-    options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_write_buffer_number(3);
-    options.set_max_background_jobs(2);
-    records::bound(&mut options);
     options.set_max_open_files(128);
-    // Most entries are gone before so many files are there: what is left is
-    // then written once more, and the rest never. Large ones are compressed
-    // already.
-    options.set_level_zero_file_num_compaction_trigger(16);
-    options.set_level_zero_slowdown_writes_trigger(40);
-    options.set_level_zero_stop_writes_trigger(64);
+    // Large entries are compressed already.
     options.set_compression_type(rocksdb::DBCompressionType::None);
     let mut table = BlockBasedOptions::default();
     table.set_block_size(BLOCK_BYTES);

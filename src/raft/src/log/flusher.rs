@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::envelope::seal;
+use crate::error::{chain, is_out_of_space};
 use crate::log::LogShared;
 use crate::log::cache::size_of;
 use crate::log::db::{self, COMMITTED_KEY, PURGED_KEY, VOTE_KEY, VoteRow, entry_key};
@@ -334,7 +335,7 @@ impl Flusher {
             if barque_faults::bug(Bug::SyncErrorIgnored) {
                 return Ok(());
             }
-            if !is_no_space(&failure) {
+            if !is_out_of_space(&failure) {
                 error!(error = %failure, "writing the log failed");
                 return Err(io::Error::other(failure));
             }
@@ -401,7 +402,7 @@ impl Flusher {
         *database = None;
         match db::open_database(self.shared.path(), self.shared.write_buffer_bytes(), false) {
             Ok(db) => *database = Some(db),
-            Err(error) => error!(error = %crate::error::chain(&error), "cannot reopen the log"),
+            Err(error) => error!(error = %chain(&error), "cannot reopen the log"),
         }
     }
 }
@@ -434,11 +435,6 @@ fn sync_marker(marker: &File, dirty: &Receiver<()>) {
         #[allow(clippy::disallowed_methods, reason = "a thread of its own that limits how often it syncs")]
         std::thread::sleep(MARKER_SYNC_INTERVAL);
     }
-}
-
-fn is_no_space(error: &rocksdb::Error) -> bool {
-    let text = error.to_string();
-    text.contains("No space left") || text.contains("NoSpace") || text.contains("Disk quota exceeded")
 }
 
 #[cfg(test)]

@@ -42,6 +42,11 @@ impl Milestones {
         let count = self.indexes.len();
         (count >= WITHIN_BOUND).then(|| self.indexes[count - 1 - WITHIN_BOUND / 2])
     }
+
+    /// Whether the log is half as large again as its bound.
+    pub fn is_overgrown(&self) -> bool {
+        self.indexes.len() >= WITHIN_BOUND + WITHIN_BOUND / 2
+    }
 }
 
 #[cfg(test)]
@@ -61,6 +66,9 @@ mod tests {
         assert_eq!(milestones.excess(), None);
         milestones.append(161, 9_000);
         assert_eq!(milestones.excess(), Some(161), "one entry may be more than half");
+        assert!(!milestones.is_overgrown());
+        milestones.append(162, 7_000);
+        assert!(milestones.is_overgrown());
         milestones.truncate_from(161);
         assert_eq!(milestones.excess(), None);
     }

@@ -130,6 +130,11 @@ impl LogShared {
         self.memory.read().milestones.excess()
     }
 
+    /// Whether it has gone on growing well beyond them.
+    pub fn is_overgrown(&self) -> bool {
+        self.memory.read().milestones.is_overgrown()
+    }
+
     /// The epoch of what is here.
     pub fn epoch(&self) -> Epoch {
         let memory = self.memory.read();

@@ -32,6 +32,7 @@ use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
 use crate::peers::link::{Client, Link};
 use crate::peers::links::Links;
+use crate::retention::Retention;
 use crate::state::snapshot::{self, SnapshotDir};
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
 
@@ -60,18 +61,20 @@ const SNAPSHOT_PIECES_AHEAD: usize = 8;
 pub struct Network {
     links: Arc<Links>,
     ends: Arc<CommonEnds>,
+    retention: Arc<Retention>,
     witness: bool,
 }
 
 impl Network {
-    pub(crate) fn new(links: Arc<Links>, witness: bool) -> Self {
-        Self { links, ends: Arc::default(), witness }
+    pub(crate) fn new(links: Arc<Links>, retention: Arc<Retention>, witness: bool) -> Self {
+        Self { links, ends: Arc::default(), retention, witness }
     }
 
     fn to(&self, target: u64, node: &PeerNode, streaming: bool) -> PeerNetwork {
         PeerNetwork {
             link: self.links.to_member(MasterId(target), node),
             ends: Arc::clone(&self.ends),
+            retention: Arc::clone(&self.retention),
             streaming,
             witness: self.witness,
         }
@@ -95,6 +98,7 @@ impl RaftNetworkFactory<C> for Network {
 pub struct PeerNetwork {
     link: Arc<Link>,
     ends: Arc<CommonEnds>,
+    retention: Arc<Retention>,
     streaming: bool,
     /// This master has no objects to send.
     witness: bool,
@@ -198,6 +202,13 @@ impl PeerNetwork {
                 }
             }
         });
+        let retention = Arc::clone(&self.retention);
+        // As long as the stream lasts, Raft purges nothing that the peer lacks.
+        let stream = stream.flat_map(move |answer| {
+            let is_given_up = matches!(&answer, Ok(Ok(stored)) if !retention.waits_for(*stored));
+            let end = is_given_up.then(|| Err(unreachable("it is too far behind for a log that must be shortened")));
+            futures::stream::iter(std::iter::once(answer).chain(end))
+        });
         Ok(stream.boxed())
     }
 }
@@ -285,6 +296,8 @@ impl PeerNetwork {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        // Nothing is held back by attempts to reach a peer that is gone.
+        let _transfer = self.link.client().map(|_| self.retention.transfer());
         let mut client = self
             .link
             .extra_client()
@@ -351,7 +364,8 @@ mod tests {
         let wiring = Wiring::Other(Arc::new(Refusing));
         let link = Link::start(MasterId(2), "elsewhere:1".to_owned(), wiring, Timings::default(), events);
         assert!(link.ready_client(Duration::from_secs(10)).await.is_some());
-        let mut peer = PeerNetwork { link, ends: Arc::default(), streaming: true, witness: false };
+        let mut peer =
+            PeerNetwork { link, ends: Arc::default(), retention: Arc::default(), streaming: true, witness: false };
         let begun = Instant::now();
         for _ in 0..TIMES {
             let entries = futures::stream::pending::<AppendEntriesRequest<C>>();

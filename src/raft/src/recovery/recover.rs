@@ -199,7 +199,7 @@ fn read(options: &Options) -> Result<Survivor, RecoveryError> {
     let path = dir.join("state");
     settle(&path)?;
     let state = state_db::open(&path, options.bounds.write_buffer_bytes, &options.vault)?;
-    let (meta, restored) = state_db::load(&state, &path, &options.vault)?;
+    let state_db::Loaded { meta, restored, .. } = state_db::load(&state, &path, &options.vault)?;
     drop(state);
     let paths = Paths::new(dir);
     let (log, _tail, contents) = log_db::open(&paths, options.bounds.write_buffer_bytes, false, &options.vault)?;

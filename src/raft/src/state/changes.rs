@@ -173,8 +173,9 @@ mod tests {
             self.replica.publish();
         }
 
-        fn turn_lean(&mut self) {
-            self.apply(put(features::key(), json!({"level": LEAN_HISTORY})));
+        /// Decides the form of the rows that are written next.
+        fn turn_lean(&mut self, lean: bool) {
+            self.apply(put(features::key(), json!({"level": LEAN_HISTORY - u32::from(!lean)})));
         }
 
         /// Gives the size of the batch.
@@ -186,7 +187,7 @@ mod tests {
         }
 
         fn load(&self) -> Restored {
-            db::load(&self.db, self.dir.path(), &Vault::default()).expect("loaded").1
+            db::load(&self.db, self.dir.path(), &Vault::default()).expect("loaded").restored
         }
     }
 
@@ -213,19 +214,17 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
         fn a_state_is_read_as_it_was_however_seldom_it_is_written(
-            steps in prop::collection::vec((0usize..6, any::<bool>(), prop::bool::weighted(0.1)), 1..100),
-            lean_from in 0usize..100,
+            steps in prop::collection::vec((0usize..6, any::<bool>(), any::<bool>(), any::<u8>()), 1..100),
+            one_write_in in 1u8..12,
         ) {
             let limits = Limits { history_events_per_resource: 5, remembered_requests: 9, ..Limits::default() };
             let mut both = Both::new(limits.clone());
             let last = steps.len() - 1;
-            for (number, (name, puts, writes)) in steps.into_iter().enumerate() {
-                if number == lean_from {
-                    both.turn_lean();
-                }
+            for (number, (name, puts, lean, chance)) in steps.into_iter().enumerate() {
                 let key = Key::new(RESOURCES[name / 4], "default", format!("n{name}"));
                 both.apply(if puts { put(key, json!({"data": number})) } else { Op::Delete(key) });
-                if writes || number == last {
+                if chance.is_multiple_of(one_write_in) || number == last {
+                    both.turn_lean(lean);
                     both.write();
                     let mut read = Replica::new(limits.clone());
                     read.restore(both.load());
@@ -235,11 +234,27 @@ mod tests {
         }
     }
 
+    /// Keeps the content of a new object from being written twice.
     #[test]
-    fn only_what_is_left_of_many_changes_is_written_and_a_new_object_once() {
+    fn a_new_object_is_written_once() {
+        let bytes = |lean| {
+            let mut both = Both::new(Limits::default());
+            both.turn_lean(lean);
+            both.write();
+            let content = json!({"metadata": {"name": "a"}, "data": "x".repeat(1024)});
+            both.apply(put(Key::new("configmaps", "default", "a"), content));
+            both.write()
+        };
+        let (whole, lean) = (bytes(false), bytes(true));
+        println!("a new object of 1 KiB writes {lean} bytes, {whole} with the whole history");
+        assert!(lean < 1024 + 512 && whole > 2048, "{lean} {whole}");
+    }
+
+    #[test]
+    fn only_what_is_left_of_many_changes_is_written() {
         const OBJECT_BYTES: usize = 64 << 10;
         let mut both = Both::new(Limits { history_events_per_resource: 1, ..Limits::default() });
-        both.turn_lean();
+        both.turn_lean(true);
         let content = |number: usize| json!({"data": number.to_string().repeat(OBJECT_BYTES)});
         let key = Key::new("configmaps", "default", "a");
         both.apply(put(key.clone(), content(0)));

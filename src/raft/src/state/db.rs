@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use crate::disk::writes_directly;
+use crate::database;
 use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::records;
@@ -189,7 +189,7 @@ impl Rows {
 }
 
 fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
-    let mut options = Options::default();
+    let mut options = database::options(path, write_buffer_bytes);
     // What is encrypted does not get smaller.
     let compression = if vault.encrypts() { DBCompressionType::None } else { DBCompressionType::Lz4 };
     options.set_compression_type(compression);
@@ -199,22 +199,14 @@ fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     table.disable_cache();
     options.set_block_based_table_factory(&table);
     options.create_if_missing(true);
-    options.set_paranoid_checks(true);
-    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
-    options.set_write_buffer_size(write_buffer_bytes);
+    // Files are read from their beginning to their end: the kernel may read ahead.
+    options.set_advise_random_on_open(false);
     options.set_max_write_buffer_number(4);
-    options.set_max_background_jobs(2);
-    records::bound(&mut options);
     options.set_max_open_files(256);
     // What is written is read again only when the database is opened or copied:
     // it is sorted when it goes to disk, and not as it comes.
     options.set_memtable_factory(MemtableFactory::Vector);
     options.set_allow_concurrent_memtable_write(false);
-    // For the same reason many files may lie beside each other before they are
-    // written once more, as one.
-    options.set_level_zero_file_num_compaction_trigger(16);
-    options.set_level_zero_slowdown_writes_trigger(40);
-    options.set_level_zero_stop_writes_trigger(64);
     options
 }
 
@@ -265,6 +257,11 @@ fn named(key: &[u8]) -> String {
     format!("state record {:?}", String::from_utf8_lossy(key))
 }
 
+/// Whether the value under a key is the vault's.
+fn is_secret(key: &[u8]) -> bool {
+    matches!(key.first(), Some(&(OBJECT_PREFIX | HISTORY_PREFIX | REMEMBERED_PREFIX)))
+}
+
 /// Encrypts anew what is not under the vault's first key. It is on disk when
 /// this returns: what was there before must not linger.
 pub fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
@@ -272,7 +269,7 @@ pub fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
     let (mut batch, mut renewed) = (WriteBatch::default(), 0_usize);
     for item in db.iterator(IteratorMode::Start) {
         let (key, stored) = item.map_err(failed)?;
-        if !matches!(key.first(), Some(&(OBJECT_PREFIX | HISTORY_PREFIX | REMEMBERED_PREFIX))) {
+        if !is_secret(&key) {
             continue;
         }
         let fresh = vault.renew(&key, &stored).map_err(|source| OpenError::value(path, named(&key), source))?;
@@ -296,14 +293,25 @@ fn secret<T: DeserializeOwned>(path: &Path, key: &[u8], stored: &[u8], vault: &V
     vault.open(key, stored).map_err(|source| OpenError::value(path, named(key), source))
 }
 
+/// All that is in a database.
+pub struct Loaded {
+    /// What it is the state of.
+    pub meta: Meta,
+    /// Objects, history and answers.
+    pub restored: Restored,
+    /// Whether there is work for [`renew`], which reads everything once more.
+    pub needs_renewal: bool,
+}
+
 /// Reads and checks everything.
-pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<(Meta, Restored), OpenError> {
-    let mut meta = None;
+pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
+    let (mut meta, mut needs_renewal) = (None, false);
     let mut restored = Restored::default();
     let mut history: Vec<(Revision, HistoryRow)> = Vec::new();
     let mut digest = Digest::default();
     for item in db.iterator(IteratorMode::Start) {
         let (key, stored) = item.map_err(|error| OpenError::database(path, error))?;
+        needs_renewal |= is_secret(&key) && vault.would_renew(&stored);
         match &*key {
             META_KEY => meta = Some(value::<Meta>(path, &key, &stored)?),
             [OBJECT_PREFIX, ..] => {
@@ -344,7 +352,7 @@ pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<(Meta, Restored), Ope
         restored.revision.0 = restored.revision.0.saturating_sub(1);
     }
     restored.base_floor = meta.base_floor;
-    Ok((meta, restored))
+    Ok(Loaded { meta, restored, needs_renewal })
 }
 
 #[cfg(test)]

@@ -29,11 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, trace, warn};
 
 use crate::disk::DiskGuard;
-use crate::error::{OpenError, io_error};
+use crate::error::{OpenError, io_error, is_out_of_space};
 use crate::features;
+use crate::retention::Retention;
 use crate::state::awaited::Awaited;
 use crate::state::changes::{Changes, Increment};
-use crate::state::db::{Meta, Rows};
+use crate::state::db::{Loaded, Meta, Rows};
 use crate::state::digest::Digest;
 use crate::state::snapshot::SnapshotDir;
 use crate::types::{Entry, LogId, Membership, Reply, SnapshotMeta, TypeConfig, term_of};
@@ -104,6 +105,7 @@ pub struct StateShared {
     current: Mutex<Option<Snapshot>>,
     applied: watch::Sender<AppliedPoint>,
     awaited: Arc<Awaited>,
+    retention: Arc<Retention>,
     summary: Mutex<StateSummary>,
     digests: Mutex<VecDeque<(u64, Digest)>>,
     serial: AtomicU64,
@@ -127,6 +129,11 @@ impl StateShared {
     /// Callers on this master who wait for what others were asked to write.
     pub(crate) fn awaited(&self) -> &Arc<Awaited> {
         &self.awaited
+    }
+
+    /// What peers that are behind hold back.
+    pub(crate) fn retention(&self) -> &Arc<Retention> {
+        &self.retention
     }
 
     /// The state in short.
@@ -212,7 +219,7 @@ impl StateShared {
         Ok(snapshot)
     }
 
-    fn replace(&self, dir: &SnapshotDir) -> io::Result<(Meta, barque_store::Restored)> {
+    fn replace(&self, dir: &SnapshotDir) -> io::Result<Loaded> {
         barque_faults::check(Place::SnapshotInstall)?;
         let path = &self.database.path;
         let new = path.with_extension("new");
@@ -231,8 +238,10 @@ impl StateShared {
         // Look before leaping: a snapshot that cannot be read replaces nothing.
         let db = db::open(&new, self.write_buffer_bytes, &self.vault).map_err(io_error)?;
         let loaded = db::load(&db, &new, &self.vault).map_err(io_error)?;
-        features::check_objects(&loaded.1.objects, self.reads).map_err(io_error)?;
-        db::renew(&db, &new, &self.vault).map_err(io_error)?;
+        features::check_objects(&loaded.restored.objects, self.reads).map_err(io_error)?;
+        if loaded.needs_renewal {
+            db::renew(&db, &new, &self.vault).map_err(io_error)?;
+        }
         drop(db);
         *slot = None;
         self.unwritten.lock().clear();
@@ -258,13 +267,6 @@ impl StateShared {
             let _ = caller.send(outcome);
         }
         self.applied.send_replace(AppliedPoint::of(meta.applied.as_ref()));
-    }
-}
-
-fn is_out_of_space(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::StorageFull || {
-        let text = error.get_ref().map(|inner| crate::error::chain(inner)).unwrap_or_default();
-        ["No space left", "NoSpace", "Disk quota exceeded"].iter().any(|words| text.contains(words))
     }
 }
 
@@ -333,12 +335,14 @@ impl StateMachine {
         remove(&snapshots).map_err(|error| OpenError::io("remove", &snapshots, error))?;
         fs::create_dir_all(&snapshots).map_err(|error| OpenError::io("create", &snapshots, error))?;
         let db = db::open(&path, write_buffer_bytes, &vault)?;
-        let (meta, restored) = db::load(&db, &path, &vault)?;
+        let Loaded { meta, restored, needs_renewal } = db::load(&db, &path, &vault)?;
         let mut replica = Replica::new(limits);
         replica.restore(restored);
         features::check(replica.state(), reads)
             .map_err(|source| OpenError::TooNew { path: data_dir.to_owned(), source })?;
-        db::renew(&db, &path, &vault)?;
+        if needs_renewal {
+            db::renew(&db, &path, &vault)?;
+        }
         let shared = Arc::new(StateShared {
             database: Database { db: RwLock::new(Some(db)), path },
             unwritten: Mutex::default(),
@@ -347,6 +351,7 @@ impl StateMachine {
             current: Mutex::new(None),
             applied: watch::Sender::new(AppliedPoint::of(meta.applied.as_ref())),
             awaited: Arc::default(),
+            retention: Arc::default(),
             summary: Mutex::new(StateSummary::of(&meta)),
             digests: Mutex::default(),
             serial: AtomicU64::new(0),
@@ -520,8 +525,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        let StateShared { disk, retention, .. } = &*self.shared;
+        let is_wanted = retention.grants_snapshot() || disk.is_low();
         // A snapshot makes room by and by, but needs some first.
-        if !force && self.shared.disk.is_exhausted() {
+        if !force && (!is_wanted || disk.is_exhausted()) {
             return None;
         }
         Some(self.get_snapshot_builder().await)
@@ -548,7 +555,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(loaded)
         })
         .await;
-        let (inside, restored) = replaced.map_err(|error| io::Error::other(error.to_string())).flatten()?;
+        let Loaded { meta: inside, restored, .. } =
+            replaced.map_err(|error| io::Error::other(error.to_string())).flatten()?;
         if inside.applied != meta.last_log_id {
             return Err(io::Error::other("the snapshot does not hold what its header says"));
         }

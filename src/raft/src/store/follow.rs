@@ -123,13 +123,17 @@ pub(crate) async fn follow_links(core: Arc<Core>, mut events: mpsc::UnboundedRec
 
 /// Has a log that is too large purged, after a snapshot if it needs one.
 async fn shorten_log(core: &Core) {
-    let Some(last) = core.log.excess().filter(|_| !core.own.witness) else { return };
+    if core.own.witness {
+        return;
+    }
+    core.state.retention().give_up_without(core.state.snapshot().filter(|_| core.log.is_overgrown()));
+    let Some(last) = core.log.excess() else { return };
     let covers = |id: Option<LogId>| id.is_some_and(|id| id.index >= last);
-    // A Raft that has stopped writes no more.
     if covers(core.state.snapshot()) {
+        // A Raft that has stopped writes no more.
         let _ = core.raft.trigger().purge_log(last).await;
     } else if covers(core.state.summary().applied) {
-        let _ = core.raft.trigger().snapshot().await;
+        core.make_snapshot().await;
     }
 }
 

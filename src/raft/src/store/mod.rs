@@ -199,6 +199,13 @@ impl Core {
         }
     }
 
+    /// Has a snapshot made, though peers may need the entries before it.
+    pub async fn make_snapshot(&self) {
+        self.state.retention().insist();
+        // A stopped Raft makes no snapshots, which is all there is to say.
+        let _ = self.raft.trigger().snapshot().await;
+    }
+
     /// The connected voters that could lead, those first whose logs are closest
     /// to ours.
     pub fn heirs(&self) -> Vec<MasterId> {
@@ -284,7 +291,7 @@ impl RaftStore {
         let (view, shared_state, shared_log) = (state.view(), state.shared(), log.shared());
         let (link_events, events) = mpsc::unbounded_channel();
         let links = Arc::new(Links::new(options.clone(), link_events));
-        let network = Network::new(Arc::clone(&links), options.witness);
+        let network = Network::new(Arc::clone(&links), Arc::clone(shared_state.retention()), options.witness);
         config.enable_elect &= beginning.stage() != Stage::Incomplete;
         let raft = Raft::new(options.id.0, Arc::new(config), network, log, state)
             .await
@@ -483,8 +490,7 @@ impl RaftStore {
     /// Makes a snapshot now; it is there when [`Status::snapshot_index`] says
     /// so.
     pub async fn trigger_snapshot(&self) {
-        // A stopped Raft makes no snapshots, which is all there is to say.
-        let _ = self.core.raft.trigger().snapshot().await;
+        self.core.make_snapshot().await;
     }
 
     /// A picture of this master and the group.

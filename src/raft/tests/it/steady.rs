@@ -3,10 +3,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use barque_store::{Op, Store, Txn};
 
-use crate::group::{Group, PATIENCE, eventually, key, put, revision_of, value_of};
+use crate::group::{Group, PATIENCE, eventually, key, patient, put, revision_of, value_of};
 
 const OBJECTS: u64 = 8;
 const VALUE_BYTES: u64 = 16 << 10;
@@ -98,4 +99,60 @@ async fn a_log_of_large_entries_is_purged_however_few_they_are() {
     group.kill(2).await;
     group.run(2).await;
     group.agree().await;
+}
+
+/// Writes on a master, one after the other, until something has happened.
+async fn write_until(group: &Group, id: u64, txn: fn(u64) -> Txn, what: &str, condition: impl Fn() -> bool) {
+    let writing = async {
+        for number in 0.. {
+            revision_of(group.write(id, txn(number)).await.unwrap());
+        }
+    };
+    tokio::select! {
+        () = writing => {}
+        () = eventually(what, || condition().then_some(())) => {}
+    }
+}
+
+/// Keeps out a master that is sent one snapshot after the other, because the entries
+/// after each are gone when it has arrived.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_catches_up_though_its_snapshot_takes_longer_than_entries_are_kept() {
+    let mut group = Group::start_with(3, |options| {
+        patient(options);
+        options.bounds.snapshot_entries = 8;
+        options.bounds.keep_entries = 1;
+    })
+    .await;
+    let leader = group.leader().await;
+    let far = group.other(leader);
+    group.slow_down_questions(leader, far, Duration::from_millis(150)).await;
+    group.kill(far).await;
+    let small = |number| put("a", &format!("{number}"));
+    let end = group.store(leader).status().last_log_index;
+    write_until(&group, leader, small, "the log is purged", || group.store(leader).status().purged_index > end).await;
+    group.run(far).await;
+    write_until(&group, leader, small, "entries follow a snapshot", || {
+        let status = group.store(far).status();
+        status.purged_index > end && status.last_log_index > status.snapshot_index.max(status.purged_index)
+    })
+    .await;
+}
+
+/// Keeps out a leader whose disk fills up because a follower always lacks what is
+/// to be purged.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_is_always_behind_does_not_keep_the_log_from_being_purged() {
+    let group = Group::start_with(3, |options| {
+        patient(options);
+        options.bounds.snapshot_entries = 8;
+        options.bounds.keep_entries = 1;
+        options.bounds.log_bytes = 16 * VALUE_BYTES as usize;
+    })
+    .await;
+    let leader = group.leader().await;
+    group.slow_down_questions(leader, group.other(leader), Duration::from_millis(150)).await;
+    let end = group.store(leader).status().last_log_index.unwrap();
+    let is_purged = || group.store(leader).status().purged_index > Some(end + 200);
+    write_until(&group, leader, replacement, "the log is purged", is_purged).await;
 }

@@ -1,0 +1,33 @@
+//! What the log's database and the state's have in common: both are written all
+//! the time, and hardly read while a replica runs.
+
+use std::path::Path;
+
+use rocksdb::{LogLevel, Options};
+
+use crate::disk::writes_directly;
+
+/// Size at which RocksDB begins a new manifest.
+const MANIFEST_BYTES: usize = 1 << 20;
+
+/// The options that both begin with.
+pub(crate) fn options(path: &Path, write_buffer_bytes: usize) -> Options {
+    let mut options = Options::default();
+    options.set_paranoid_checks(true);
+    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
+    options.set_write_buffer_size(write_buffer_bytes);
+    options.set_max_background_jobs(2);
+    // Many files may lie beside each other before they are written once more, as
+    // one. Most entries of the log are gone by then.
+    options.set_level_zero_file_num_compaction_trigger(16);
+    options.set_level_zero_slowdown_writes_trigger(40);
+    options.set_level_zero_stop_writes_trigger(64);
+    // Left alone, RocksDB's messages grow until a restart, and the manifest, which is
+    // read at every start and sent with every snapshot, to a gigabyte.
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
+    // Not a limit on the file's size: RocksDB crashes when it cannot begin the next.
+    options.set_log_level(LogLevel::Warn);
+    options.set_stats_dump_period_sec(0);
+    options.set_keep_log_file_num(2);
+    options
+}
