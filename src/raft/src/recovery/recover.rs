@@ -138,9 +138,9 @@ pub fn stored_after(options: &Options, revision: Revision) -> Result<Later, Reco
 }
 
 /// Makes the master the only voter of a new group, in a new epoch, with all
-/// that is on its disk; the other members join it when they start. With
-/// `survivors`, members that are not among them leave the group. The
-/// master must not run.
+/// that is on its disk; the other members join it when they start. Objects
+/// whose last change is unconfirmed get new revisions. With `survivors`, members
+/// that are not among them leave the group. The master must not run.
 ///
 /// # Errors
 /// When there are no data, or they are damaged, or a named survivor is no
@@ -153,7 +153,7 @@ pub fn recover(
     let survivor = read(options)?;
     let known = plan.known.max(survivor.before.epoch).max(known_here(&options.data_dir));
     let epoch = successor(known, options, plan)?;
-    let revision = begin_after(survivor.before.revision, plan)?;
+    let mut revision = begin_after(survivor.before.revision, plan)?;
     let names: Vec<&str> = survivor.before.members.iter().map(|(member, _)| member.name.as_str()).collect();
     if let Some(unknown) = survivors.into_iter().flatten().find(|name| !names.contains(&name.as_str())) {
         let text = format!("there is no member {unknown:?}; there are: {}", names.join(", "));
@@ -172,8 +172,17 @@ pub fn recover(
         members.iter().filter(|(id, node)| **id != options.id.0 && node.role.votes() && voters.contains(*id));
     let rejoining = returning.map(|(_, node)| node.name.clone()).collect();
     let state = survivor.replica.state();
-    let objects: Vec<Arc<Record>> =
+    let mut objects: Vec<Arc<Record>> =
         state.resources().iter().flat_map(|name| state.list(name, None).cloned().collect::<Vec<_>>()).collect();
+    // Another leader may have given the revisions of unconfirmed changes to others,
+    // which clients and agents hold: the same revision must not mean two things.
+    let mut doubtful: Vec<_> =
+        objects.iter_mut().filter(|record| record.revision() > survivor.before.committed_revision).collect();
+    doubtful.sort_by_key(|record| record.revision());
+    for record in doubtful {
+        revision.0 = revision.0.saturating_add(1);
+        *record = Arc::new(record.reseal(revision));
+    }
     let remembered = survivor.replica.view().remembered(state.revision());
     let dir = &options.data_dir;
     let staging = exchange::staging(dir)?;

@@ -10,7 +10,7 @@ use barque_raft::recovery::{self, Plan, RecoveryError};
 use barque_raft::{Epoch, KeyRing, Options, RaftStore, Vault};
 use barque_store::{HistoryError, Revision, Store, TxnOutcome};
 
-use crate::group::{Group, PATIENCE, create, delete, eventually, put, revision_of, value_of};
+use crate::group::{Group, PATIENCE, create, delete, eventually, key, patient, put, revision_of, value_of};
 
 fn plan(group: &Group) -> Plan {
     let ids: Vec<u64> = group.masters.keys().copied().collect();
@@ -356,4 +356,35 @@ async fn only_named_survivors_stay() {
     whole(&group, 2).await;
     let members: Vec<u64> = group.store(1).status().members.iter().map(|member| member.member.id.0).collect();
     assert_eq!(members, [1, 2]);
+}
+
+/// Keeps out clients and agents that take a recovered object for the one that they
+/// know under its revision.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revision_that_another_leader_gave_away_is_not_recovered() {
+    let mut group = Group::start_with(3, patient).await;
+    let deposed = group.leader().await;
+    let certain = revision_of(group.write(deposed, put("certain", "x")).await.unwrap());
+    group.agree().await;
+    let store = group.store(deposed).clone();
+    let end = store.status().last_log_index;
+    group.isolate(deposed, true);
+    tokio::select! {
+        outcome = store.propose(put("disputed", "first"), PATIENCE) => panic!("without a quorum: {outcome:?}"),
+        () = eventually("it is in the log", || (store.status().last_log_index > end).then_some(())) => {}
+    }
+    drop(store);
+    group.kill(deposed).await;
+    let seen = revision_of(group.write(group.other(deposed), put("disputed", "second")).await.unwrap());
+    for id in group.running() {
+        group.kill(id).await;
+    }
+
+    let recovered = recovery::recover(&group.options(deposed), &plan(&group), None).unwrap();
+    group.run(deposed).await;
+    let snapshot = group.store(deposed).view().snapshot();
+    let revision = |name| snapshot.get(&key(name)).unwrap().revision();
+    assert_eq!(value_of(group.store(deposed), "disputed").as_deref(), Some("first"));
+    assert_eq!((revision("certain"), revision("disputed")), (certain, recovered.revision));
+    assert!(recovered.revision > seen);
 }
