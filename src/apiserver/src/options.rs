@@ -61,7 +61,8 @@ pub struct ServerOptions {
     /// A body must have arrived after this long.
     pub body_timeout: Duration,
     /// The head of a request must have arrived after this long; an idle
-    /// HTTP/1 connection is closed after it.
+    /// HTTP/1 connection is closed after it, and so is one of HTTP/2 on which
+    /// nothing has been asked yet.
     pub header_read_timeout: Duration,
     /// A TLS handshake must be finished after this long.
     pub handshake_timeout: Duration,

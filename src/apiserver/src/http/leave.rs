@@ -1,6 +1,6 @@
 //! When a connection is told to go: while this master drains, and now and then
 //! by chance or for its age, so that clients spread again over masters that have
-//! come back.
+//! come back; and when nothing is ever asked on it, so that it gives up its slot.
 //!
 //! HTTP/2 clients get GOAWAY: what runs goes on to its end, new requests take
 //! a new connection. HTTP/1 clients are told by `Connection: close`. Nobody
@@ -27,6 +27,8 @@ pub(super) struct Departure {
     leave: CancellationToken,
     /// Cancelled with the first request.
     first: CancellationToken,
+    /// For the head of that request.
+    patience: Duration,
     draining: CancellationToken,
     chance: f64,
     /// When it has lasted long enough.
@@ -50,6 +52,7 @@ impl Departure {
         Self {
             leave: all.child_token(),
             first: CancellationToken::new(),
+            patience: options.header_read_timeout,
             draining: draining.clone(),
             chance: options.goaway_chance,
             end: age.map(|age| Instant::now() + age),
@@ -82,6 +85,11 @@ impl Departure {
 
     /// Completes when the connection has to go.
     pub(super) async fn due(&self) {
+        // hyper limits the wait for a head in HTTP/1 only, and its pings begin after
+        // the preface. Boxed: a connection that is in use keeps no room for this.
+        if self.http2 && Box::pin(self.stays_silent()).await {
+            return;
+        }
         // HTTP/1 clients are told of their connection's age with an answer: when an
         // idle one just ends, a request may be on the way.
         if let Some(end) = self.end.filter(|_| self.http2) {
@@ -91,6 +99,12 @@ impl Departure {
         }
         // Whether it comes or not: afterwards the connection ends.
         let _ = timeout(FIRST_REQUEST, self.first.cancelled()).await;
+    }
+
+    /// Whether the time for a first request passes without one, and without the
+    /// connection's being told to go.
+    async fn stays_silent(&self) -> bool {
+        timeout(self.patience, self.leave.run_until_cancelled(self.first.cancelled())).await.is_err()
     }
 
     /// Completes if nothing is ever asked on a connection that was told to go: a
@@ -178,6 +192,17 @@ mod tests {
         assert!(fresh.due().now_or_never().is_none(), "its request may be on the way");
         fresh.asked();
         fresh.due().now_or_never().expect("nothing to wait for");
+    }
+
+    #[tokio::test]
+    async fn only_the_first_request_of_http2_has_a_deadline() {
+        let token = CancellationToken::new();
+        let options = ServerOptions { header_read_timeout: Duration::ZERO, ..ServerOptions::default() };
+        let departure = Departure::new(&token, &token, &options, true, &World::system());
+        assert!(departure.stays_silent().await);
+        departure.asked();
+        assert!(!departure.stays_silent().await);
+        assert!(departure.due().now_or_never().is_none(), "it may be idle from now on");
     }
 
     #[tokio::test]

@@ -201,6 +201,25 @@ async fn heads_that_never_begin_are_cut() {
     tokio::time::timeout(DEADLINE, silent.read_to_end(&mut Vec::new())).await.expect("cut in time").ok();
 }
 
+/// Keeps out slots that are held for ever by who agrees on HTTP/2 and then does
+/// not begin it.
+#[tokio::test]
+async fn prefaces_that_never_end_are_cut() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    let options = ServerOptions { header_read_timeout: Duration::from_millis(200), ..ServerOptions::default() };
+    let server = Server::start(options).await;
+    let mut all = Vec::new();
+    // Nothing, a part, and all but the SETTINGS that belong to it.
+    for length in [0, 10, PREFACE.len()] {
+        let mut silent = server.connect(None, b"h2").await.expect("connected");
+        silent.write_all(&PREFACE[..length]).await.expect("sent");
+        all.push(silent);
+    }
+    for mut silent in all {
+        tokio::time::timeout(DEADLINE, silent.read_to_end(&mut Vec::new())).await.expect("cut in time").ok();
+    }
+}
+
 #[tokio::test]
 async fn silent_connections_do_not_hold_up_a_stop() {
     let server = Server::start(ServerOptions { drain_timeout: DEADLINE * 10, ..ServerOptions::default() }).await;
