@@ -15,7 +15,7 @@
 //! request; the smallest tag starts first. An end that is later than assumed
 //! is charged to the queue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +78,8 @@ struct Waiting {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiting>,
+    /// Seats that those want.
+    wanted: u32,
     /// Virtual time at which the last request that came here would end.
     ends: u64,
     executing: u32,
@@ -86,8 +88,9 @@ struct Queue {
 struct Level {
     share: Share,
     queues: Vec<Queue>,
-    /// Requests in all queues: each arrival and each end asks for them.
-    waiting: usize,
+    /// The tag of the first request, and the index, of each queue in which any
+    /// wait: neither an arrival nor an end looks through the queues.
+    heads: BTreeSet<(u64, usize)>,
     /// Start tag of the last request that started.
     virtual_time: u64,
     executing: u32,
@@ -117,13 +120,12 @@ pub(super) struct Standing {
 
 impl Queue {
     fn standing(&self) -> Standing {
-        let wanted: u32 = self.waiting.iter().map(|waiting| waiting.seats).sum();
         Standing {
             waiting: self.waiting.len(),
-            wanted,
+            wanted: self.wanted,
             in_use: self.executing,
             next: self.waiting.front().map_or(self.ends, |head| head.tag),
-            work: u64::from(wanted) * ASSUMED_MICROS,
+            work: u64::from(self.wanted) * ASSUMED_MICROS,
         }
     }
 }
@@ -140,7 +142,7 @@ pub(super) struct Seats {
 impl Level {
     fn new(share: &Share) -> Self {
         let queues = (0..share.queueing.queues.max(1)).map(|_| Queue::default()).collect();
-        Self { share: share.clone(), queues, waiting: 0, virtual_time: 0, executing: 0, leaving: false }
+        Self { share: share.clone(), queues, heads: BTreeSet::new(), virtual_time: 0, executing: 0, leaving: false }
     }
 
     /// Seats that nobody else may have.
@@ -167,20 +169,41 @@ impl Level {
         let hand = hand(flow, self.queues.len(), self.share.queueing.hand);
         let load = |index: &usize| {
             let queue = &self.queues[*index];
-            (queue.waiting.iter().map(|w| w.seats).sum::<u32>() + queue.executing, queue.waiting.len())
+            (queue.wanted + queue.executing, queue.waiting.len())
         };
-        hand.into_iter().min_by_key(load).unwrap_or(0)
+        hand.min_by_key(load).unwrap_or(0)
     }
 
     fn is_waiting(&self) -> bool {
-        self.waiting > 0
+        !self.heads.is_empty()
     }
 
-    /// The queue whose head has the smallest tag.
-    fn next_queue(&self) -> Option<usize> {
-        let heads =
-            self.queues.iter().enumerate().filter_map(|(index, queue)| Some((queue.waiting.front()?.tag, index)));
-        heads.min().map(|(_, index)| index)
+    /// The queue whose head has the smallest tag, and the seats that it wants.
+    fn next_queue(&self) -> Option<(usize, u32)> {
+        let (_, index) = *self.heads.first()?;
+        Some((index, self.queues[index].waiting.front()?.seats))
+    }
+
+    /// Puts a request at the end of a queue.
+    fn enqueue(&mut self, index: usize, request: Waiting) {
+        let queue = &mut self.queues[index];
+        if queue.waiting.is_empty() {
+            self.heads.insert((request.tag, index));
+        }
+        queue.wanted += request.seats;
+        queue.waiting.push_back(request);
+    }
+
+    /// Takes the request at a place out of a queue.
+    fn dequeue(&mut self, index: usize, place: usize) -> Option<Waiting> {
+        let queue = &mut self.queues[index];
+        let request = queue.waiting.remove(place)?;
+        queue.wanted -= request.seats;
+        if place == 0 {
+            self.heads.remove(&(request.tag, index));
+            self.heads.extend(queue.waiting.front().map(|head| (head.tag, index)));
+        }
+        Some(request)
     }
 }
 
@@ -248,8 +271,7 @@ impl Seats {
             self.executing += seats;
             return Arrival::Run(ticket);
         }
-        found.queues[queue].waiting.push_back(Waiting { ticket, seats, tag });
-        found.waiting += 1;
+        found.enqueue(queue, Waiting { ticket, seats, tag });
         Arrival::Wait(ticket)
     }
 
@@ -266,33 +288,21 @@ impl Seats {
 
     /// The next that may start; to be asked until there is none.
     pub(super) fn next(&mut self) -> Option<Ticket> {
+        let ready = self.levels.iter().filter_map(|(name, level)| {
+            let (queue, seats) = level.next_queue()?;
+            let use_of_share = u64::from(level.executing) * 1_000_000 / u64::from(level.share.nominal.max(1));
+            self.has_room(name, seats).then_some((use_of_share, name, queue))
+        });
         // Whoever uses least of its share comes first.
-        let mut order: Vec<(u64, Arc<str>)> = self
-            .levels
-            .iter()
-            .filter(|(_, level)| level.is_waiting())
-            .map(|(name, level)| {
-                let use_of_share = u64::from(level.executing) * 1_000_000 / u64::from(level.share.nominal.max(1));
-                (use_of_share, Arc::clone(name))
-            })
-            .collect();
-        order.sort();
-        for (_, name) in order {
-            let Some(queue) = self.levels.get(&name).and_then(Level::next_queue) else { continue };
-            let Some(seats) = self.levels[&name].queues[queue].waiting.front().map(|head| head.seats) else { continue };
-            if !self.has_room(&name, seats) {
-                continue;
-            }
-            let level = self.levels.get_mut(&name)?;
-            let head = level.queues[queue].waiting.pop_front()?;
-            level.waiting -= 1;
-            level.virtual_time = level.virtual_time.max(head.tag);
-            level.executing += head.seats;
-            level.queues[queue].executing += head.seats;
-            self.executing += head.seats;
-            return Some(head.ticket);
-        }
-        None
+        let (_, name, queue) = ready.min()?;
+        let name = Arc::clone(name);
+        let level = self.levels.get_mut(&name)?;
+        let head = level.dequeue(queue, 0)?;
+        level.virtual_time = level.virtual_time.max(head.tag);
+        level.executing += head.seats;
+        level.queues[queue].executing += head.seats;
+        self.executing += head.seats;
+        Some(head.ticket)
     }
 
     /// A request that started has ended after this long.
@@ -313,11 +323,10 @@ impl Seats {
     pub(super) fn give_up(&mut self, ticket: Ticket) {
         let Some(inside) = self.inside.remove(&ticket) else { return };
         if let Some(level) = self.levels.get_mut(&inside.level)
-            && let Some(queue) = level.queues.get_mut(inside.queue)
+            && let Some(queue) = level.queues.get(inside.queue)
             && let Some(place) = queue.waiting.iter().position(|waiting| waiting.ticket == ticket)
         {
-            queue.waiting.remove(place);
-            level.waiting -= 1;
+            level.dequeue(inside.queue, place);
         }
         self.drop_if_left(&inside.level);
     }
@@ -355,23 +364,22 @@ impl Seats {
 
 /// The queues that a flow may choose from: the same for the same flow, and
 /// rarely the same for two (shuffle sharding).
-fn hand(flow: u64, queues: usize, size: usize) -> Vec<usize> {
+fn hand(flow: u64, queues: usize, size: usize) -> impl Iterator<Item = usize> {
     let size = size.clamp(1, MAX_HAND).min(queues.max(1));
     let mut rest = flow;
-    let mut dealt: Vec<usize> = Vec::with_capacity(size);
-    let mut sorted: Vec<usize> = Vec::with_capacity(size);
-    for number in 0..size {
+    let mut sorted = [0_usize; MAX_HAND];
+    (0..size).map(move |number| {
         let left = (queues.max(1) - number) as u64;
         let mut card = (rest % left) as usize;
         rest /= left;
         // The card's place among those that were not dealt yet.
         let mut below = 0;
-        while sorted.get(below).is_some_and(|taken| card >= *taken) {
+        while below < number && card >= sorted[below] {
             card += 1;
             below += 1;
         }
-        sorted.insert(below, card);
-        dealt.push(card);
-    }
-    dealt
+        sorted.copy_within(below..number, below + 1);
+        sorted[below] = card;
+        card
+    })
 }

@@ -106,6 +106,22 @@ fn queues_are_bounded_and_places_can_be_given_up() {
 }
 
 #[test]
+fn a_flow_fills_every_queue_of_its_hand_and_no_other() {
+    let mut shares = share("a", 1, 0, Some(0));
+    shares.queueing = Queueing { queues: 20, hand: 16, length: 2 };
+    for flow in [0, 12_345, u64::MAX] {
+        let mut seats = Seats::new(1, std::slice::from_ref(&shares));
+        run(&mut seats, "a", flow);
+        let waiting: Vec<Ticket> = (0..32).map(|_| wait(&mut seats, "a", flow)).collect();
+        assert_eq!(seats.arrive(&Arc::from("a"), flow, 1), Arrival::Reject("queue-full"));
+        for ticket in waiting {
+            seats.give_up(ticket);
+        }
+        assert!(seats.standing()["a"].iter().all(|queue| queue.wanted == 0));
+    }
+}
+
+#[test]
 fn nothing_gets_lost_in_any_order() {
     use proptest::prelude::*;
     proptest!(|(steps in prop::collection::vec((0u8..4, 0u64..6, 1u32..4), 1..200))| {
