@@ -247,7 +247,8 @@ impl Fairness {
     }
 
     /// Waits for leave to work on a request, which was sent to `uri`. `stored` is
-    /// how many objects the collection has that a list is about.
+    /// how many objects the collection has that a list is about. The snapshot is let
+    /// go before any waiting: it would keep alive all that is replaced meanwhile.
     ///
     /// # Errors
     /// 429 when the level's queues are full or waiting took too long.
@@ -257,9 +258,10 @@ impl Fairness {
         request: &Arc<Attributes>,
         uri: &Uri,
         stored: usize,
-        snapshot: &Snapshot,
+        snapshot: Arc<Snapshot>,
     ) -> Result<Permit, Refused> {
-        let config = self.config(snapshot);
+        let config = self.config(&snapshot);
+        drop(snapshot);
         let arrived = Instant::now();
         let flow = config.classify(user, request);
         let (arrival, waiter) = match flow.level {

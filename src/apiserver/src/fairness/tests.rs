@@ -1,5 +1,6 @@
 use barque_api::Object;
 use barque_store::{Draft, Key, Limits, Op, Replica, RequestId, Term, Txn};
+use futures::FutureExt;
 use serde_json::{Value, json};
 
 use super::*;
@@ -264,14 +265,26 @@ async fn a_full_level_queues_refuses_and_recovers() {
     assert!(fairness.state.lock().present.is_empty());
 }
 
+/// Keeps out a past state of the store in memory for each request in a queue.
+#[tokio::test]
+async fn who_waits_holds_no_snapshot() {
+    let (snapshot, robot) = (tiny(), robot());
+    let fairness = Fairness::new(6, Duration::from_mins(10));
+    let _working = ask(&fairness, &robot, &snapshot).await.expect("a seat");
+    let holders = Arc::strong_count(&snapshot);
+    let mut waiting = std::pin::pin!(ask(&fairness, &robot, &snapshot));
+    assert!(waiting.as_mut().now_or_never().is_none(), "no seat is free");
+    assert_eq!(Arc::strong_count(&snapshot), holders);
+}
+
 fn robot() -> Arc<User> {
     Arc::new(user("system:serviceaccount:n:r", &["system:serviceaccounts:n", "system:authenticated"]))
 }
 
 /// Somebody lists the Pods of the namespace `n`.
-async fn ask(fairness: &Fairness, user: &Arc<User>, snapshot: &Snapshot) -> Result<Permit, Refused> {
+async fn ask(fairness: &Fairness, user: &Arc<User>, snapshot: &Arc<Snapshot>) -> Result<Permit, Refused> {
     let uri = Uri::from_static("/api/v1/namespaces/n/pods?limit=1");
-    fairness.admit(user, &Arc::new(request("list", "pods", "n")), &uri, 0, snapshot).await
+    fairness.admit(user, &Arc::new(request("list", "pods", "n")), &uri, 0, Arc::clone(snapshot)).await
 }
 
 /// The same, where no seat is free: comes back when the request waits.

@@ -228,11 +228,10 @@ impl Api {
         let (bytes, _room) = self.take_body(&parts, body).await?;
         let snapshot = self.pipeline.store().view().snapshot();
         let stored = record::stored(self, &asked, &route, &query, &snapshot);
-        let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, &snapshot).await.map_err(|refused| {
+        let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await.map_err(|refused| {
             subject.flow = Some((refused.flow_schema, refused.priority_level));
             refused.error
         })?;
-        drop(snapshot);
         subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
