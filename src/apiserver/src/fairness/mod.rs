@@ -42,6 +42,7 @@ use crate::auth::{Attributes, User};
 use crate::http::Counted;
 use config::Config;
 pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
+pub(crate) use drops::MAX_RETRY_SECONDS;
 use drops::{Dropped, Drops};
 pub use dump::Dump;
 use dump::Present;
@@ -291,10 +292,9 @@ impl Fairness {
             self.metrics.rejected.get_or_create(&labels).inc();
             self.metrics.waited_in_vain(&label, arrived.elapsed());
             let why = if reason == TIME_OUT { Dropped::TimedOut } else { Dropped::Rejected };
-            let mut error = StatusError::new(Reason::TooManyRequests, "Too many requests, please try again later.");
-            error.retry_after_seconds = Some(self.state.lock().drop_one(&flow.level_name, why));
+            let seconds = self.state.lock().drop_one(&flow.level_name, why);
             let (flow_schema, priority_level) = (Arc::clone(&flow.schema_uid), Arc::clone(&flow.level_uid));
-            Refused { error, flow_schema, priority_level }
+            Refused { error: too_many(seconds), flow_schema, priority_level }
         };
         let held = match (arrival, waiter) {
             (Arrival::Exempt, _) => None,
@@ -366,6 +366,13 @@ impl Fairness {
         }
         Arc::clone(&state.config)
     }
+}
+
+/// 429 in upstream's words, for who may ask again after so many seconds.
+pub(crate) fn too_many(seconds: u32) -> StatusError {
+    let mut error = StatusError::new(Reason::TooManyRequests, "Too many requests, please try again later.");
+    error.retry_after_seconds = Some(seconds);
+    error
 }
 
 /// A place in a queue.

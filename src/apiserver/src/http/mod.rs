@@ -38,8 +38,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
+use barque_api::StatusError;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::{Reason, StatusError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -304,7 +304,5 @@ pub fn encode_protobuf(object: &serde_json::Value) -> Result<bytes::Bytes, Statu
 
 /// 429 in upstream's words.
 fn busy() -> StatusError {
-    let mut error = StatusError::new(Reason::TooManyRequests, "Too many requests, please try again later.");
-    error.retry_after_seconds = Some(1);
-    error
+    crate::fairness::too_many(1)
 }
