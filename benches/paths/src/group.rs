@@ -131,6 +131,31 @@ impl Drop for Replica {
     }
 }
 
+/// Takes the steps of a measurement of one replica, each in a process of its own:
+/// `barque-paths NAME-step`, which calls [`step`]. They share an amount, and a new
+/// directory below `parent` or the temporary one.
+pub fn in_steps(name: &str, steps: &[&str], amount: &str, parent: Option<&str>) {
+    let parent = parent.map_or_else(std::env::temp_dir, Into::into);
+    let prefix = format!("barque-{name}-");
+    let directory = tempfile::Builder::new().prefix(&prefix).tempdir_in(parent).expect("a directory");
+    issue(directory.path());
+    for step in steps {
+        let program = std::env::current_exe().expect("this program");
+        let mut child = Command::new(program);
+        child.arg(format!("{name}-step")).arg(directory.path()).args([*step, amount]);
+        assert!(child.status().expect("a process").success(), "{step} failed");
+    }
+}
+
+/// One of those steps: `run` is given the directory, the amount and the step's
+/// name. Prints its report.
+pub fn step(options: &[&str], run: impl AsyncFnOnce(&Path, usize, &str) -> Value) {
+    let [directory, step, amount] = *options else { panic!("started by `barque-paths` itself only") };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
+    let work = run(Path::new(directory), amount.parse().expect("a number"), step);
+    println!("{}", runtime.block_on(work));
+}
+
 /// Writes an authority and a certificate for each master.
 pub fn issue(directory: &Path) {
     let key = KeyPair::generate().expect("a key");

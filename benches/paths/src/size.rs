@@ -2,7 +2,6 @@
 //! from disk, and what writers notice of a snapshot.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,26 +29,15 @@ const WATCHED: Duration = Duration::from_secs(3);
 /// reports, a line of JSON each.
 pub fn measure(options: &[&str]) {
     let objects = options.first().copied().unwrap_or("100000");
-    let parent = options.get(1).map_or_else(std::env::temp_dir, Into::into);
-    let directory = tempfile::Builder::new().prefix("barque-size-").tempdir_in(parent).expect("a directory");
-    group::issue(directory.path());
-    for step in ["fill", "open"] {
-        let program = std::env::current_exe().expect("this program");
-        let mut child = Command::new(program);
-        child.arg("size-step").arg(directory.path()).args([step, objects]);
-        assert!(child.status().expect("a process").success(), "{step} failed");
-    }
+    group::in_steps("size", &["fill", "open"], objects, options.get(1).copied());
 }
 
 /// One step, in a process of its own.
 pub fn step(options: &[&str]) {
-    let [directory, step, objects] = options else { panic!("started by `barque-paths size` only") };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    let work = run(Path::new(directory), objects.parse().expect("a number"), *step == "fill");
-    println!("{}", runtime.block_on(work));
+    group::step(options, run);
 }
 
-async fn run(directory: &Path, objects: usize, fill: bool) -> Value {
+async fn run(directory: &Path, objects: usize, step: &str) -> Value {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let member = Member { id: MasterId(1), name: "m1".to_owned(), address, ..Member::default() };
@@ -57,7 +45,7 @@ async fn run(directory: &Path, objects: usize, fill: bool) -> Value {
     let store = Arc::new(group::open(directory, 1, std::slice::from_ref(&member), listener, Bounds::default()).await);
     store.read_barrier(PATIENCE).await.expect("it leads itself");
     let ready = began.elapsed().as_secs_f64();
-    let report = if fill {
+    let report = if step == "fill" {
         let began = Instant::now();
         create(&store, objects).await;
         let seconds = began.elapsed().as_secs_f64();

@@ -9,7 +9,6 @@ use std::collections::{HashSet, VecDeque};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,26 +105,15 @@ fn noise(number: usize) -> u64 {
 pub fn measure(options: &[&str]) {
     let percent = options.first().copied().unwrap_or("100");
     assert!(matches!(percent.parse::<usize>(), Ok(10..=100)), "from 10 to 100 percent");
-    let parent = options.get(1).map_or_else(std::env::temp_dir, Into::into);
-    let directory = tempfile::Builder::new().prefix("barque-week-").tempdir_in(parent).expect("a directory");
-    group::issue(directory.path());
-    for step in ["live", "open"] {
-        let program = std::env::current_exe().expect("this program");
-        let mut child = Command::new(program);
-        child.arg("week-step").arg(directory.path()).args([step, percent]);
-        assert!(child.status().expect("a process").success(), "{step} failed");
-    }
+    group::in_steps("week", &["live", "open"], percent, options.get(1).copied());
 }
 
 /// One step, in a process of its own.
 pub fn step(options: &[&str]) {
-    let [directory, step, percent] = options else { panic!("started by `barque-paths week` only") };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    let work = run(Path::new(directory), percent.parse().expect("a number"), *step == "live");
-    println!("{}", runtime.block_on(work));
+    group::step(options, run);
 }
 
-async fn run(directory: &Path, percent: usize, lives: bool) -> Value {
+async fn run(directory: &Path, percent: usize, step: &str) -> Value {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let members = [Member { id: MasterId(1), name: "m1".to_owned(), address, ..Member::default() }];
@@ -133,7 +121,7 @@ async fn run(directory: &Path, percent: usize, lives: bool) -> Value {
     let began = Instant::now();
     let store = Arc::new(group::open_with(directory, 1, &members, listener, |options| tune(options, percent)).await);
     store.read_barrier(PATIENCE).await.expect("it leads itself");
-    let report = if lives {
+    let report = if step == "live" {
         let writes = live(&store, &directory.join("1"), &kinds).await;
         json!({"writes": writes, "seconds": began.elapsed().as_secs_f64()})
     } else {
