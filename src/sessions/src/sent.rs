@@ -64,13 +64,14 @@ impl Sent {
     /// does already. The first one is complete, and so is one with all common
     /// objects.
     pub fn difference(&mut self, wanted: &Wanted, term: Term) -> Option<Assignment> {
-        let (mut upserts, mut removals) = (Vec::new(), Vec::new());
+        let mut upserts: Vec<&Record> = Vec::new();
+        let mut removals = Vec::new();
         let mut complete = self.version.is_none();
         match &wanted.common {
             Common::All(all) => {
                 complete = true;
                 self.own.clear();
-                upserts.extend(all.iter().map(|record| assigned(record)));
+                upserts.extend(all.iter().map(|record| &**record));
             }
             Common::Changes(events) => {
                 for event in events {
@@ -78,7 +79,7 @@ impl Sent {
                         // Whichever of this name the node has: of several that came
                         // and went meanwhile only the last is told.
                         EventKind::Deleted => removals.push(reference(event.record.key(), "")),
-                        EventKind::Added | EventKind::Modified => upserts.push(assigned(&event.record)),
+                        EventKind::Added | EventKind::Modified => upserts.push(&event.record),
                     }
                 }
             }
@@ -93,10 +94,11 @@ impl Sent {
         let results_in = wanted.at.0.max(applies_to + 1);
         self.version = Some(results_in);
         let kept = leave_out(&std::mem::take(&mut self.brought), &mut upserts);
+        let upserts = upserts.into_iter().map(assigned).collect();
         Some(Assignment { term: term.0, complete, applies_to, results_in, upserts, removals, kept })
     }
 
-    fn compare(&mut self, wanted: &[Arc<Record>], upserts: &mut Vec<AssignedObject>, removals: &mut Vec<ObjectRef>) {
+    fn compare<'a>(&mut self, wanted: &'a [Arc<Record>], upserts: &mut Vec<&'a Record>, removals: &mut Vec<ObjectRef>) {
         self.round += 1;
         let round = self.round;
         let mut still_wanted = 0;
@@ -108,11 +110,11 @@ impl Sent {
                 Some(held) if held.revision == record.revision() && held.uid == record.uid() => held.round = round,
                 Some(held) => {
                     *held = new();
-                    upserts.push(assigned(record));
+                    upserts.push(record);
                 }
                 None => {
                     self.own.insert(record.key().clone(), new());
-                    upserts.push(assigned(record));
+                    upserts.push(record);
                 }
             }
             still_wanted += 1;
@@ -126,15 +128,15 @@ impl Sent {
 }
 
 /// Takes out the objects that have one of these fingerprints; gives theirs.
-fn leave_out(brought: &[u8], upserts: &mut Vec<AssignedObject>) -> Bytes {
+fn leave_out(brought: &[u8], upserts: &mut Vec<&Record>) -> Bytes {
     if brought.is_empty() {
         return Bytes::new();
     }
+    let mut kept: Vec<u8> = Vec::with_capacity(brought.len());
     let brought: HashSet<Fingerprint> = fingerprint::all_in(brought).iter().copied().collect();
-    let mut kept: Vec<u8> = Vec::new();
-    upserts.retain(|object| {
-        let Some(it) = &object.r#ref else { return true };
-        let print = fingerprint::of(&it.resource, &it.namespace, &it.name, &it.uid, object.revision);
+    upserts.retain(|record| {
+        let (resource, object) = (&record.key().resource, &record.key().object);
+        let print = fingerprint::of(resource, &object.namespace, &object.name, record.uid(), record.revision().0);
         let is_there = brought.contains(&print);
         if is_there {
             kept.extend_from_slice(&print);

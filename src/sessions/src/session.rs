@@ -299,7 +299,10 @@ impl Session<'_> {
     async fn assign(&self, mut sent: Sent) -> End {
         loop {
             let wanted = self.active.wanted(&self.name, self.handle, sent.common_at());
-            if let Some(assignment) = sent.difference(&wanted, self.active.term()) {
+            let difference = sent.difference(&wanted, self.active.term());
+            // The next change may be far off, and this may list all Services.
+            drop(wanted);
+            if let Some(assignment) = difference {
                 count(if assignment.complete {
                     &self.inner.metrics.complete_assignments
                 } else {
