@@ -174,7 +174,6 @@ impl Outbox {
             inner.repeated.remove(uid);
             return;
         }
-        let Ok(reported) = PodStatus::decode(&update.status) else { return };
         let mut hasher = DefaultHasher::new();
         (own.encode(), own_shown.encode()).hash(&mut hasher);
         let attempt = hasher.finish();
@@ -182,6 +181,8 @@ impl Outbox {
             return;
         }
         let Some(mut update) = inner.confirmed.remove(uid) else { return };
+        // Anew, for the few that are repaired: a copy would have to be made of all.
+        let Ok(reported) = PodStatus::decode(&update.status) else { return };
         update.status = with_foreign_conditions(reported, shown).encode().into();
         inner.replaced += 1;
         let version = inner.replaced;
