@@ -2,6 +2,7 @@
 //! several reconciliations at once, never two of one key.
 
 use std::collections::{HashMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,6 +109,10 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
     let mut next_resync = started + controller.resync();
     // Which key a task works on, for the case that it panics.
     let mut working: HashMap<tokio::task::Id, (ObjectName, Instant)> = HashMap::new();
+    // Not made anew in each round: most controllers have one for every change of a
+    // Pod, and both take locks that all of them share to be set up and taken down.
+    let mut revoked = pin!(context.token.revoked());
+    let mut alarm = pin!(tokio::time::sleep_until(next_resync));
     loop {
         if context.token.is_revoked() {
             return;
@@ -121,8 +126,11 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
         // A key that is due while nobody is free waits for the next task to end.
         let due = if tasks.len() < controller.concurrency() { queue.next_due() } else { None };
         let wake = due.map_or(next_resync, |due| due.min(next_resync));
+        if alarm.deadline() != wake {
+            alarm.as_mut().reset(wake);
+        }
         tokio::select! {
-            () = context.token.revoked() => return,
+            () = &mut revoked => return,
             there_are = news.come() => {
                 if !there_are {
                     return;
@@ -170,7 +178,7 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
                     }
                 }
             }
-            () = tokio::time::sleep_until(wake) => {
+            () = &mut alarm => {
                 if Instant::now() >= next_resync {
                     next_resync = Instant::now() + controller.resync();
                     seen = enqueue_everything(controller.as_ref(), &context, &mut queue).await;
