@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_store::{Event, EventKind, Key, ObjectName, Record, Revision, Snapshot, View};
+use barque_store::{Event, EventKind, ObjectName, Record, Revision, Snapshot, View};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -102,7 +102,7 @@ impl Index {
         let exact = state.revision == Some(snapshot.revision());
         names
             .iter()
-            .filter_map(|name| snapshot.get(&Key { resource: Arc::clone(&self.resource), object: name.clone() }))
+            .filter_map(|name| snapshot.find(&self.resource, &name.namespace, &name.name))
             .filter(|record| exact || keys_of(self.extract, record).iter().any(|other| &**other == key))
             .cloned()
             .collect()
@@ -152,7 +152,7 @@ impl Index {
 mod tests {
     use super::*;
     use barque_api::Object;
-    use barque_store::{Draft, Limits, Op, Replica, RequestId, Term, Txn};
+    use barque_store::{Draft, Key, Limits, Op, Replica, RequestId, Term, Txn};
     use serde_json::json;
 
     fn by_color(record: &Record) -> Vec<Arc<str>> {

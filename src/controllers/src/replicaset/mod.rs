@@ -356,11 +356,17 @@ impl Pass<'_> {
             conditions.retain(|condition| condition.type_ != "ReplicaFailure");
             conditions
         });
+        let ready_replicas = count(&pods::is_ready);
+        let available_replicas = if min_ready_seconds > 0 {
+            count(&|pod| pods::is_available(pod, min_ready_seconds, self.context.now))
+        } else {
+            ready_replicas
+        };
         ReplicaSetStatus {
             replicas: claimed.active.len() as i32,
             fully_labeled_replicas: count(&|pod| labels::contains_all(template_labels, pod.metadata.labels.as_ref())),
-            ready_replicas: count(&pods::is_ready),
-            available_replicas: count(&|pod| pods::is_available(pod, min_ready_seconds, self.context.now)),
+            ready_replicas,
+            available_replicas,
             terminating_replicas: self.flavour.counts_terminating.then_some(claimed.terminating as i32),
             observed_generation: self.set.value.metadata.generation,
             conditions: conditions.filter(|conditions| !conditions.is_empty()),
