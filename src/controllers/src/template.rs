@@ -33,8 +33,11 @@ pub fn pod(template: &Value, mut metadata: Value, namespace: &str, owner: &Owner
             metadata[field] = value.clone();
         }
     }
-    let spec = template.get("spec")?;
-    Object::from_value(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})).ok()
+    // Not in the literal, which would serialize copies of them.
+    let mut pod = json!({"apiVersion": "v1", "kind": "Pod"});
+    pod["metadata"] = metadata;
+    pod["spec"] = template.get("spec")?.clone();
+    Object::from_value(pod).ok()
 }
 
 /// The template of a workload, as it is stored.

@@ -93,7 +93,7 @@ async fn attempt(
         };
         // An agent that has started anew tells of every Pod that nothing has changed: none is decoded.
         let stored = stored_status(record);
-        let merged = status::merge(&stored, &reported);
+        let merged = status::merge(&stored, reported);
         if merged == stored {
             count(&metrics.statuses_unchanged);
             finished(&update, record, gone_for_good);

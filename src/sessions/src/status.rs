@@ -20,8 +20,8 @@ const MASTER_FIELDS: [&str; 5] = [
 
 /// The status to store; equal to `stored` if nothing changes.
 #[must_use]
-pub fn merge(stored: &Map<String, Value>, reported: &Map<String, Value>) -> Map<String, Value> {
-    let mut merged = reported.clone();
+pub fn merge(stored: &Map<String, Value>, reported: Map<String, Value>) -> Map<String, Value> {
+    let mut merged = reported;
     for field in MASTER_FIELDS {
         match stored.get(field) {
             Some(value) => merged.insert(field.to_owned(), value.clone()),
@@ -32,8 +32,7 @@ pub fn merge(stored: &Map<String, Value>, reported: &Map<String, Value>) -> Map<
     if let Some(start) = stored.get("startTime").filter(|v| !v.is_null()) {
         merged.insert("startTime".to_owned(), start.clone());
     }
-    let phase = |status: &Map<String, Value>| status.get("phase").and_then(Value::as_str).map(ToOwned::to_owned);
-    if matches!(phase(stored).as_deref(), Some("Succeeded" | "Failed")) && phase(stored) != phase(reported) {
+    if matches!(phase(stored), Some("Succeeded" | "Failed")) && phase(stored) != phase(&merged) {
         // A Pod that has ended does not come back.
         for field in ["phase", "reason", "message"] {
             match stored.get(field) {
@@ -42,16 +41,14 @@ pub fn merge(stored: &Map<String, Value>, reported: &Map<String, Value>) -> Map<
             };
         }
     }
-    let mut conditions = conditions(stored.get("conditions"), reported.get("conditions"));
+    let mut conditions = conditions(stored.get("conditions"), merged.remove("conditions"));
     // What a node acts on has been scheduled.
-    if let Some(generation) = reported.get("observedGeneration").filter(|value| !value.is_null()) {
+    if let Some(generation) = merged.get("observedGeneration").filter(|value| !value.is_null()) {
         for scheduled in conditions.iter_mut().filter(|condition| condition["type"] == FOREIGN_CONDITION) {
             scheduled["observedGeneration"] = generation.clone();
         }
     }
-    if conditions.is_empty() && !stored.contains_key("conditions") {
-        merged.remove("conditions");
-    } else {
+    if !conditions.is_empty() || stored.contains_key("conditions") {
         merged.insert("conditions".to_owned(), Value::Array(conditions));
     }
     for list in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
@@ -65,6 +62,10 @@ pub fn merge(stored: &Map<String, Value>, reported: &Map<String, Value>) -> Map<
     merged
 }
 
+fn phase(status: &Map<String, Value>) -> Option<&str> {
+    status.get("phase").and_then(Value::as_str)
+}
+
 fn list(value: Option<&Value>) -> &[Value] {
     value.and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
@@ -73,11 +74,15 @@ fn kind(condition: &Value) -> &str {
     condition.get("type").and_then(Value::as_str).unwrap_or_default()
 }
 
-fn conditions(stored: Option<&Value>, reported: Option<&Value>) -> Vec<Value> {
+fn conditions(stored: Option<&Value>, reported: Option<Value>) -> Vec<Value> {
     let stored = list(stored);
+    let reported = match reported {
+        Some(Value::Array(all)) => all,
+        _ => Vec::new(),
+    };
     let mut merged: Vec<Value> = Vec::new();
-    for condition in list(reported).iter().filter(|condition| condition.is_object()) {
-        let kind_of_this = kind(condition);
+    for mut condition in reported.into_iter().filter(Value::is_object) {
+        let kind_of_this = kind(&condition);
         let before = stored.iter().find(|c| kind(c) == kind_of_this);
         if kind_of_this == FOREIGN_CONDITION
             && let Some(before) = before
@@ -85,7 +90,6 @@ fn conditions(stored: Option<&Value>, reported: Option<&Value>) -> Vec<Value> {
             merged.push(before.clone());
             continue;
         }
-        let mut condition = condition.clone();
         // The time of the last transition is that of the first report of it.
         if let Some(before) = before.filter(|b| b.get("status") == condition.get("status"))
             && let Some(since) = before.get("lastTransitionTime").filter(|v| !v.is_null())
@@ -97,13 +101,10 @@ fn conditions(stored: Option<&Value>, reported: Option<&Value>) -> Vec<Value> {
         }
         merged.push(condition);
     }
-    let present: HashSet<String> = merged.iter().map(|condition| kind(condition).to_owned()).collect();
-    for condition in stored {
-        let kind = kind(condition);
-        if !present.contains(kind) && !AGENT_CONDITIONS.contains(&kind) {
-            merged.push(condition.clone());
-        }
-    }
+    let present: HashSet<&str> = merged.iter().map(kind).collect();
+    let stays = |condition: &&Value| !present.contains(kind(condition)) && !AGENT_CONDITIONS.contains(&kind(condition));
+    let mut others: Vec<Value> = stored.iter().filter(stays).cloned().collect();
+    merged.append(&mut others);
     // Equal sets are equal lists, so that order alone writes nothing.
     let position = |c: &Value| stored.iter().position(|s| kind(s) == kind(c)).unwrap_or(usize::MAX);
     merged.sort_by_key(position);
@@ -132,7 +133,7 @@ mod tests {
                 {"type": "PodScheduled", "status": "False", "lastTransitionTime": "t9"},
             ],
         }));
-        let once = merge(&stored, &report);
+        let once = merge(&stored, report.clone());
         assert_eq!(
             Value::Object(once.clone()),
             json!({
@@ -143,13 +144,13 @@ mod tests {
                 ],
             })
         );
-        assert_eq!(merge(&once, &report), once);
+        assert_eq!(merge(&once, report), once);
     }
 
     #[test]
     fn every_condition_of_a_running_pod_is_of_the_generation_that_runs() {
         let stored = map(json!({"conditions": [{"type": "PodScheduled", "status": "True", "observedGeneration": 1}]}));
-        let merged = merge(&stored, &map(json!({"phase": "Running", "observedGeneration": 2})));
+        let merged = merge(&stored, map(json!({"phase": "Running", "observedGeneration": 2})));
         let scheduled = json!({"type": "PodScheduled", "status": "True", "observedGeneration": 2});
         assert_eq!(merged["conditions"], json!([scheduled]));
     }
@@ -165,7 +166,7 @@ mod tests {
             {"type": "Ready", "status": "False", "lastTransitionTime": "t5"},
         ]}));
         assert_eq!(
-            Value::Object(merge(&stored, &report)),
+            Value::Object(merge(&stored, report)),
             json!({"phase": "Running", "conditions": [
                 {"type": "DisruptionTarget", "status": "True"},
                 {"type": "Ready", "status": "False", "lastTransitionTime": "t5"},
@@ -176,7 +177,7 @@ mod tests {
     #[test]
     fn an_ended_pod_does_not_come_back() {
         let stored = map(json!({"phase": "Failed", "reason": "NodeLost"}));
-        let merged = merge(&stored, &map(json!({"phase": "Running", "message": "hello"})));
+        let merged = merge(&stored, map(json!({"phase": "Running", "message": "hello"})));
         assert_eq!(Value::Object(merged), json!({"phase": "Failed", "reason": "NodeLost"}));
     }
 }

@@ -58,7 +58,7 @@ pub fn agent_message(bytes: &[u8]) {
         Some(agent_message::Body::Statuses(batch)) => {
             for pod in batch.pods {
                 let said = map(&pod.status);
-                let _ = status::merge(&status::merge(&Map::new(), &said), &said);
+                let _ = status::merge(&status::merge(&Map::new(), said.clone()), said);
             }
         }
         None => {}
