@@ -583,6 +583,10 @@ impl PodRuntime for SimulatedRuntime {
 
     /// There is no data; that it is gone is told all the same.
     fn empty_volumes(self: Arc<Self>, node: &str, volumes: Vec<Arc<PersistentVolume>>) {
+        // This comes with every assignment, and the lock is that of all nodes.
+        if volumes.is_empty() {
+            return;
+        }
         let inner = self.inner.lock();
         let Some(node) = inner.nodes.get(node) else { return };
         for volume in volumes {
