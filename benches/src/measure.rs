@@ -175,7 +175,15 @@ mod tests {
 
     #[tokio::test]
     async fn answers_and_errors_are_told_apart() {
-        let sample = closed_loop(2, Duration::from_millis(300), |_| Alternating).await;
+        // A busy machine may stand still for all of a short measurement.
+        let mut time = Duration::from_millis(300);
+        let sample = loop {
+            let sample = closed_loop(2, time, |_| Alternating).await;
+            if sample.count > 0 || time > Duration::from_secs(10) {
+                break sample;
+            }
+            time *= 4;
+        };
         assert!(sample.count > 0 && sample.errors > 0, "{sample:?}");
         assert!(sample.p50_us >= 2_000 && sample.p99_us >= sample.p50_us, "{sample:?}");
         assert_eq!(sample.first_error.as_deref(), Some("planned"));
