@@ -82,6 +82,9 @@ async fn log_and_state_do_not_grow_with_the_number_of_writes() {
 async fn a_log_of_large_entries_is_purged_however_few_they_are() {
     const FITTING: u64 = 32;
     let mut group = Group::start_with(3, |options| {
+        // A leader that has put off a purge for a peer, and then loses its office, makes
+        // up for it only when the log grows again.
+        patient(options);
         options.bounds.snapshot_entries = 1_000_000;
         options.bounds.log_bytes = (FITTING * VALUE_BYTES) as usize;
     })
