@@ -361,7 +361,13 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.shared.read(start, end, self.shared.append_bytes)
+        let mut entries = self.shared.read(start, end, self.shared.append_bytes)?;
+        // They are sent as those that follow the entry before `start`. Of a range whose
+        // beginning was purged meanwhile Raft gets none, and sends a heartbeat.
+        if entries.first().is_some_and(|first| first.index() != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 }
 
@@ -495,6 +501,20 @@ mod tests {
         drop(store);
         let vote = open(false).get_log_reader().await.read_vote().await.expect("is known");
         assert_eq!(vote, Some(Vote::new(7, 1)));
+    }
+
+    /// Keeps out a hole in the log of a follower.
+    #[tokio::test]
+    async fn entries_for_a_peer_begin_where_they_are_asked_for_or_there_are_none() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = Arc::new(DiskGuard::new(dir.path(), 0, system_probe()));
+        let mut store = LogStore::open(dir.path(), &Bounds::default(), Vault::default(), disk, true).expect("it opens");
+        let id = |index| LogId::new_term_index(1, index);
+        store.append((0..10).map(id).map(Entry::new_blank), IOFlushed::noop()).await.expect("is queued");
+        store.purge(id(4)).await.expect("is queued");
+        let mut reader = store.get_log_reader().await;
+        assert_eq!(reader.limited_get_log_entries(5, 10).await.expect("is read").len(), 5);
+        assert!(reader.limited_get_log_entries(4, 10).await.expect("is read").is_empty());
     }
 
     /// Keeps out masters that cannot vote because entries before the vote wait

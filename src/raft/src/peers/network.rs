@@ -25,6 +25,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::error::chain;
@@ -150,7 +151,11 @@ impl PeerNetwork {
                 return Ok(futures::stream::iter(answer.map(|matching| Ok(Ok(Some(matching))))).boxed());
             }
         }
-        let input = futures::stream::iter(first).chain(input);
+        // HTTP/2 would go on sending when nobody reads the answers any more: requests
+        // that Raft means for the next stream, and does not keep the log for.
+        let ended = CancellationToken::new();
+        let input = futures::stream::iter(first).chain(input).take_until(ended.clone().cancelled_owned());
+        let open = ended.drop_guard();
         let mut client = self.client(CONNECT_PATIENCE).await?;
         let sent = Arc::new(AtomicU64::new(0));
         let last_sent = Arc::<Mutex<Option<LogId>>>::default();
@@ -203,11 +208,16 @@ impl PeerNetwork {
             }
         });
         let retention = Arc::clone(&self.retention);
-        // As long as the stream lasts, Raft purges nothing that the peer lacks.
-        let stream = stream.flat_map(move |answer| {
-            let is_given_up = matches!(&answer, Ok(Ok(stored)) if !retention.waits_for(*stored));
-            let end = is_given_up.then(|| Err(unreachable("it is too far behind for a log that must be shortened")));
-            futures::stream::iter(std::iter::once(answer).chain(end))
+        let stream = stream.enumerate().map(move |(before, answer)| {
+            let _open = &open;
+            match answer {
+                // As long as the stream lasts, Raft purges nothing that the peer lacks. The
+                // first answer always counts: the peer gets on, whatever becomes of the log.
+                Ok(Ok(stored)) if before > 0 && !retention.waits_for(stored) => {
+                    Err(unreachable("it is too far behind for a log that must be shortened"))
+                }
+                answer => answer,
+            }
         });
         Ok(stream.boxed())
     }
@@ -297,12 +307,13 @@ impl PeerNetwork {
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         // Nothing is held back by attempts to reach a peer that is gone.
-        let _transfer = self.link.client().map(|_| self.retention.transfer());
+        let early = self.link.client().map(|_| self.retention.transfer());
         let mut client = self
             .link
             .extra_client()
             .await
             .map_err(|error| StreamingError::Unreachable(Unreachable::from_string(chain(&error))))?;
+        let _transfer = early.unwrap_or_else(|| self.retention.transfer());
         let (pieces, stream) = mpsc::channel(SNAPSHOT_PIECES_AHEAD);
         let header = codec::encode(&(vote, snapshot.meta.clone()));
         let dir = snapshot.snapshot;
@@ -327,7 +338,10 @@ impl PeerNetwork {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
+
     use futures::FutureExt;
+    use hyper::body::Body as _;
     use tokio::time::Instant;
     use tonic::body::Body;
 
@@ -356,16 +370,55 @@ mod tests {
         }
     }
 
+    /// A peer that answers nothing, and leaves it to the test to read what is sent.
+    #[derive(Clone)]
+    struct Listening(mpsc::UnboundedSender<Body>);
+
+    impl Wires for Listening {
+        fn connect(&self, _to: MasterId, _address: &str) -> BoxFuture<'static, io::Result<Connected>> {
+            let connected: Connected = (Arc::new(self.clone()), futures::future::pending().boxed());
+            futures::future::ready(Ok(connected)).boxed()
+        }
+    }
+
+    impl Wire for Listening {
+        fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Result<http::Response<Body>, WireError>> {
+            let _ = self.0.send(request.into_body());
+            futures::future::ready(Ok(http::Response::new(Body::empty()))).boxed()
+        }
+
+        fn is_closed(&self) -> bool {
+            false
+        }
+    }
+
+    async fn peer_behind(wires: impl Wires + 'static) -> PeerNetwork {
+        let (events, _unheard) = mpsc::unbounded_channel();
+        let wiring = Wiring::Other(Arc::new(wires));
+        let link = Link::start(MasterId(2), "elsewhere:1".to_owned(), wiring, Timings::default(), events);
+        assert!(link.ready_client(Duration::from_secs(10)).await.is_some());
+        PeerNetwork { link, ends: Arc::default(), retention: Arc::default(), streaming: true, witness: false }
+    }
+
+    /// Keeps out entries that go on being sent after Raft has given a stream up.
+    #[tokio::test]
+    async fn requests_end_when_nobody_reads_the_answers() {
+        let (bodies, mut sent) = mpsc::unbounded_channel();
+        let mut peer = peer_behind(Listening(bodies)).await;
+        let entries = futures::stream::pending::<AppendEntriesRequest<C>>();
+        let answers = peer.stream_append(entries, RPCOption::new(Duration::from_secs(1))).await.expect("it is open");
+        let mut body = sent.recv().await.expect("it was called");
+        let mut next = futures::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context));
+        assert!((&mut next).now_or_never().is_none(), "more may come");
+        drop(answers);
+        assert!(matches!(next.now_or_never(), Some(None)));
+    }
+
     /// Keeps out: a peer that wants no entries being asked for ever without a pause.
     #[tokio::test]
     async fn who_refuses_entries_is_left_alone_for_a_moment() {
         const TIMES: u32 = 4;
-        let (events, _unheard) = mpsc::unbounded_channel();
-        let wiring = Wiring::Other(Arc::new(Refusing));
-        let link = Link::start(MasterId(2), "elsewhere:1".to_owned(), wiring, Timings::default(), events);
-        assert!(link.ready_client(Duration::from_secs(10)).await.is_some());
-        let mut peer =
-            PeerNetwork { link, ends: Arc::default(), retention: Arc::default(), streaming: true, witness: false };
+        let mut peer = peer_behind(Refusing).await;
         let begun = Instant::now();
         for _ in 0..TIMES {
             let entries = futures::stream::pending::<AppendEntriesRequest<C>>();

@@ -93,11 +93,21 @@ fn speaks_for(core: &Arc<Core>, sender: MasterId, vote: &Vote) -> Result<(), Sta
 /// Refuses what a leader sends if this master must not follow it.
 fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>) -> Result<(), Status> {
     speaks_for(core, sender, &rpc.vote)?;
+    if has_hole(rpc) {
+        return Err(Status::invalid_argument(format!("the entries of master {sender} do not follow each other")));
+    }
     core.compare_committed(&rpc.vote, rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(RaftEntry::log_id)));
     core.takes_part()?;
     core.is_complete();
     core.heard.now();
     Ok(())
+}
+
+/// Whether entries are missing after the one that a request goes on from. Raft would
+/// append and apply the rest all the same.
+fn has_hole(rpc: &AppendEntriesRequest<C>) -> bool {
+    let mut before = rpc.prev_log_id.map(|id| id.index);
+    rpc.entries.iter().any(|entry| before.replace(entry.index()) != entry.index().checked_sub(1))
 }
 
 /// Whether some bytes are the content of a request that peers send.
@@ -382,6 +392,24 @@ impl Peers for PeerService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::{Entry, LogId};
+
+    #[test]
+    fn entries_must_follow_the_one_before_them_and_each_other() {
+        let check = |before: Option<u64>, indexes: &[u64], expected: bool| {
+            let id = |index| LogId::new_term_index(1, index);
+            let entries = indexes.iter().map(|index| Entry::new_blank(id(*index))).collect();
+            let (vote, prev_log_id) = (Vote::new_committed(1, 1), before.map(id));
+            let rpc = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit: None };
+            assert_eq!(has_hole(&rpc), expected, "{indexes:?} after {before:?}");
+        };
+        check(None, &[0, 1], false);
+        check(Some(4), &[], false);
+        check(Some(4), &[5, 6], false);
+        check(None, &[1], true);
+        check(Some(4), &[7, 8], true);
+        check(Some(4), &[5, 7], true);
+    }
 
     /// Keeps the fuzz target of these messages from trying something else.
     #[test]
