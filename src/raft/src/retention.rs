@@ -15,8 +15,10 @@ use crate::types::LogId;
 pub(crate) struct Retention {
     /// Snapshots on their way to peers.
     transfers: AtomicUsize,
-    /// The next snapshot is made in spite of them.
-    insisted: AtomicBool,
+    /// The log has to get shorter in spite of them.
+    is_pressed: AtomicBool,
+    /// A snapshot was put off. Raft asks again only when the next one is due.
+    is_owed: AtomicBool,
     /// Peers that have fewer entries are not waited for.
     least_entries: AtomicU64,
 }
@@ -37,14 +39,25 @@ impl Retention {
         Transfer(self)
     }
 
-    /// Lets the next snapshot be made, whoever needs the entries before it.
-    pub fn insist(&self) {
-        self.insisted.store(true, Ordering::Relaxed);
+    /// Says whether the log has to get shorter, whoever needs it.
+    pub fn press(&self, is_pressed: bool) {
+        self.is_pressed.store(is_pressed, Ordering::Relaxed);
+    }
+
+    fn holds_back(&self) -> bool {
+        self.transfers.load(Ordering::Relaxed) > 0 && !self.is_pressed.load(Ordering::Relaxed)
     }
 
     /// Whether a snapshot that is due is made now.
     pub fn grants_snapshot(&self) -> bool {
-        self.insisted.swap(false, Ordering::Relaxed) || self.transfers.load(Ordering::Relaxed) == 0
+        let holds_back = self.holds_back();
+        self.is_owed.store(holds_back, Ordering::Relaxed);
+        !holds_back
+    }
+
+    /// Whether a snapshot that was put off would be granted now.
+    pub fn owes_snapshot(&self) -> bool {
+        self.is_owed.load(Ordering::Relaxed) && !self.holds_back()
     }
 
     /// Stops waiting for peers that lack an entry; with `None` all are waited for.
@@ -63,15 +76,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshots_wait_for_the_last_transfer_unless_somebody_insists() {
+    fn snapshots_wait_for_the_last_transfer_unless_the_log_presses() {
         let retention = Retention::default();
         let (one, other) = (retention.transfer(), retention.transfer());
         drop(one);
+        assert!(!retention.grants_snapshot() && !retention.owes_snapshot());
+        retention.press(true);
+        assert!(retention.owes_snapshot() && retention.grants_snapshot());
+        assert!(!retention.owes_snapshot(), "it has been made");
+        retention.press(false);
         assert!(!retention.grants_snapshot());
-        retention.insist();
-        assert!(retention.grants_snapshot());
-        assert!(!retention.grants_snapshot(), "only that one");
         drop(other);
-        assert!(retention.grants_snapshot());
+        assert!(retention.owes_snapshot() && retention.grants_snapshot());
     }
 }

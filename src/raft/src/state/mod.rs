@@ -525,10 +525,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let StateShared { disk, retention, .. } = &*self.shared;
-        let is_wanted = retention.grants_snapshot() || disk.is_low();
         // A snapshot makes room by and by, but needs some first.
-        if !force && (!is_wanted || disk.is_exhausted()) {
+        if !force && (self.shared.disk.is_exhausted() || !self.shared.retention.grants_snapshot()) {
             return None;
         }
         Some(self.get_snapshot_builder().await)

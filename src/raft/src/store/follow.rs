@@ -121,19 +121,21 @@ pub(crate) async fn follow_links(core: Arc<Core>, mut events: mpsc::UnboundedRec
     }
 }
 
-/// Has a log that is too large purged, after a snapshot if it needs one.
+/// Has a log that is too large purged, after a snapshot if it needs one, and makes
+/// up for snapshots that were put off.
 async fn shorten_log(core: &Core) {
     if core.own.witness {
         return;
     }
-    core.state.retention().give_up_without(core.state.snapshot().filter(|_| core.log.is_overgrown()));
-    let Some(last) = core.log.excess() else { return };
-    let covers = |id: Option<LogId>| id.is_some_and(|id| id.index >= last);
-    if covers(core.state.snapshot()) {
-        // A Raft that has stopped writes no more.
+    let (retention, excess) = (core.state.retention(), core.log.excess());
+    retention.press(excess.is_some() || core.disk.is_low());
+    retention.give_up_without(core.state.snapshot().filter(|_| core.log.is_overgrown()));
+    let covered_by = |id: Option<LogId>| excess.filter(|last| id.is_some_and(|id| id.index >= *last));
+    // A Raft that has stopped writes no more.
+    if let Some(last) = covered_by(core.state.snapshot()) {
         let _ = core.raft.trigger().purge_log(last).await;
-    } else if covers(core.state.summary().applied) {
-        core.make_snapshot().await;
+    } else if retention.owes_snapshot() || covered_by(core.state.summary().applied).is_some() {
+        let _ = core.raft.trigger().snapshot().await;
     }
 }
 

@@ -199,13 +199,6 @@ impl Core {
         }
     }
 
-    /// Has a snapshot made, though peers may need the entries before it.
-    pub async fn make_snapshot(&self) {
-        self.state.retention().insist();
-        // A stopped Raft makes no snapshots, which is all there is to say.
-        let _ = self.raft.trigger().snapshot().await;
-    }
-
     /// The connected voters that could lead, those first whose logs are closest
     /// to ours.
     pub fn heirs(&self) -> Vec<MasterId> {
@@ -487,10 +480,11 @@ impl RaftStore {
         told
     }
 
-    /// Makes a snapshot now; it is there when [`Status::snapshot_index`] says
-    /// so.
+    /// Makes a snapshot now, or when the last one has been sent to a peer; it is
+    /// there when [`Status::snapshot_index`] says so.
     pub async fn trigger_snapshot(&self) {
-        self.core.make_snapshot().await;
+        // A stopped Raft makes no snapshots, which is all there is to say.
+        let _ = self.core.raft.trigger().snapshot().await;
     }
 
     /// A picture of this master and the group.

@@ -210,10 +210,13 @@ async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
                 let value: String = (0..12_000).map(|_| rand::random_range('a'..='z')).collect();
                 loop {
                     match writer.propose(put(&format!("n{n}"), &value), PATIENCE).await {
-                        Ok(outcome) => break revision_of(outcome),
+                        Ok(outcome) => {
+                            revision_of(outcome);
+                            break;
+                        }
                         // Until the next look at the disk finds room.
                         Err(StoreError::DiskFull(_)) => {
-                            eventually("there is room", || (!writer.status().disk_full).then_some(())).await
+                            eventually("there is room", || (!writer.status().disk_full).then_some(())).await;
                         }
                         Err(error) => panic!("{error}"),
                     }

@@ -137,7 +137,7 @@ async fn a_master_catches_up_though_its_snapshot_takes_longer_than_entries_are_k
     group.run(far).await;
     write_until(&group, leader, small, "entries follow a snapshot", || {
         let status = group.store(far).status();
-        status.purged_index > end && status.last_log_index > status.snapshot_index.max(status.purged_index)
+        status.applied_index > status.snapshot_index && status.snapshot_index > end
     })
     .await;
 }
@@ -146,7 +146,7 @@ async fn a_master_catches_up_though_its_snapshot_takes_longer_than_entries_are_k
 /// to be purged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_is_always_behind_does_not_keep_the_log_from_being_purged() {
-    let group = Group::start_with(3, |options| {
+    let mut group = Group::start_with(3, |options| {
         patient(options);
         options.bounds.snapshot_entries = 8;
         options.bounds.keep_entries = 1;
@@ -154,8 +154,14 @@ async fn a_master_that_is_always_behind_does_not_keep_the_log_from_being_purged(
     })
     .await;
     let leader = group.leader().await;
-    group.slow_down_questions(leader, group.other(leader), Duration::from_millis(150)).await;
+    let far = group.other(leader);
+    group.slow_down_questions(leader, far, Duration::from_millis(150)).await;
     let end = group.store(leader).status().last_log_index.unwrap();
     let is_purged = || group.store(leader).status().purged_index > Some(end + 200);
     write_until(&group, leader, replacement, "the log is purged", is_purged).await;
+    group.agree().await;
+    // Its log is checked when it is opened.
+    group.kill(far).await;
+    group.run(far).await;
+    group.agree().await;
 }
