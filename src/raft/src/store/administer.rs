@@ -246,7 +246,15 @@ impl Core {
             return Ok(envelope(&self.begin(known)));
         }
         let wait = Duration::from_millis(wait_ms).min(MAX_WAIT);
-        Ok(envelope(&self.carry_out(order, Instant::now() + wait).await))
+        let result = self.carry_out(order, Instant::now() + wait).await;
+        // What a master that ends holds against an order says nothing of the order, nor
+        // of who asks: the next leader is to judge it.
+        let ends = self.check_alive().is_err() || matches!(result, Err(MembershipError::Stopped(_)));
+        Ok(envelope(&result.map_err(|error| match error {
+            MembershipError::NotLeader { .. } => error,
+            _ if ends => MembershipError::OutcomeUnknown,
+            _ => error,
+        })))
     }
 
     async fn carry_out(self: &Arc<Self>, order: Order, deadline: Instant) -> Result<(), MembershipError> {
@@ -389,6 +397,11 @@ impl Core {
         let now = Instant::now();
         let until = now + deadline.saturating_duration_since(now) / 2;
         loop {
+            // Only a leader knows how far the others are.
+            let leader = self.leadership.borrow().leader;
+            if leader != Some(self.id) {
+                return Err(MembershipError::NotLeader { leader });
+            }
             match obstacle(&self.status())? {
                 None => return Ok(()),
                 Some(text) if Instant::now() >= until => return refused(text),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use barque_raft::Role;
-use barque_store::Store;
+use barque_store::{MasterId, Store};
 
 use tokio::time::Instant;
 
@@ -89,10 +89,10 @@ async fn writes_under_way_while_leaders_die_are_neither_lost_nor_doubled() {
     }
 }
 
-/// Keeps out a healthy master that tells its callers that it is shutting down,
-/// because the leader told it so of itself.
+/// Keeps out a healthy master that tells its callers that it is shutting down, or has
+/// no peers, because the leader told it so of itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_an_ending_leader_refuses_goes_to_its_successor() {
+async fn what_an_ending_leader_refuses_goes_to_its_successor() {
     let mut group = Group::start(3).await;
     let leader = group.leader().await;
     let survivor = group.other(leader);
@@ -102,8 +102,10 @@ async fn a_write_that_an_ending_leader_refuses_goes_to_its_successor() {
         eventually("there is an election", || (group.store(survivor).status().term > term).then_some(())).await;
         drop(remains);
     };
-    let (outcome, ()) = tokio::join!(group.write(survivor, put("a", "x")), ending);
-    revision_of(outcome.unwrap());
+    let ordering = group.store(survivor).remove(MasterId(leader), false, PATIENCE);
+    let (written, removed, ()) = tokio::join!(group.write(survivor, put("a", "x")), ordering, ending);
+    revision_of(written.unwrap());
+    removed.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
