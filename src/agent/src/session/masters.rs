@@ -131,6 +131,8 @@ impl Masters {
         let mut inner = self.inner.lock();
         if inner.leader.as_deref() == Some(address) {
             inner.leader = None;
+            // It is asked last: if it has fallen silent, that takes seconds.
+            inner.turn = inner.known.iter().position(|known| known == address).unwrap_or(inner.turn);
         }
     }
 
@@ -242,6 +244,17 @@ mod tests {
         let mut all: Vec<_> = (0..3).map(|_| masters.pick()).collect();
         all.sort();
         assert_eq!(all, ["a:1", "b:1", "c:1"]);
+    }
+
+    #[test]
+    fn a_former_leader_is_asked_last() {
+        let all = ["a:1", "b:1", "c:1"].map(String::from);
+        for former in &all {
+            let masters = Masters::new(Tls::default(), all.to_vec(), 10);
+            masters.learn(Some(former), &all);
+            masters.doubt(former);
+            assert_eq!((0..3).map(|_| masters.pick()).position(|picked| picked == *former), Some(2));
+        }
     }
 
     /// Keeps out an agent that finds nobody after its restart, because all

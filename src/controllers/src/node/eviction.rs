@@ -104,7 +104,7 @@ impl TaintEvictionController {
         if !node_taints(&node.value).iter().any(gives_up) {
             return false;
         }
-        let ears = Ears::new(&self.options, self.liveness.as_ref(), context.now);
+        let ears = Ears::new(&self.options, self.liveness.as_ref(), context);
         if !ears.may_evict() {
             return true;
         }

@@ -95,7 +95,7 @@ impl NodeLifecycleController {
     }
 
     fn look_at_all(&self, context: &ReconcileContext) -> Reconcile {
-        let ears = Ears::new(&self.options, self.liveness.as_ref(), context.now);
+        let ears = Ears::new(&self.options, self.liveness.as_ref(), context);
         let nodes = self.doubtful(context, &ears);
         let mut reconcile = Reconcile { requeue_after: Some(self.options.monitor_period), ..Reconcile::default() };
         let (mut changes, mut marks) = (Vec::new(), Vec::new());

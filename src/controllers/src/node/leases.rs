@@ -90,7 +90,7 @@ impl Controller for NodeLeaseController {
         let (snapshot, now) = (&context.snapshot, context.now);
         let nodes = all_nodes(snapshot);
         let pace = Pace::of(nodes.len());
-        let ears = Ears::new(&self.options, self.liveness.as_ref(), now);
+        let ears = Ears::new(&self.options, self.liveness.as_ref(), context);
         let mut renewed = self.renewed.lock();
         renewed.retain(|node, _| snapshot.find(NODES, "", node).is_some());
         let mut due: Vec<_> = nodes

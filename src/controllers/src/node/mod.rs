@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_runtime::{Liveness, Snapshot};
+use barque_runtime::{Liveness, ReconcileContext, Snapshot};
 
 use crate::clock;
 use crate::indexes::{Typed, decode};
@@ -44,6 +44,9 @@ pub struct NodeLifecycleOptions {
     /// node that was silent before the change is not granted its whole grace
     /// again. At most `monitor_grace`.
     pub takeover_grace: Duration,
+    /// That time is a second longer for each so many nodes: they beat that much
+    /// more slowly, and come to a new leader one after the other.
+    pub takeover_nodes_per_second: usize,
     /// Nodes per second and zone that are given up in normal times.
     pub eviction_rate: f64,
     /// The same in a large zone of which most nodes look dead; smaller zones
@@ -62,6 +65,7 @@ impl Default for NodeLifecycleOptions {
             monitor_period: Duration::from_secs(1),
             monitor_grace: Duration::from_secs(10),
             takeover_grace: Duration::from_secs(5),
+            takeover_nodes_per_second: 2_000,
             eviction_rate: 0.1,
             secondary_eviction_rate: 0.01,
             large_zone_nodes: 50,
@@ -86,12 +90,16 @@ struct Ears<'a> {
     options: &'a NodeLifecycleOptions,
     liveness: &'a dyn Liveness,
     leading_for: Duration,
+    /// That of the options, for so many nodes as there are.
+    takeover_grace: Duration,
     now: Timestamp,
 }
 
 impl<'a> Ears<'a> {
-    fn new(options: &'a NodeLifecycleOptions, liveness: &'a dyn Liveness, now: Timestamp) -> Self {
-        Self { options, liveness, leading_for: liveness.leading_for(), now }
+    fn new(options: &'a NodeLifecycleOptions, liveness: &'a dyn Liveness, context: &ReconcileContext) -> Self {
+        let seconds = context.snapshot.count(NODES) / options.takeover_nodes_per_second.max(1);
+        let takeover_grace = (options.takeover_grace + Duration::from_secs(seconds as u64)).min(options.monitor_grace);
+        Self { options, liveness, leading_for: liveness.leading_for(), takeover_grace, now: context.now }
     }
 
     fn hear(&self, node: &Node) -> Hearing {
@@ -99,7 +107,7 @@ impl<'a> Ears<'a> {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         match self.liveness.last_seen(name) {
             Some(age) if age <= grace => Hearing::Alive,
-            Some(_) if self.leading_for >= self.options.takeover_grace.min(grace) => Hearing::Silent,
+            Some(_) if self.leading_for >= self.takeover_grace => Hearing::Silent,
             Some(_) => Hearing::Unclear,
             None => {
                 // Never heard of by anybody: it has had the time since it was

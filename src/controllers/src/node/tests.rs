@@ -8,12 +8,15 @@ use barque_api::Object;
 use serde_json::{Value, json};
 
 fn cluster() -> Cluster {
-    Cluster::with_liveness(|indexes, liveness| {
-        let options = NodeLifecycleOptions::default();
+    cluster_with(NodeLifecycleOptions::default())
+}
+
+fn cluster_with(options: NodeLifecycleOptions) -> Cluster {
+    Cluster::with_liveness(move |indexes, liveness| {
         let ears: Arc<dyn Liveness> = Arc::clone(liveness) as _;
         vec![
             Arc::new(NodeLifecycleController::new(options.clone(), Arc::clone(&ears), Arc::clone(indexes))) as _,
-            Arc::new(TaintEvictionController::new(options, ears, Arc::clone(indexes))) as _,
+            Arc::new(TaintEvictionController::new(options.clone(), ears, Arc::clone(indexes))) as _,
         ]
     })
 }
@@ -268,6 +271,25 @@ fn everything_silent_takes_all_evictions_back() {
     pass(&mut cluster, 600, &[]);
     assert_eq!((given_up(&cluster), evicted(&cluster)), (0, 0));
     assert_eq!(taints_of(&cluster, "n2"), ["unreachable:NoSchedule"]);
+}
+
+/// Keeps out healthy nodes that are no longer Ready because they were the last of
+/// thousands to find a new leader.
+#[test]
+fn a_new_leader_waits_longer_for_more_nodes() {
+    for (takeover_nodes_per_second, expected) in [(4, "Unknown"), (1, "True")] {
+        let mut cluster = cluster_with(NodeLifecycleOptions { takeover_nodes_per_second, ..Default::default() });
+        for name in ["n1", "n2", "n3"] {
+            node(&mut cluster, name);
+        }
+        pass(&mut cluster, 12, &["n1", "n2", "n3"]);
+        pass(&mut cluster, 8, &["n2", "n3"]);
+        cluster.new_leader();
+        pass(&mut cluster, 7, &["n2", "n3"]);
+        assert_eq!(ready_of(&cluster, "n1").0, expected, "with {takeover_nodes_per_second} for a second");
+        pass(&mut cluster, 2, &["n2", "n3"]);
+        assert_eq!(ready_of(&cluster, "n1").0, "Unknown");
+    }
 }
 
 #[test]
