@@ -127,6 +127,10 @@ enum Command {
         /// Pods that run on them.
         #[arg(long, default_value_t = 0)]
         pods: usize,
+        /// So many share a connection; with 1 they are as real ones, and need as many
+        /// open files.
+        #[arg(long, default_value_t = nodes::SHARING)]
+        sharing: u16,
     },
     /// What is still done when ten times the peak rate of creates is offered.
     /// Needs more than 4,096 open files.
@@ -292,7 +296,7 @@ pub async fn run(cli: Cli) -> Result<(), String> {
         Command::IdleWatchers { watchers, sharing, seconds } => {
             watchers::run(watchers, sharing, Duration::from_secs_f64(seconds), &mut report).await?;
         }
-        Command::Nodes { nodes, pods } => nodes::run(nodes, pods, &mut report).await?,
+        Command::Nodes { nodes, pods, sharing } => nodes::run(nodes, pods, sharing, &mut report).await?,
         Command::Overload { seconds, rounds } => {
             overload::run(Duration::from_secs_f64(seconds), rounds, &mut report).await?;
         }

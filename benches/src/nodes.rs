@@ -12,6 +12,8 @@ use crate::kube::{Targets, namespace, prepare_pods};
 use crate::report::Report;
 use crate::work::Usage;
 
+/// Nodes on one connection, as `barque dev` has them.
+pub const SHARING: u16 = 100;
 /// How long the quiet cluster is watched.
 const WATCHED: Duration = Duration::from_secs(20);
 /// For anything to come true that must.
@@ -111,13 +113,14 @@ async fn place(client: &Client, name: &str) -> Result<(), String> {
     .await
 }
 
-/// On a local cluster of simulated nodes, on which so many Pods run.
-pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), String> {
+/// On a local cluster of simulated nodes, on which so many Pods run, and of which
+/// so many share a connection.
+pub async fn run(nodes: u32, pods: usize, sharing: u16, report: &mut Report) -> Result<(), String> {
     let began = Instant::now();
     let grace_ms = nodes.max(NODES_AT_FULL_RATE);
     // It has started when all nodes are Ready.
     let options = Options::simulated(nodes).config(&format!("timings:\n  nodeGraceMs: {grace_ms}\n"));
-    let cluster = Cluster::start(options).await;
+    let cluster = Cluster::start(options.arguments(&[&format!("--simulated-sharing={sharing}")])).await;
     let joined = began.elapsed().as_secs_f64();
     let targets = Targets::of(&cluster);
     let path = prepare_pods(&targets, &namespace(&targets).await?, pods, pod).await?;
@@ -147,7 +150,7 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
     let after = revision(&client).await?;
     let (writes_at_take_over, by_resource) = (after - before, written(&client, before, after).await?);
     report.line(&format!(
-        "nodes          {nodes:>6} quiet ones (there after {joined:.0} s) with {pods} Pods: leader {:.1} % of a core ({:.0} switches/s, µs/s by thread {:.0?}), {resident} MiB, {:.1} writes/s; \
+        "nodes          {nodes:>6} quiet ones ({sharing} on a connection, there after {joined:.0} s) with {pods} Pods: leader {:.1} % of a core ({:.0} switches/s, µs/s by thread {:.0?}), {resident} MiB, {:.1} writes/s; \
          after kill -9 a new Pod is bound after {took_over:.2} s, all nodes are back after {all_back:.1} s, {writes_at_take_over} writes in all: {by_resource:?}",
         used * 100.0,
         cost.switches,
@@ -157,7 +160,7 @@ pub async fn run(nodes: u32, pods: usize, report: &mut Report) -> Result<(), Str
     report.add(
         "nodes",
         json!({
-            "nodes": nodes, "pods": pods, "joined_s": joined, "leader_cores": used, "leader_mib": resident,
+            "nodes": nodes, "pods": pods, "sharing": sharing, "joined_s": joined, "leader_cores": used, "leader_mib": resident,
             "writes": writes, "take_over_s": took_over, "writes_at_take_over": writes_at_take_over,
             "written_at_take_over": by_resource, "leader_each_second": cost, "grace_ms": grace_ms,
             "all_back_s": all_back,

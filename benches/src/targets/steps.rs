@@ -287,7 +287,7 @@ pub async fn quiet_nodes(plan: &Plan, report: &mut Report) -> Rows {
     const NODES: usize = 10_000;
     const PODS: usize = 100_000;
     let (count, pods) = (plan.size(NODES), if plan.large { plan.size(PODS) } else { 0 });
-    nodes::run(count as u32, pods, report).await?;
+    nodes::run(count as u32, pods, nodes::SHARING, report).await?;
     let result = report.last("nodes");
     let busy = number(result, "/leader_cores")? * 100.0;
     let seconds = number(result, "/take_over_s")?;
@@ -309,7 +309,7 @@ pub async fn most_nodes(plan: &Plan, report: &mut Report) -> Rows {
         return Ok(vec![row("only with `--large`", Verdict::NotMeasured)]);
     }
     let count = plan.size(NODES);
-    nodes::run(count as u32, 0, report).await?;
+    nodes::run(count as u32, 0, nodes::SHARING, report).await?;
     let (joined, cores) = (number(report.last("nodes"), "/joined_s")?, number(report.last("nodes"), "/leader_cores")?);
     let measured =
         format!("Ready after {joined:.0} s, Pods are bound, the leader takes {cores:.2} cores at a reduced rate");

@@ -474,6 +474,9 @@ pub struct DevArgs {
     /// Pods that each simulated node takes.
     #[arg(long, env = "BARQUE_DEV_SIMULATED_MAX_PODS", default_value_t = 110)]
     pub simulated_max_pods: u32,
+    /// Simulated nodes that share a connection to the leader; real ones have their own.
+    #[arg(long, env = "BARQUE_DEV_SIMULATED_SHARING", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub simulated_sharing: u16,
     /// First of the ports to use: one that goes over all masters, then one
     /// for clients of each master, then one for peers and agents of each.
     #[arg(long, env = "BARQUE_DEV_BASE_PORT", default_value_t = 6443)]

@@ -182,6 +182,7 @@ impl Layout {
         for ((name, count, zone), process) in groups_of_nodes.into_iter().zip(0..) {
             let mut config = agent_config(&dir, &name, &addresses, host, simulated(count, process), zone);
             config.max_pods = args.simulated_max_pods;
+            config.sessions_per_connection = args.simulated_sharing.into();
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
             members.push(prepare_agent(config, &authority, &overlay, nodes, now)?);
         }
