@@ -199,8 +199,6 @@ fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     table.disable_cache();
     options.set_block_based_table_factory(&table);
     options.create_if_missing(true);
-    // Files are read from their beginning to their end: the kernel may read ahead.
-    options.set_advise_random_on_open(false);
     options.set_max_write_buffer_number(4);
     options.set_max_open_files(256);
     // What is written is read again only when the database is opened or copied:
