@@ -293,7 +293,12 @@ pub async fn quiet_nodes(plan: &Plan, report: &mut Report) -> Rows {
     let seconds = number(result, "/take_over_s")?;
     // An election and the new Pod need a few, however many nodes there are.
     let each = number(result, "/writes_at_take_over")? / count as f64;
-    let quiet = Row::at_most("all work of the leader of 10,000 nodes with 100,000 Pods", 5.0, busy, "% of a core");
+    let quiet = Row::at_most(
+        "all work of the leader of 10,000 nodes, 100 on a connection, with 100,000 Pods",
+        5.0,
+        busy,
+        "% of a core",
+    );
     let rows = [
         quiet,
         Row::at_most("10,000 nodes: from kill -9 of the leader until a new Pod is bound", 1.0, seconds, "s"),

@@ -10,9 +10,10 @@ use crate::options::Tls;
 
 /// Time to reach a master that is alive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection that carries nothing is probed this often, so that a paused or
-/// vanished master is noticed.
-const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(1);
+/// A connection that carries nothing is probed this often. It is longer than the
+/// longest heartbeat period as shipped: a session notices a silent master by
+/// itself, and thousands of probes a second would cost more than the heartbeats.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(6);
 /// A probe that is not answered within this time ends the connection.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 window of one stream, in bytes: an assignment must not stall.

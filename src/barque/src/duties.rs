@@ -9,6 +9,7 @@ use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
 use barque_controllers::LiveMasters;
 use barque_runtime::{Duty, DutyContext, Liveness, Usage};
+use barque_sessions::SessionOptions;
 use tracing::warn;
 
 use crate::certificates::Certificates;
@@ -114,6 +115,8 @@ pub fn all(
     options.nodeipam = config.pod_networks.options(&config.services)?;
     options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
     options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);
+    // An agent misses a silent leader after one and a half periods, and has to find the next one.
+    options.nodes.takeover_nodes_per_second = SessionOptions::default().heartbeats_per_second as usize / 2;
     let tokens = Arc::clone(tokens);
     options.sign_token = Some(Arc::new(move |namespace: &str, account: &str, uid: &str, secret: &str| {
         tokens.legacy(namespace, account, uid, secret)

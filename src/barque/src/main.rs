@@ -12,6 +12,7 @@ mod certs;
 mod cli;
 mod clients;
 mod cluster;
+mod cluster_port;
 mod config;
 mod dev;
 mod drill;

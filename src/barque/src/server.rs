@@ -19,6 +19,7 @@ use barque_store::{MasterId, Store};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tracing::{error, info, warn};
 
 use crate::access::{self, AccessError};
@@ -37,13 +38,13 @@ use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
 use crate::{
-    announce, backup, duties, inspect, metrics, otlp, overrides, parent, reload, sessions, shutdown, tls, trust,
-    witness,
+    announce, backup, cluster_port, duties, inspect, metrics, otlp, overrides, parent, reload, sessions, shutdown, tls,
+    trust, witness,
 };
 
-/// Threads for Raft and the cluster port: no long list and no slow admission may
-/// delay a heartbeat. While one reads old entries from a slow disk, the other
-/// answers.
+/// Threads for Raft and the connections of other masters: no long list and no slow
+/// admission may delay a heartbeat. While one reads old entries from a slow disk,
+/// the other answers.
 const RAFT_THREADS: usize = 2;
 
 /// Threads for clients. Each has connections of its own, and none wakes another
@@ -52,8 +53,14 @@ fn client_threads() -> usize {
     processors()
 }
 
-/// Threads for all the rest, which is the leader's duties and the sessions of
-/// agents for the most part: clients do not wait for a burst of these.
+/// Threads for the connections of agents and their heartbeats: no burst of duties
+/// makes a node look dead, or a master silent.
+fn agent_threads() -> usize {
+    processors().div_ceil(4)
+}
+
+/// Threads for all the rest, which is the leader's duties and what agents are told
+/// and report for the most part: clients do not wait for a burst of these.
 fn duty_threads() -> usize {
     processors()
 }
@@ -64,12 +71,6 @@ fn processors() -> usize {
 
 /// How long leadership may take to be handed over at a graceful stop.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Period of pings on connections of the cluster port, and how long an answer
-/// may take.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Streams of one connection on the cluster port: a process of simulated
-/// nodes opens one for each.
-const MAX_CLUSTER_STREAMS: u32 = 20_000;
 
 /// Why a master ends.
 #[derive(Debug, thiserror::Error)]
@@ -193,7 +194,10 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
     let peer_tls = certificates.peers();
-    let cluster = listen(config.cluster.listen).await?;
+    let for_agents = Threads::start("agents", agent_threads()).map_err(ServerError::Threads)?;
+    // A socket is watched by the runtime that made it.
+    let cluster = for_agents.spawn(listen(config.cluster.listen)).await;
+    let cluster = cluster.map_err(|error| ServerError::Stopped(error.to_string()))??;
     let api_listener = listen(config.api.listen).await?;
     let raft = Threads::start("raft", RAFT_THREADS).map_err(ServerError::Threads)?;
     let options = replica_options_with(&config, &authority, peer_tls.clone())?;
@@ -215,13 +219,10 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
     let agents = sessions::start(&store, &client, node_grace, &world, &token);
-    let router = cluster_server().add_service(store.peer_service()).add_service(agents.service());
+    let routes = Routes::new(store.peer_service()).add_service(agents.service());
     let cluster_token = CancellationToken::new();
-    let until = cluster_token.clone();
-    let mut cluster_port = raft.spawn(async move {
-        let incoming = barque_raft::incoming(cluster, peer_tls);
-        router.serve_with_incoming_shutdown(incoming, async move { until.cancelled().await }).await
-    });
+    let port = cluster_port::serve(cluster, peer_tls, routes, raft.handle().clone(), node_grace, cluster_token.clone());
+    let mut cluster_port = for_agents.spawn(port);
     let usage = UsageMetrics::new(store.clone(), agents.usage(), certificates.clone());
     pipeline.take_measurements_from(Arc::new(usage));
     form(&store, &config).await?;
@@ -400,19 +401,6 @@ pub async fn form(store: &RaftStore, config: &ServerConfig) -> Result<(), Member
         return Ok(());
     }
     store.initialize(&members(config)).await
-}
-
-/// What serves the cluster port: peers and agents.
-pub fn cluster_server() -> tonic::transport::Server {
-    tonic::transport::Server::builder()
-        .max_concurrent_streams(MAX_CLUSTER_STREAMS)
-        // Who was asleep finds heartbeats that were given up meanwhile. That is no
-        // attack, and no reason to break the connection off.
-        .http2_max_pending_accept_reset_streams(Some(MAX_CLUSTER_STREAMS as usize))
-        .tcp_nodelay(true)
-        // A host that vanished says no goodbye.
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE))
 }
 
 /// The members that the configuration names.

@@ -48,7 +48,7 @@ async fn tell(store: RaftStore, server: SessionServer, shutdown: CancellationTok
             () = shutdown.cancelled() => return,
         }
         let leadership = *store.leadership().borrow();
-        let ages = if leadership.established { server.ages() } else { Vec::new() };
+        let ages = if leadership.established { server.news() } else { Vec::new() };
         if !ages.is_empty() {
             store.gossip(leadership.term, &ages).await;
         }

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::certificates::{self, Certificates};
+use crate::cluster_port;
 use crate::config::ServerConfig;
 use crate::logging;
 use crate::server::{self, ServerError};
@@ -34,7 +35,7 @@ pub async fn run(
     certificates: Certificates,
     token: CancellationToken,
 ) -> Result<(), ServerError> {
-    let router = server::cluster_server().add_service(store.peer_service());
+    let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
     let ending = CancellationToken::new();
     let until = ending.clone();
     let incoming = barque_raft::incoming(cluster, certificates.peers());

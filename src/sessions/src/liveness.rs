@@ -14,12 +14,25 @@ use crate::options::MAX_NODES;
 /// What has been silent for this long, and is not mentioned by the leader, is
 /// forgotten.
 const FORGET_AFTER: Duration = Duration::from_hours(24);
+/// Nodes that are told of at a time although nothing is new about them: for a
+/// master that has missed a message, or has just started.
+const REPEATED: usize = 256;
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct LivenessTable {
     seen: Mutex<HashMap<Arc<str>, Instant>>,
     leading_since: Mutex<Option<Instant>>,
+    told: Mutex<Told>,
+}
+
+/// How far the other masters have been told.
+#[derive(Default)]
+struct Told {
+    /// All signs of life before this.
+    until: Option<Instant>,
+    /// The place in the table from which on ages are repeated next.
+    turn: usize,
 }
 
 impl LivenessTable {
@@ -54,6 +67,21 @@ impl LivenessTable {
 
     fn ages_at(&self, now: Instant) -> Vec<(String, Duration)> {
         self.seen.lock().iter().map(|(node, at)| (node.to_string(), now.saturating_duration_since(*at))).collect()
+    }
+
+    /// The ages that are new since the last call, and [`REPEATED`] others. Heartbeats
+    /// are limited to so many a second, and so are these, however many nodes there are.
+    pub fn news(&self) -> Vec<(String, Duration)> {
+        self.news_at(Instant::now())
+    }
+
+    fn news_at(&self, now: Instant) -> Vec<(String, Duration)> {
+        let (mut told, seen) = (self.told.lock(), self.seen.lock());
+        let repeated = told.turn..told.turn + REPEATED;
+        let until = told.until.replace(now);
+        told.turn = if repeated.end < seen.len() { repeated.end } else { 0 };
+        let due = seen.iter().enumerate().filter(|(place, (_, at))| Some(**at) >= until || repeated.contains(place));
+        due.map(|(_, (node, at))| (node.to_string(), now.saturating_duration_since(*at))).collect()
     }
 
     /// Takes over what the leader says, where it is newer.
@@ -107,6 +135,26 @@ mod tests {
         assert_eq!(follower.last_seen("a"), None);
         follower.absorb_at([], at(10) + FORGET_AFTER);
         assert_eq!(follower.last_seen("b"), None, "nobody mentions it any more");
+    }
+
+    #[test]
+    fn news_are_told_at_once_and_the_rest_in_turns() {
+        let (leader, follower) = (LivenessTable::default(), LivenessTable::default());
+        let nodes: Vec<Arc<str>> = (0..REPEATED * 3 + 1).map(|number| format!("n-{number}").into()).collect();
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for node in &nodes {
+            leader.set(node, at(0));
+        }
+        assert_eq!(leader.news_at(at(1)).len(), nodes.len(), "which is lost");
+        for (second, node) in (2..6).zip(&nodes) {
+            leader.set(node, at(second) - Duration::from_millis(500));
+            let news = leader.news_at(at(second));
+            assert!(news.len() <= REPEATED + 1, "{} ages", news.len());
+            follower.absorb_at(news, at(second));
+            assert_eq!(follower.age_at(node, at(second)), Some(Duration::from_millis(500)));
+        }
+        assert!(nodes.iter().all(|node| follower.age_at(node, at(6)) == leader.age_at(node, at(6))));
     }
 
     #[test]

@@ -100,8 +100,8 @@ impl SessionServer {
     }
 
     /// The gRPC service, to be mounted on the port where agents present their
-    /// certificates. Sessions run in the runtime in which this is called,
-    /// whichever serves the port.
+    /// certificates. Heartbeats are answered in the runtime that serves the port;
+    /// the rest of a session runs in the one in which this is called.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -156,7 +156,14 @@ impl SessionServer {
         Arc::clone(&self.inner.usage)
     }
 
-    /// Ages of the nodes' last signs of life, for the other masters.
+    /// The ages to be told to the other masters now: those that are new since the
+    /// last call, and some of the others, in turns.
+    #[must_use]
+    pub fn news(&self) -> Vec<(String, Duration)> {
+        self.inner.liveness.news()
+    }
+
+    /// Ages of all nodes' last signs of life.
     #[must_use]
     pub fn ages(&self) -> Vec<(String, Duration)> {
         self.inner.liveness.ages()
@@ -193,7 +200,14 @@ impl Sessions for SessionService {
             .try_acquire_owned()
             .map_err(|_| Status::resource_exhausted("too many sessions are open on this master"))?;
         let (out, messages) = mpsc::channel(self.inner.options.outbound_messages);
-        self.runtime.spawn(session::run(Arc::clone(&self.inner), identity, request.into_inner(), out, place));
+        self.runtime.spawn(session::run(
+            Arc::clone(&self.inner),
+            identity,
+            request.into_inner(),
+            out,
+            Handle::current(),
+            place,
+        ));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 

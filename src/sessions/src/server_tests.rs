@@ -189,7 +189,7 @@ async fn heartbeats_write_nothing_and_keep_the_node_alive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_slow_heartbeats_every_third_is_answered() {
+async fn slow_heartbeats_are_all_answered() {
     let options = SessionOptions { min_heartbeat_period: Duration::from_mins(1), ..SessionOptions::default() };
     let master = Master::new(options).await;
     master.lead();
@@ -197,7 +197,7 @@ async fn of_slow_heartbeats_every_third_is_answered() {
     for sequence in 1..=7 {
         agent.send(Said::Heartbeat(Heartbeat { sequence, ..Heartbeat::default() })).await;
     }
-    for sequence in [1, 4, 7] {
+    for sequence in 1..=7 {
         let Some(Body::Heartbeat(reply)) = agent.next().await else { panic!("no reply") };
         assert_eq!(reply.sequence, sequence);
     }

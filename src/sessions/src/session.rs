@@ -17,8 +17,10 @@ use barque_runtime::Revision;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
+use tokio::runtime;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
@@ -36,10 +38,6 @@ pub type Out = mpsc::Sender<Result<MasterMessage, Status>>;
 /// Longest node name.
 const MAX_NAME_BYTES: usize = 253;
 
-/// Heartbeats in a row that may go without a reply. An agent gives its master up
-/// after four periods and two seconds of silence.
-const MAX_UNANSWERED: u64 = 2;
-
 /// Why a session ends.
 enum End {
     /// The agent went away.
@@ -52,15 +50,17 @@ enum End {
     Replaced,
 }
 
-/// Runs a session until it ends, and says to the agent why.
+/// Runs a session until it ends, and says to the agent why. What the agent says is
+/// read, and heartbeats are answered, in the runtime that serves its `connection`.
 pub async fn run(
     inner: Arc<Inner>,
     identity: Identity,
-    mut incoming: Streaming<AgentMessage>,
+    incoming: Streaming<AgentMessage>,
     out: Out,
+    connection: runtime::Handle,
     _place: OwnedSemaphorePermit,
 ) {
-    let end = converse(&inner, &identity, &mut incoming, &out).await;
+    let end = converse(&inner, &identity, incoming, &out, &connection).await;
     let message = match end {
         End::Gone => return,
         End::Redirect => {
@@ -82,7 +82,13 @@ pub async fn run(
     let _ = timeout(Duration::from_secs(5), last).await;
 }
 
-async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<AgentMessage>, out: &Out) -> End {
+async fn converse(
+    inner: &Arc<Inner>,
+    identity: &Identity,
+    mut incoming: Streaming<AgentMessage>,
+    out: &Out,
+    connection: &runtime::Handle,
+) -> End {
     let first = match timeout(inner.options.hello_timeout, incoming.message()).await {
         Ok(Ok(Some(message))) => message.body,
         Ok(Ok(None) | Err(_)) => return End::Gone,
@@ -111,17 +117,17 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
     let registered = active.register(&name, hello.serves_services);
     let mut byte = [0u8; 1];
     active.context.world.entropy.fill(&mut byte);
-    let session = Session {
-        inner,
-        active: &active,
+    let session = Arc::new(Session {
+        inner: Arc::clone(inner),
+        active: Arc::clone(&active),
         name,
-        out,
-        handle: &registered.handle,
+        out: out.clone(),
+        handle: Arc::clone(&registered.handle),
         agent_status: Mutex::new(node::status_of(&agent)),
         node_changed: Notify::new(),
         masters_told: Mutex::new(inner.masters.addresses()),
         stretch: 1.0 + f64::from(byte[0]) / 2560.0,
-    };
+    });
     // That all nodes come to a new leader, and leave an old one, is no news.
     if hello.assignment_version == 0 || hello.highest_term == active.term().0 {
         info!(node = %session.name, term = %active.term(), "session opened");
@@ -131,7 +137,7 @@ async fn converse(inner: &Inner, identity: &Identity, incoming: &mut Streaming<A
     let sent = Sent::new(hello.held.clone());
     // A session lasts long, and these are large.
     drop((hello, agent));
-    let end = session.serve(incoming, sent).await;
+    let end = session.serve(incoming, sent, connection).await;
     if matches!(end, End::Redirect) {
         debug!(node = %session.name, "session ended");
     } else {
@@ -162,12 +168,12 @@ fn admit(inner: &Inner, identity: &Identity, active: &Active, hello: &Hello) -> 
     Ok(())
 }
 
-struct Session<'a> {
-    inner: &'a Inner,
-    active: &'a Arc<Active>,
+struct Session {
+    inner: Arc<Inner>,
+    active: Arc<Active>,
     name: Arc<str>,
-    out: &'a Out,
-    handle: &'a Handle,
+    out: Out,
+    handle: Arc<Handle>,
     /// The node's status as its agent said last.
     agent_status: Mutex<Map<String, Value>>,
     node_changed: Notify,
@@ -178,17 +184,13 @@ struct Session<'a> {
     stretch: f64,
 }
 
-/// What one heartbeat leaves for the next.
-#[derive(Default)]
-struct Beats {
-    /// So many more need no reply.
-    unanswered: u64,
-    /// The last change of any Node, when this one was found not to be unknown.
-    known_at: Option<Revision>,
-}
-
-impl Session<'_> {
-    async fn serve(&self, incoming: &mut Streaming<AgentMessage>, sent: Sent) -> End {
+impl Session {
+    async fn serve(
+        self: &Arc<Self>,
+        incoming: Streaming<AgentMessage>,
+        sent: Sent,
+        connection: &runtime::Handle,
+    ) -> End {
         let welcome = Welcome {
             term: self.active.term().0,
             cluster_id: self.inner.options.cluster_id.clone(),
@@ -199,10 +201,12 @@ impl Session<'_> {
             return End::Gone;
         }
         let (batches, waiting) = mpsc::channel(self.inner.options.waiting_batches);
+        // With a copy, so that it is the listener who says why the reports have ended.
+        let listening = AbortOnDropHandle::new(connection.spawn(Arc::clone(self).listen(incoming, batches.clone())));
         tokio::select! {
             () = self.active.closed.cancelled() => End::Redirect,
             () = self.handle.replaced.cancelled() => End::Replaced,
-            end = self.listen(incoming, batches) => end,
+            end = listening => end.unwrap_or(End::Gone),
             end = self.assign(sent) => end,
             end = self.commit(waiting) => end,
         }
@@ -219,8 +223,8 @@ impl Session<'_> {
     }
 
     /// Reads what the agent says; never waits for a commit.
-    async fn listen(&self, incoming: &mut Streaming<AgentMessage>, batches: mpsc::Sender<StatusBatch>) -> End {
-        let mut beats = Beats::default();
+    async fn listen(self: Arc<Self>, mut incoming: Streaming<AgentMessage>, batches: mpsc::Sender<StatusBatch>) -> End {
+        let mut known_at = None;
         loop {
             let message = match incoming.message().await {
                 Ok(Some(message)) => message,
@@ -236,7 +240,7 @@ impl Session<'_> {
                     if let Some(usage) = heartbeat.usage.take() {
                         self.inner.usage.take(&self.name, usage);
                     }
-                    if let Err(end) = self.heard(&heartbeat, &mut beats) {
+                    if let Err(end) = self.heard(&heartbeat, &mut known_at) {
                         return end;
                     }
                 }
@@ -255,7 +259,9 @@ impl Session<'_> {
         }
     }
 
-    fn heard(&self, heartbeat: &Heartbeat, beats: &mut Beats) -> Result<(), End> {
+    /// `known_at` is the last change of any Node when this one was found not to be
+    /// unknown.
+    fn heard(&self, heartbeat: &Heartbeat, known_at: &mut Option<Revision>) -> Result<(), End> {
         count(&self.inner.metrics.heartbeats);
         if let Some(json) = &heartbeat.node_status {
             let status = parse_status(json)?;
@@ -264,33 +270,25 @@ impl Session<'_> {
         } else {
             let snapshot = self.active.context.store.view().snapshot();
             let nodes_at = Some(snapshot.changed(NODES));
-            if beats.known_at != nodes_at
+            if *known_at != nodes_at
                 && snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.object()))
             {
                 self.node_changed.notify_one();
             } else {
-                beats.known_at = nodes_at;
+                *known_at = nodes_at;
             }
         }
         let masters = self.inner.masters.addresses();
         let mut told = self.masters_told.lock();
-        if beats.unanswered > 0 && *told == masters {
-            beats.unanswered -= 1;
-            return Ok(());
-        }
-        let period_ms = self.period_ms();
         let reply = HeartbeatReply {
             sequence: heartbeat.sequence,
             term: self.active.term().0,
-            heartbeat_period_ms: period_ms,
+            heartbeat_period_ms: self.period_ms(),
             masters: if *told == masters { Vec::new() } else { masters.clone() },
         };
         // An agent that does not read gets no reply; it was heard all the same.
         if self.out.try_send(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) })).is_ok() {
             *told = masters;
-            // A reply costs as much as the heartbeat. One is spared for every two seconds
-            // of the period: then it may still be as late as with the shortest.
-            beats.unanswered = (period_ms / 2_000).min(MAX_UNANSWERED);
         }
         Ok(())
     }
@@ -298,7 +296,7 @@ impl Session<'_> {
     /// Keeps the agent's assignment up to date, at the agent's pace.
     async fn assign(&self, mut sent: Sent) -> End {
         loop {
-            let wanted = self.active.wanted(&self.name, self.handle, sent.common_at());
+            let wanted = self.active.wanted(&self.name, &self.handle, sent.common_at());
             let difference = sent.difference(&wanted, self.active.term());
             // The next change may be far off, and this may list all Services.
             drop(wanted);
@@ -332,7 +330,7 @@ impl Session<'_> {
                     let turn = next.max(now.checked_sub(burst)).unwrap_or(now);
                     sleep_until(turn).await;
                     next = Some(turn + pause);
-                    let receipt = take_batch(self.active, &self.name, batch, &self.inner.metrics).await;
+                    let receipt = take_batch(&self.active, &self.name, batch, &self.inner.metrics).await;
                     barque_faults::reach(Place::SessionStatus);
                     if self.active.context.token.is_revoked() {
                         return End::Redirect;
@@ -343,7 +341,7 @@ impl Session<'_> {
                 }
                 () = self.node_changed.notified() => {
                     let status = self.agent_status.lock().clone();
-                    let taken = take_node_status(self.active, &self.name, &status, &self.inner.metrics).await;
+                    let taken = take_node_status(&self.active, &self.name, &status, &self.inner.metrics).await;
                     if let Err(error) = taken {
                         debug!(node = %self.name, %error, "the node's status was not written");
                     }

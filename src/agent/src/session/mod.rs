@@ -2,6 +2,7 @@
 //! heartbeats apart from everything else, takes assignments, delivers
 //! statuses.
 
+mod echo;
 pub mod masters;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::echo::Echo;
 use self::masters::{Lease, Masters};
 use crate::assignments::Rejected;
 use crate::member::{Foreign, Member};
@@ -40,10 +42,8 @@ const SEND_QUEUE: usize = 16;
 /// Bytes one message of a master may have: a complete assignment with its
 /// ConfigMaps and Secrets (1 MiB each).
 const MAX_MESSAGE: usize = 256 << 20;
-/// Heartbeats that may stay unanswered before the master is given up.
-const SILENT_PERIODS: u32 = 4;
-/// Added to the above, for short periods.
-const SILENT_EXTRA: Duration = Duration::from_secs(2);
+/// A master has half a period to answer a heartbeat, and at least so long.
+const MIN_PATIENCE: Duration = Duration::from_secs(2);
 /// A status batch not confirmed within this time ends the session.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Statuses that were refused are tried again this often.
@@ -81,6 +81,8 @@ enum End {
     Redirected(Option<String>),
     /// The session was up and broke.
     Lost,
+    /// The session was up and the master has stopped answering.
+    Silent,
     /// It did not come up.
     Failed,
     /// The master will not have this node.
@@ -121,7 +123,7 @@ impl Session {
                     redirects += 1;
                     continue;
                 }
-                End::Lost => {
+                End::Lost | End::Silent => {
                     if begun.elapsed() > LASTING {
                         delay = RETRY_MIN;
                     }
@@ -165,7 +167,7 @@ impl Session {
         match &end {
             End::Redirected(None) => self.masters.doubt(address),
             End::Redirected(Some(_)) => {}
-            End::Lost | End::Failed => {
+            End::Lost | End::Silent | End::Failed => {
                 self.masters.doubt(address);
                 lease.broken();
             }
@@ -194,7 +196,8 @@ impl Session {
         if say.try_send(AgentMessage { body: Some(Say::Hello(hello)) }).is_err() {
             return End::Failed;
         }
-        let mut client = SessionsClient::new(lease.channel.clone())
+        let echo = Echo::default();
+        let mut client = SessionsClient::new(echo.on(lease.channel.clone()))
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
         let opening = async {
@@ -233,7 +236,7 @@ impl Session {
         };
         // At once: what comes next may wait for the disk.
         let (period, heard_period) = watch::channel(period_of(welcome.heartbeat_period_ms));
-        let beats = heartbeats(Arc::clone(&self.member), say.clone(), heard_period);
+        let beats = heartbeats(Arc::clone(&self.member), say.clone(), heard_period, echo.clone());
         let beats = AbortOnDropHandle::new(tokio::spawn(beats));
         let (cluster_id, term) = (welcome.cluster_id, welcome.term);
         match self.aside(move |member| member.welcomed(&cluster_id, term)).await {
@@ -253,10 +256,13 @@ impl Session {
         } else {
             tracing::info!(node = self.member.name, master = lease.address, term = welcome.term, "session opened");
         }
-        let end = self.follow(&mut incoming, &say, &period).await;
+        let end = self.follow(&mut incoming, &say, &period, &echo).await;
         drop(beats);
         *cut_off_since = Instant::now();
-        *absence = absence_after(*period.borrow());
+        // A silent master is missed by each node in its own time.
+        if !matches!(end, End::Silent) {
+            *absence = absence_after(*period.borrow());
+        }
         if self.quiet {
             tracing::debug!(node = self.member.name, master = lease.address, "session ended");
         } else {
@@ -270,9 +276,8 @@ impl Session {
         incoming: &mut tonic::Streaming<MasterMessage>,
         say: &mpsc::Sender<AgentMessage>,
         period: &watch::Sender<Duration>,
+        echo: &Echo,
     ) -> End {
-        let silence = |period: &watch::Sender<Duration>| *period.borrow() * SILENT_PERIODS + SILENT_EXTRA;
-        let mut give_up = Instant::now() + silence(period);
         let mut receipt_by: Option<Instant> = None;
         // What there is to tell may be about Pods as an earlier leader had them,
         // and this one, in a restored cluster, has not.
@@ -292,13 +297,20 @@ impl Session {
                     return End::Lost;
                 }
             }
-            let deadline = receipt_by.map_or(give_up, |by| by.min(give_up));
             let message = tokio::select! {
+                // What has come counts first: a slow disk here is no silence there.
+                biased;
                 message = incoming.message() => message,
                 () = self.member.outbox.changed(), if receipt_by.is_none() => continue,
-                () = sleep_until(retry_at), if receipt_by.is_none() => continue,
-                () = sleep_until(deadline) => {
+                () = echo.missed() => {
                     tracing::warn!(node = self.member.name, "master is silent");
+                    return End::Silent;
+                }
+                () = sleep_until(receipt_by.unwrap_or(retry_at)) => {
+                    if receipt_by.is_none() {
+                        continue;
+                    }
+                    tracing::warn!(node = self.member.name, "master does not confirm statuses");
                     return End::Lost;
                 }
             };
@@ -354,8 +366,6 @@ impl Session {
                 }
                 Some(Heard::Welcome(_)) | None => {}
             }
-            // From when it was dealt with: a slow disk here is no silence there.
-            give_up = Instant::now() + silence(period);
         }
     }
 
@@ -393,7 +403,12 @@ fn until_tick(pause: Duration, now_ms: i64) -> Duration {
 }
 
 /// Sends heartbeats on time, whatever else the node is busy with.
-async fn heartbeats(member: Arc<Member>, say: mpsc::Sender<AgentMessage>, mut period: watch::Receiver<Duration>) {
+async fn heartbeats(
+    member: Arc<Member>,
+    say: mpsc::Sender<AgentMessage>,
+    mut period: watch::Receiver<Duration>,
+    echo: Echo,
+) {
     let world = World::system();
     let mut sequence = 0;
     loop {
@@ -415,6 +430,7 @@ async fn heartbeats(member: Arc<Member>, say: mpsc::Sender<AgentMessage>, mut pe
             node_status: member.node_status_change().map(Into::into),
             usage: member.usage((full * USAGE_BEATS).clamp(USAGE_EVERY, USAGE_AT_LEAST)),
         };
+        echo.expect(Instant::now() + MIN_PATIENCE.max(full / 2));
         if say.send(AgentMessage { body: Some(Say::Heartbeat(beat)) }).await.is_err() {
             return;
         }

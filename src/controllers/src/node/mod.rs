@@ -65,7 +65,7 @@ impl Default for NodeLifecycleOptions {
             monitor_period: Duration::from_secs(1),
             monitor_grace: Duration::from_secs(10),
             takeover_grace: Duration::from_secs(5),
-            takeover_nodes_per_second: 2_000,
+            takeover_nodes_per_second: 1_000,
             eviction_rate: 0.1,
             secondary_eviction_rate: 0.01,
             large_zone_nodes: 50,
