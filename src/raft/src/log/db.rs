@@ -50,6 +50,8 @@ pub(crate) struct Contents {
     pub first_index: u64,
     /// Of each entry, in bytes.
     pub sizes: Vec<usize>,
+    /// Whether there was work for [`renew`], which reads all entries once more.
+    needs_renewal: bool,
 }
 
 /// Where the files are.
@@ -122,7 +124,9 @@ pub(crate) fn open(
     let db = open_database(&paths.database, write_buffer_bytes, !exists)?;
     let contents = check(&db, &paths.database, vault)?;
     check_tail(&db, &paths.database, &contents, tail.mark(), vault)?;
-    renew(&db, &paths.database, vault)?;
+    if contents.needs_renewal {
+        renew(&db, &paths.database, vault)?;
+    }
     Ok((db, tail, contents))
 }
 
@@ -183,6 +187,7 @@ fn check(db: &DB, path: &Path, vault: &Vault) -> Result<Contents, OpenError> {
                 }
                 first.get_or_insert(index);
                 contents.sizes.push(size_of(&entry));
+                contents.needs_renewal |= vault.would_renew(&stored);
                 contents.last = Some(entry.log_id());
             }
             _ => return Err(OpenError::damaged(path, format!("unknown key {key:?}"))),
@@ -222,4 +227,22 @@ fn check_tail(db: &DB, path: &Path, contents: &Contents, mark: TailMark, vault: 
         return Err(OpenError::damaged(path, "the last vote is gone"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vault::KeyRing;
+
+    #[test]
+    fn entries_are_read_again_only_for_a_new_key() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(dir.path());
+        let opened = |vault: &Vault| open(&paths, 1 << 20, true, vault).expect("opened");
+        let plain = Vault::default();
+        let entry = <Entry as RaftEntry>::new_blank(LogId::new_term_index(1, 0));
+        opened(&plain).0.put(entry_key(0), plain.seal(&entry_key(0), &entry)).expect("written");
+        let keyed = Vault::new(&KeyRing::parse(&KeyRing::new_line()).expect("a key"));
+        assert_eq!([&plain, &keyed, &keyed].map(|vault| opened(vault).2.needs_renewal), [false, true, false]);
+    }
 }
