@@ -175,9 +175,30 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Whether a write failed for want of space. RocksDB says so in words only, which
-/// are those of the system.
-pub(crate) fn is_out_of_space(error: &dyn std::error::Error) -> bool {
+/// Whether a write failed for want of space. The system says so by the kind of an
+/// error; RocksDB in words only, which are those of the system.
+pub(crate) fn is_out_of_space(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |&cause| cause.source());
+    let mut kinds = causes.filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
     let text = chain(error);
-    ["No space left", "NoSpace", "Disk quota exceeded"].iter().any(|words| text.contains(words))
+    kinds.any(|kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+        || ["No space left", "NoSpace", "Disk quota exceeded"].iter().any(|words| text.contains(words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("a file was not written")]
+    struct Unwritten(#[source] io::Error);
+
+    #[test]
+    fn want_of_space_is_known_by_kind_or_by_words() {
+        let full = || io::Error::new(io::ErrorKind::StorageFull, "in other words");
+        assert!(is_out_of_space(&full()));
+        assert!(is_out_of_space(&io_error(Unwritten(full()))));
+        assert!(is_out_of_space(&io::Error::other("IO error: No space left on device")));
+        assert!(!is_out_of_space(&io::Error::from(io::ErrorKind::PermissionDenied)));
+    }
 }

@@ -60,6 +60,14 @@ impl Memory {
     }
 }
 
+/// How a log stands to its bound, at one moment.
+pub(crate) struct Growth {
+    /// Of a log that has outgrown its bytes: the last entry that should go.
+    pub excess: Option<u64>,
+    /// Whether it has gone on growing well beyond them.
+    pub is_overgrown: bool,
+}
+
 /// What readers, writers and the flusher share.
 pub(crate) struct LogShared {
     database: RwLock<Option<DB>>,
@@ -125,14 +133,10 @@ impl LogShared {
         self.memory.read().synced_next
     }
 
-    /// Of a log that has outgrown its bytes: the last entry that should go.
-    pub fn excess(&self) -> Option<u64> {
-        self.memory.read().milestones.excess()
-    }
-
-    /// Whether it has gone on growing well beyond them.
-    pub fn is_overgrown(&self) -> bool {
-        self.memory.read().milestones.is_overgrown()
+    /// How far it has grown.
+    pub fn growth(&self) -> Growth {
+        let memory = self.memory.read();
+        Growth { excess: memory.milestones.excess(), is_overgrown: memory.milestones.is_overgrown() }
     }
 
     /// The epoch of what is here.

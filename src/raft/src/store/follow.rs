@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{error, info, warn};
 
 use crate::epoch::Epoch;
+use crate::log::Growth;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
 use crate::store::{Core, STOPPED_CHECK};
@@ -127,12 +128,13 @@ async fn shorten_log(core: &Core) {
     if core.own.witness {
         return;
     }
-    let (retention, excess) = (core.state.retention(), core.log.excess());
+    let (retention, snapshot) = (core.state.retention(), core.state.snapshot());
+    let Growth { excess, is_overgrown } = core.log.growth();
     retention.press(excess.is_some() || core.disk.is_low());
-    retention.give_up_without(core.state.snapshot().filter(|_| core.log.is_overgrown()));
+    retention.give_up_without(snapshot.filter(|_| is_overgrown));
     let covered_by = |id: Option<LogId>| excess.filter(|last| id.is_some_and(|id| id.index >= *last));
     // A Raft that has stopped writes no more.
-    if let Some(last) = covered_by(core.state.snapshot()) {
+    if let Some(last) = covered_by(snapshot) {
         let _ = core.raft.trigger().purge_log(last).await;
     } else if retention.owes_snapshot() || covered_by(core.state.summary().applied).is_some() {
         let _ = core.raft.trigger().snapshot().await;
