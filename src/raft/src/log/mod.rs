@@ -62,6 +62,8 @@ impl Memory {
 
 /// How a log stands to its bound, at one moment.
 pub(crate) struct Growth {
+    /// Entries before this one are purged.
+    pub first_index: u64,
     /// Of a log that has outgrown its bytes: the last entry that should go.
     pub excess: Option<u64>,
     /// Whether it has gone on growing well beyond them.
@@ -136,7 +138,11 @@ impl LogShared {
     /// How far it has grown.
     pub fn growth(&self) -> Growth {
         let memory = self.memory.read();
-        Growth { excess: memory.milestones.excess(), is_overgrown: memory.milestones.is_overgrown() }
+        Growth {
+            first_index: memory.first_index(),
+            excess: memory.milestones.excess(),
+            is_overgrown: memory.milestones.is_overgrown(),
+        }
     }
 
     /// The epoch of what is here.

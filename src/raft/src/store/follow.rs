@@ -123,18 +123,30 @@ pub(crate) async fn follow_links(core: Arc<Core>, mut events: mpsc::UnboundedRec
 }
 
 /// Has a log that is too large purged, after a snapshot if it needs one, and makes
-/// up for snapshots that were put off.
+/// up for snapshots and purges that were put off.
 async fn shorten_log(core: &Core) {
     if core.own.witness {
         return;
     }
     let (retention, snapshot) = (core.state.retention(), core.state.snapshot());
-    let Growth { excess, is_overgrown } = core.log.growth();
+    let Growth { first_index, excess, is_overgrown } = core.log.growth();
     retention.press(excess.is_some() || core.disk.is_low());
     retention.give_up_without(snapshot.filter(|_| is_overgrown));
     let covered_by = |id: Option<LogId>| excess.filter(|last| id.is_some_and(|id| id.index >= *last));
+    let leads = core.leadership.borrow().leader == Some(core.id);
+    let purge = if leads {
+        covered_by(snapshot)
+    } else {
+        // Raft forgets to make a purge that it put off as a leader, and takes no order
+        // for one that it has planned: so one entry more is asked for.
+        let config = core.raft.config();
+        let by_count = snapshot
+            .and_then(|last| last.index.checked_sub(config.max_in_snapshot_log_to_keep))
+            .filter(|last| last + 1 >= first_index + config.purge_batch_size);
+        covered_by(snapshot).max(by_count).map(|last| last + 1)
+    };
     // A Raft that has stopped writes no more.
-    if let Some(last) = covered_by(snapshot) {
+    if let Some(last) = purge {
         let _ = core.raft.trigger().purge_log(last).await;
     } else if retention.owes_snapshot() || covered_by(core.state.summary().applied).is_some() {
         let _ = core.raft.trigger().snapshot().await;

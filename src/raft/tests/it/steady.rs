@@ -82,8 +82,6 @@ async fn log_and_state_do_not_grow_with_the_number_of_writes() {
 async fn a_log_of_large_entries_is_purged_however_few_they_are() {
     const FITTING: u64 = 32;
     let mut group = Group::start_with(3, |options| {
-        // A leader that has put off a purge for a peer, and then loses its office, makes
-        // up for it only when the log grows again.
         patient(options);
         options.bounds.snapshot_entries = 1_000_000;
         options.bounds.log_bytes = (FITTING * VALUE_BYTES) as usize;
@@ -102,6 +100,34 @@ async fn a_log_of_large_entries_is_purged_however_few_they_are() {
     group.kill(2).await;
     group.run(2).await;
     group.agree().await;
+}
+
+/// Keeps out a former leader whose log stays too large until it grows again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_that_was_put_off_is_made_when_the_leader_loses_its_office() {
+    const FITTING: u64 = 32;
+    let group = Group::start_with(3, |options| {
+        patient(options);
+        options.bounds.snapshot_entries = 1_000_000;
+        options.bounds.log_bytes = (FITTING * VALUE_BYTES) as usize;
+    })
+    .await;
+    let leader = group.leader().await;
+    let stuck = group.other(leader);
+    let heir = (1..=3).find(|id| ![leader, stuck].contains(id));
+    // It is sent entries and acknowledges none, so they are kept for it.
+    group.masters[&stuck].disk.set_free(1 << 20);
+    eventually("it sees its full disk", || group.store(stuck).status().disk_full.then_some(())).await;
+    for number in 0..FITTING + FITTING / 4 {
+        revision_of(group.write(leader, replacement(number)).await.unwrap());
+    }
+    eventually("there is a snapshot", || group.store(leader).status().snapshot_index).await;
+    // The log is looked at after each look at the disk.
+    let disk = &group.masters[&leader].disk;
+    let looks = disk.looks();
+    eventually("the purge was asked for", || (disk.looks() >= looks + 2).then_some(())).await;
+    group.hand_over(heir).await;
+    eventually("the log is purged", || group.store(leader).status().purged_index).await;
 }
 
 /// Writes on a master, one after the other, until something has happened.
