@@ -282,7 +282,9 @@ fn check_address(address: &str) -> Result<(), StatusError> {
 /// What clients are told of a change that was not made.
 fn membership_error(error: &MembershipError) -> StatusError {
     let reason = match error {
-        MembershipError::NotLeader { .. } | MembershipError::Stopped(_) => Reason::ServiceUnavailable,
+        MembershipError::NotLeader { .. } | MembershipError::Stopped(_) | MembershipError::Hindered(_) => {
+            Reason::ServiceUnavailable
+        }
         MembershipError::Refused(_) | MembershipError::Unsafe(_) => Reason::Conflict,
         MembershipError::NotFound(_) => Reason::NotFound,
         MembershipError::OutcomeUnknown => Reason::Timeout,

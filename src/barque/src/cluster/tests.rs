@@ -21,6 +21,7 @@ fn refusals_say_what_may_be_forced() {
     assert_eq!(unsafe_one.message, "refused: without m2 the cluster would stop (it can be forced)");
     assert_eq!(membership_error(&MembershipError::Refused("x".to_owned())).code(), 409);
     assert_eq!(membership_error(&MembershipError::NotLeader { leader: None }).code(), 503);
+    assert_eq!(membership_error(&MembershipError::Hindered("x".to_owned())).code(), 503);
     assert_eq!(membership_error(&MembershipError::NotFound("x".to_owned())).code(), 404);
     assert_eq!(membership_error(&MembershipError::OutcomeUnknown).code(), 504);
 }

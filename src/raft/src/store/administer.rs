@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_proto::v1::Envelope;
-use barque_store::{Leadership, MasterId};
+use barque_store::{Leadership, MasterId, StoreError};
 use futures::future::maybe_done;
 use openraft::ChangeMembers;
 use serde::{Deserialize, Serialize};
@@ -180,6 +180,10 @@ fn refused<T>(text: impl Into<String>) -> Result<T, MembershipError> {
     Err(MembershipError::Refused(text.into()))
 }
 
+fn unrecorded(error: &StoreError) -> MembershipError {
+    MembershipError::Hindered(format!("the members cannot be recorded: {error}"))
+}
+
 impl Core {
     /// Has an order carried out by the leader, whoever that is.
     pub(crate) async fn administer(self: &Arc<Self>, order: Order, wait: Duration) -> Result<(), MembershipError> {
@@ -201,7 +205,11 @@ impl Core {
                 Err(MembershipError::OutcomeUnknown) if !is_due && !matches!(order, Order::Transfer { to: None }) => {
                     perhaps = true;
                 }
-                Err(MembershipError::NotLeader { .. }) if perhaps => return Err(MembershipError::OutcomeUnknown),
+                // Not to the very end: the last attempt needs time to tell the reason.
+                Err(MembershipError::Hindered(_)) if Instant::now() + RETRY_PAUSE * 2 < deadline => {}
+                Err(MembershipError::NotLeader { .. } | MembershipError::Hindered(_)) if perhaps => {
+                    return Err(MembershipError::OutcomeUnknown);
+                }
                 other => return other,
             }
             let pause = deadline.min(Instant::now() + RETRY_PAUSE);
@@ -275,7 +283,7 @@ impl Core {
                 Ok(())
             }
             // Tried again, wherever the leader is then.
-            Ok(Err(error @ MembershipError::NotLeader { .. })) => {
+            Ok(Err(error @ (MembershipError::NotLeader { .. } | MembershipError::Hindered(_)))) => {
                 debug!(?order, %error, "membership");
                 Err(error)
             }
@@ -416,9 +424,7 @@ impl Core {
             let row = rows(&self.view.snapshot()).into_iter().find(|row| row.id == id);
             return match row.map(|row| row.stage) {
                 // It has not come, and shall not.
-                Some(Stage::Named) => {
-                    self.give_up_id(id, REGISTER_WAIT).await.or_else(|error| refused(error.to_string()))
-                }
+                Some(Stage::Named) => self.give_up_id(id, REGISTER_WAIT).await.map_err(|error| unrecorded(&error)),
                 Some(Stage::Removed | Stage::Member) => Ok(()),
                 None => Err(MembershipError::NotFound(format!("there is no member with the id {id}"))),
             };
@@ -437,9 +443,7 @@ impl Core {
         // Who is not recorded as a member yet could not be recorded as a former
         // one, and would never hear of it.
         let term = self.leadership.borrow().term;
-        if let Err(error) = self.keep_register(term, REGISTER_WAIT).await {
-            return refused(format!("the members cannot be recorded: {error}"));
-        }
+        self.keep_register(term, REGISTER_WAIT).await.map_err(|error| unrecorded(&error))?;
         let leave = move |core: &Self| {
             let ids = BTreeSet::from([id.0]);
             let voter = core.membership_node(id).filter(|_| core.voters().contains(&id));

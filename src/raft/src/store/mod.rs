@@ -106,6 +106,9 @@ pub enum MembershipError {
     /// This master has stopped.
     #[error("this master has stopped: {0}")]
     Stopped(String),
+    /// Nothing speaks against the change, but it cannot be made now; ask again.
+    #[error("the membership cannot be changed for now: {0}")]
+    Hindered(String),
 }
 
 impl From<RaftError<TypeConfig, ClientWriteError<TypeConfig>>> for MembershipError {

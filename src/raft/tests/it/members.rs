@@ -121,6 +121,24 @@ async fn the_next_leader_completes_a_removal() {
     assert_eq!(reason.as_deref(), Some("this master was removed from the cluster"));
 }
 
+/// Keeps out a removal that is refused for good because of a passing failure.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_is_tried_again_while_the_members_cannot_be_recorded() {
+    let group = start(2, 1, patient, |_| MemberRole::Voter).await;
+    group.settled(1).await;
+    let (store, disk) = (group.store(1), &group.masters[&1].disk);
+    // Within the reserve: the membership can be changed, and no record written.
+    disk.set_free(32 << 20);
+    eventually("it sees its full disk", || store.status().disk_full.then_some(())).await;
+    store.admit(&Member { role: MemberRole::Learner, ..group.member(2) }, PATIENCE).await.unwrap();
+    eventually("it is a member", || (store.status().members.len() == 2).then_some(())).await;
+    let early = store.remove(MasterId(2), false, Duration::from_millis(500)).await;
+    assert!(matches!(early, Err(MembershipError::Hindered(_) | MembershipError::OutcomeUnknown)), "{early:?}");
+    let (removed, ()) = tokio::join!(store.remove(MasterId(2), false, PATIENCE), async { disk.set_free(1 << 40) });
+    removed.unwrap();
+    eventually("the removal is recorded", || is_removed(&store.view().snapshot(), MasterId(2)).then_some(())).await;
+}
+
 fn third_is_witness(options: &mut Options) {
     options.witness = options.id == MasterId(3);
 }
