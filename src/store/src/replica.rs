@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use barque_api::crd;
 use barque_faults::{Bug, Place};
 use serde::{Deserialize, Serialize};
 
@@ -334,8 +335,27 @@ impl Replica {
     fn record_event(&mut self, event: Event, applied: &mut Applied) {
         self.state.revision = event.revision();
         let event = Arc::new(event);
-        applied.dropped_events.extend(self.view.push(Arc::clone(&event)));
+        let pushed_out = self.view.push(Arc::clone(&event));
+        let abandoned = self.drop_abandoned_history(&pushed_out);
+        applied.dropped_events.extend(pushed_out.into_iter().chain(abandoned));
         applied.events.push(event);
+    }
+
+    /// Drops the history of resources whose definitions were deleted, which no new
+    /// change would push out. Not at once, since watchers have yet to read the last
+    /// deletions: when the store has had as many changes as a history holds (looked
+    /// at as often), or else when the definition's deletion itself is forgotten.
+    fn drop_abandoned_history(&self, pushed_out: &[Arc<Event>]) -> Vec<Arc<Event>> {
+        let (now, span) = (self.state.revision.0, self.limits.history_events_per_resource as u64);
+        let kept = if now.is_multiple_of(span) { self.view.kept(crd::STORAGE, Revision(0)) } else { Vec::new() };
+        let aged = kept.iter().take_while(|event| event.revision().0 + span <= now);
+        pushed_out
+            .iter()
+            .chain(aged)
+            .filter(|event| event.kind == EventKind::Deleted && *event.record.key().resource == *crd::STORAGE)
+            // Objects are stored under the name of their definition.
+            .flat_map(|event| self.view.drop_history(&event.record.key().object.name, event.revision()))
+            .collect()
     }
 }
 
@@ -348,5 +368,57 @@ fn holds(condition: &Precondition, current: Option<&Arc<Record>>) -> bool {
             current.is_some_and(|r| r.revision() == *revision || barque_faults::bug(Bug::LostUpdate))
         }
         Precondition::Uid(_, uid) => current.is_some_and(|r| r.uid() == uid),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::Object;
+    use serde_json::json;
+
+    use super::*;
+    use crate::record::Draft;
+    use crate::view::HistoryError;
+
+    const WIDGETS: &str = "widgets.example.com";
+
+    fn put(resource: &str, name: &str) -> Op {
+        let object = Object::from_value(json!({"metadata": {"name": name}})).expect("an object");
+        Op::Put(Key::new(resource, "", name), Draft::encode(&object))
+    }
+
+    /// Gives the revisions of the widgets' changes that have left the history.
+    fn apply(replica: &mut Replica, ops: Vec<Op>) -> Vec<u64> {
+        let request_id = RequestId(replica.state().revision().0.into());
+        let applied = replica.apply(Term(1), &[Txn { request_id, actor_term: None, preconditions: vec![], ops }]);
+        replica.publish();
+        let widgets = applied.dropped_events.iter().filter(|event| *event.record.key().resource == *WIDGETS);
+        widgets.map(|event| event.revision().0).collect()
+    }
+
+    /// A definition and its object come and go, in revisions 1 to 4.
+    fn after_a_deletion() -> Replica {
+        let mut replica = Replica::new(Limits { history_events_per_resource: 6, ..Limits::default() });
+        let delete = |resource: &str, name: &str| Op::Delete(Key::new(resource, "", name));
+        let ops =
+            vec![put(crd::STORAGE, WIDGETS), put(WIDGETS, "a"), delete(WIDGETS, "a"), delete(crd::STORAGE, WIDGETS)];
+        assert!(apply(&mut replica, ops).is_empty(), "watchers have yet to read them");
+        replica
+    }
+
+    #[test]
+    fn the_history_of_a_deleted_definition_goes_after_a_while_and_is_known_to_be_gone() {
+        let mut replica = after_a_deletion();
+        assert!(apply(&mut replica, vec![put(crd::STORAGE, WIDGETS), put(WIDGETS, "b")]).is_empty());
+        assert_eq!(apply(&mut replica, (7..=12).map(|n| put("nodes", &n.to_string())).collect()), [2, 3]);
+        let told = |after| replica.view().changes(WIDGETS, Revision(after), 9).map(|(events, _)| events.len());
+        assert_eq!(told(2), Err(HistoryError::Compacted { asked: Revision(2), floor: Revision(3) }));
+        assert_eq!(told(3), Ok(1), "what belongs to the new definition stays");
+    }
+
+    #[test]
+    fn the_history_of_a_deleted_definition_does_not_outlast_that_of_the_deletion() {
+        let mut replica = after_a_deletion();
+        assert_eq!(apply(&mut replica, (5..=10).map(|n| put(crd::STORAGE, &n.to_string())).collect()), [2, 3]);
     }
 }

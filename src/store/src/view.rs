@@ -140,15 +140,21 @@ impl Ring {
         self.events.push_back((event.revision(), event));
         let mut dropped = Vec::new();
         while self.events.len() > limits.history_events_per_resource || self.bytes > limits.history_bytes_per_resource {
-            let Some((revision, oldest)) = self.events.pop_front() else { break };
-            self.bytes -= oldest.record.bytes().len();
-            self.floor = revision;
+            let Some(oldest) = self.pop() else { break };
             dropped.push(oldest);
         }
         if let Some(at) = self.events.len().checked_sub(DECODED_EVENTS + 1) {
             self.forget_decoded(at);
         }
         dropped
+    }
+
+    /// Takes the oldest change out; the floor rises to it.
+    fn pop(&mut self) -> Option<Arc<Event>> {
+        let (revision, oldest) = self.events.pop_front()?;
+        self.bytes -= oldest.record.bytes().len();
+        self.floor = revision;
+        Some(oldest)
     }
 
     /// Lets go of the decoded object of the version that a change has ended. Whoever
@@ -427,6 +433,19 @@ impl View {
         let ring = Arc::clone(self.rings.write().entry(Arc::clone(resource)).or_insert(ring));
         let mut ring = ring.lock();
         ring.push(event, &self.limits)
+    }
+
+    /// Takes the changes up to a revision out of a resource's ring. The ring stays,
+    /// for its floor: whoever asks for them is told that they are gone.
+    pub(crate) fn drop_history(&self, resource: &str, up_to: Revision) -> Vec<Arc<Event>> {
+        let Some(ring) = self.rings.read().get(resource).cloned() else { return Vec::new() };
+        let mut ring = ring.lock();
+        let count = ring.events.partition_point(|(revision, _)| *revision <= up_to);
+        let dropped = (0..count).filter_map(|_| ring.pop()).collect();
+        if ring.events.is_empty() {
+            ring.events.shrink_to_fit();
+        }
+        dropped
     }
 
     /// Makes a new snapshot and the changes that led to it visible.
