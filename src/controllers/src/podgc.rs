@@ -66,12 +66,15 @@ impl PodGarbageCollector {
         if threshold == 0 || context.snapshot.count("pods") <= threshold {
             return reconcile;
         }
-        let mut ended: Vec<Typed<Pod>> = context
+        let ended: Vec<&Arc<Record>> = context
             .snapshot
             .list("pods", None)
             .filter(|record| Outline::of(record).is_some_and(|pod| pods::is_terminal(&pod)))
-            .filter_map(|record| decode::<Pod>(Arc::clone(record)))
             .collect();
+        if ended.len() <= threshold {
+            return reconcile;
+        }
+        let mut ended: Vec<Typed<Pod>> = ended.into_iter().filter_map(|record| decode(Arc::clone(record))).collect();
         let Some(excess) = ended.len().checked_sub(threshold) else { return reconcile };
         // Evicted ones first, then by age.
         ended.sort_by_cached_key(|pod| {
