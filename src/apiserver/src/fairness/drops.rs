@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 /// Longest time after which clients may ask again, in seconds.
-pub(crate) const MAX_RETRY_SECONDS: u32 = 32;
+const MAX_RETRY_SECONDS: u32 = 32;
 /// So many dropped requests for each second of that time make it longer.
 const TOO_MANY: u64 = 3;
 

@@ -42,7 +42,6 @@ use crate::auth::{Attributes, User};
 use crate::http::Counted;
 use config::Config;
 pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
-pub(crate) use drops::MAX_RETRY_SECONDS;
 use drops::{Dropped, Drops};
 pub use dump::Dump;
 use dump::Present;

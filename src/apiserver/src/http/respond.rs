@@ -2,7 +2,6 @@
 //! errors, which are always `Status` objects.
 
 use std::io::Write;
-use std::sync::LazyLock;
 
 use axum::body::Body;
 use barque_api::StatusError;
@@ -18,7 +17,6 @@ use serde_json::{Value, json};
 
 use super::negotiate::{Accepted, Format};
 use super::protobuf;
-use crate::fairness::{MAX_RETRY_SECONDS, too_many};
 use crate::pipeline::encode_yaml;
 
 /// Characters of all warnings of one answer; where there are more, each is cut
@@ -144,31 +142,18 @@ fn warning_header(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()).ok()
 }
 
-/// The JSON of a refusal for overload, which is written only once: it is wanted
-/// most when there is least time for it.
-fn ready_made(error: &StatusError) -> Option<Bytes> {
-    /// By the seconds after which clients may ask again.
-    static REFUSALS: LazyLock<Vec<(StatusError, String)>> = LazyLock::new(|| {
-        let refusal = |seconds| (too_many(seconds), format!("{}\n", too_many(seconds).to_value()));
-        (0..=MAX_RETRY_SECONDS).map(refusal).collect()
-    });
-    let seconds = error.retry_after_seconds?;
-    let (refusal, text) = REFUSALS.get(seconds as usize)?;
-    (refusal == error).then(|| Bytes::from_static(text.as_bytes()))
-}
-
 /// An error as its `Status`, in the form that the client understands.
 pub(super) fn error_response(error: &StatusError, (format, indented): (Format, bool)) -> Response<Body> {
-    let body = match format {
-        Format::Protobuf => protobuf::encode(&error.to_value()).ok(),
-        Format::Yaml => encode_yaml(&error.to_value()).ok().map(Bytes::from),
-        Format::Json if indented => None,
-        Format::Json => ready_made(error),
+    let status = error.to_value();
+    let (format, body) = match format {
+        Format::Protobuf => (format, protobuf::encode(&status).ok()),
+        Format::Yaml => (format, encode_yaml(&status).ok().map(Bytes::from)),
+        Format::Json => (format, None),
     };
     let (format, body) = match body {
         Some(body) => (format, body),
-        None if indented => (Format::Json, Bytes::from(format!("{:#}\n", error.to_value()))),
-        None => (Format::Json, Bytes::from(format!("{}\n", error.to_value()))),
+        None if indented => (Format::Json, Bytes::from(format!("{status:#}\n"))),
+        None => (Format::Json, Bytes::from(format!("{status}\n"))),
     };
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::from_u16(error.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -229,17 +214,6 @@ mod tests {
         }
         let headers = response.headers().get_all(WARNING).iter();
         headers.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
-    }
-
-    #[test]
-    fn only_refusals_for_overload_are_ready_made() {
-        for seconds in [1, MAX_RETRY_SECONDS] {
-            let text = ready_made(&too_many(seconds)).expect("it is there");
-            assert_eq!(reparse(&text), Ok(too_many(seconds).to_value()));
-        }
-        let mut other = too_many(1);
-        other.message = "a disruption budget is used up".into();
-        assert_eq!([ready_made(&other), ready_made(&too_many(MAX_RETRY_SECONDS + 1))], [None, None]);
     }
 
     #[test]
