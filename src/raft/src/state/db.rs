@@ -23,6 +23,7 @@ use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::records;
 use crate::state::digest::Digest;
+use crate::state::ranges;
 use crate::types::{LogId, Membership};
 use crate::vault::Vault;
 
@@ -301,34 +302,62 @@ pub struct Loaded {
     pub needs_renewal: bool,
 }
 
-/// Reads and checks everything.
-pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
-    let (mut meta, mut needs_renewal) = (None, false);
-    let mut restored = Restored::default();
-    let mut history: Vec<(Revision, HistoryRow)> = Vec::new();
-    let mut digest = Digest::default();
-    for item in db.iterator(IteratorMode::Start) {
-        let (key, stored) = item.map_err(|error| OpenError::database(path, error))?;
-        needs_renewal |= is_secret(&key) && vault.would_renew(&stored);
-        match &*key {
-            META_KEY => meta = Some(value::<Meta>(path, &key, &stored)?),
+/// The checked rows of a range of keys.
+#[derive(Default)]
+struct Part {
+    meta: Option<Meta>,
+    objects: Vec<Arc<Record>>,
+    /// Of `objects`.
+    digest: Digest,
+    history: Vec<(Revision, HistoryRow)>,
+    remembered: Vec<Remembered>,
+    floors: HashMap<Arc<str>, Revision>,
+    needs_renewal: bool,
+}
+
+impl Part {
+    fn take(&mut self, path: &Path, key: &[u8], stored: &[u8], vault: &Vault) -> Result<(), OpenError> {
+        self.needs_renewal |= is_secret(key) && vault.would_renew(stored);
+        match key {
+            META_KEY => self.meta = Some(value(path, key, stored)?),
             [OBJECT_PREFIX, ..] => {
-                let record: Arc<Record> = secret(path, &key, &stored, vault)?;
-                digest.add(&record);
-                restored.objects.push(record);
+                let record: Record = secret(path, key, stored, vault)?;
+                self.digest.add(&record);
+                self.objects.push(Arc::new(record));
             }
             [HISTORY_PREFIX, revision @ ..] if revision.len() == 8 => {
                 let revision = u64::from_be_bytes(revision.try_into().expect("eight bytes"));
-                history.push((Revision(revision), secret(path, &key, &stored, vault)?));
+                self.history.push((Revision(revision), secret(path, key, stored, vault)?));
             }
-            [REMEMBERED_PREFIX, ..] => restored.remembered.push(secret::<Remembered>(path, &key, &stored, vault)?),
+            [REMEMBERED_PREFIX, ..] => self.remembered.push(secret(path, key, stored, vault)?),
             [FLOOR_PREFIX, resource @ ..] => {
                 let resource = String::from_utf8_lossy(resource);
-                restored.floors.insert(Arc::from(&*resource), value::<Revision>(path, &key, &stored)?);
+                self.floors.insert(Arc::from(&*resource), value(path, key, stored)?);
             }
             _ => return Err(OpenError::damaged(path, format!("unknown key {key:?}"))),
         }
+        Ok(())
     }
+
+    /// With the range that follows.
+    fn join(mut self, next: Self) -> Self {
+        self.meta = self.meta.or(next.meta);
+        self.objects.extend(next.objects);
+        self.digest.join(next.digest);
+        self.history.extend(next.history);
+        self.remembered.extend(next.remembered);
+        self.floors.extend(next.floors);
+        self.needs_renewal |= next.needs_renewal;
+        self
+    }
+}
+
+/// Reads and checks everything.
+pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
+    let parts = ranges::read(db, path, |part: &mut Part, key, stored| part.take(path, key, stored, vault))?;
+    let Part { meta, objects, digest, history, remembered, floors, needs_renewal } =
+        parts.into_iter().reduce(Part::join).unwrap_or_default();
+    let mut restored = Restored { objects, floors, remembered, ..Restored::default() };
     let mut successors = Successors { live: &restored.objects, before: HashMap::new() };
     for (revision, row) in history.into_iter().rev() {
         let event = successors.event(row, revision).ok_or_else(|| {
@@ -384,5 +413,34 @@ mod tests {
         assert!(
             matches!(row, HistoryRow::Modified(record, previous) if record == event.record && previous == event.previous)
         );
+    }
+
+    /// A state with objects of these names, each in a table of its own below level 0.
+    fn tables(path: &Path, names: &[&str]) -> DB {
+        let db = open(path, 1 << 20, &Vault::default()).expect("opened");
+        let (mut rows, mut meta) = (Rows::new(Vault::default()), Meta::default());
+        let draft = Draft::encode(&Object::default());
+        for name in names {
+            let record = Arc::new(Record::seal(Key::new("configmaps", "default", *name), &draft, Revision(1)));
+            meta.digest.add(&record);
+            rows.object(&record);
+            write(&db, rows.take()).and_then(|()| flush(&db)).expect("written");
+            let key = object_key(record.key());
+            db.compact_range(Some(&key), Some(&key));
+        }
+        write(&db, rows.finish(&meta)).expect("written");
+        db
+    }
+
+    #[test]
+    fn a_state_in_many_tables_is_loaded_and_checked_as_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, names) = (dir.path().join("state"), ["a", "b", "c", "d", "e"]);
+        let db = tables(&path, &names);
+        assert!(ranges::read::<()>(&db, &path, |(), _, _| Ok(())).expect("read").len() > 1);
+        let objects = load(&db, &path, &Vault::default()).expect("loaded").restored.objects;
+        assert_eq!(objects.iter().map(|record| &*record.key().object.name).collect::<Vec<_>>(), names);
+        db.delete(object_key(objects[4].key())).expect("deleted");
+        assert!(load(&db, &path, &Vault::default()).is_err_and(|error| error.is_damage()));
     }
 }

@@ -29,6 +29,11 @@ impl Digest {
         self.0 = self.0.wrapping_add(of_record(record));
     }
 
+    /// Adds the digest of other objects.
+    pub fn join(&mut self, other: Self) {
+        self.0 = self.0.wrapping_add(other.0);
+    }
+
     /// Follows a change.
     pub fn change(&mut self, event: &Event) {
         if let Some(previous) = &event.previous {

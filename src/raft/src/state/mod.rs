@@ -5,6 +5,7 @@ pub(crate) mod awaited;
 pub mod changes;
 pub mod db;
 pub mod digest;
+mod ranges;
 pub mod snapshot;
 
 use std::collections::VecDeque;
