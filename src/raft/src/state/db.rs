@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use crate::database;
+use crate::disk::writes_directly;
 use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::records;
@@ -199,6 +200,8 @@ fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     // No block is read twice.
     table.disable_cache();
     options.set_block_based_table_factory(&table);
+    // Nor need the kernel find memory for a copy of it, then.
+    options.set_use_direct_reads(writes_directly(path));
     options.create_if_missing(true);
     options.set_max_write_buffer_number(4);
     options.set_max_open_files(256);
@@ -442,5 +445,16 @@ mod tests {
         assert_eq!(objects.iter().map(|record| &*record.key().object.name).collect::<Vec<_>>(), names);
         db.delete(object_key(objects[4].key())).expect("deleted");
         assert!(load(&db, &path, &Vault::default()).is_err_and(|error| error.is_damage()));
+    }
+
+    #[test]
+    fn tables_are_read_past_the_page_cache_where_they_are_written_so() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("state");
+        drop(tables(&path, &[]));
+        let mut files = std::fs::read_dir(&path).expect("listed").map(|item| item.expect("an item"));
+        let options = files.find(|item| item.file_name().to_string_lossy().starts_with("OPTIONS-")).expect("recorded");
+        let options = std::fs::read_to_string(options.path()).expect("read");
+        assert_eq!(options.contains("use_direct_reads=true"), writes_directly(&path));
     }
 }

@@ -10,6 +10,8 @@ use crate::error::OpenError;
 
 /// Ranges at most. Each has a thread, and buffers for all files that reach into it.
 const RANGES: usize = 4;
+/// Read from a file at once: past the page cache, the kernel reads nothing ahead.
+const READ_BYTES: usize = 1 << 20;
 
 /// Shows every row to `take`, with what it has made of the earlier rows of the
 /// same range, and gives that back for all ranges, in the order of the keys.
@@ -42,6 +44,7 @@ fn read_between<T: Default + Send>(
 ) -> Result<Vec<T>, OpenError> {
     let read_range = |from: &[u8], before: Option<&Vec<u8>>| -> Result<T, OpenError> {
         let mut options = ReadOptions::default();
+        options.set_readahead_size(READ_BYTES);
         if let Some(before) = before {
             options.set_iterate_upper_bound(before.clone());
         }
