@@ -30,6 +30,11 @@ fn name_of(record: &Record) -> Name<'_> {
 #[derive(Clone, Default)]
 struct Names(Arc<[u8]>);
 
+/// What stands before a packed text.
+fn length(text: &[u8]) -> [u8; 4] {
+    u32::try_from(text.len()).expect("objects are limited to a few MiB").to_ne_bytes()
+}
+
 /// The first of packed texts, and the others.
 fn unpack_text(packed: &[u8]) -> (&[u8], &[u8]) {
     let (length, rest) = packed.split_first_chunk::<4>().expect("a node has a name for each item");
@@ -81,8 +86,17 @@ impl Names {
         Self(Arc::from(parts.concat()))
     }
 
+    fn of<'a>(names: impl Iterator<Item = Name<'a>>) -> Self {
+        let mut packed = Vec::new();
+        for (namespace, name) in names {
+            for part in [&length(namespace)[..], namespace, &length(name)[..], name] {
+                packed.extend_from_slice(part);
+            }
+        }
+        Self(Arc::from(packed))
+    }
+
     fn insert(&mut self, at: usize, (namespace, name): Name<'_>) {
-        let length = |text: &[u8]| u32::try_from(text.len()).expect("objects are limited to a few MiB").to_ne_bytes();
         let (before, behind) = self.split_at(at);
         *self = Self::join(&[before, &length(namespace)[..], namespace, &length(name)[..], name, behind]);
     }
@@ -116,6 +130,14 @@ impl Default for Node {
 }
 
 impl Node {
+    fn of_records(records: Vec<Arc<Record>>) -> Self {
+        Self { names: Names::of(records.iter().map(|record| name_of(record))), items: Items::Records(records) }
+    }
+
+    fn of_children(children: Vec<Arc<Self>>) -> Self {
+        Self { names: Names::of(children.iter().map(|child| child.names.first())), items: Items::Children(children) }
+    }
+
     fn len(&self) -> usize {
         match &self.items {
             Items::Records(records) => records.len(),
@@ -154,6 +176,27 @@ pub struct Tree<const WIDTH: usize> {
 impl<const WIDTH: usize> Tree<WIDTH> {
     /// No node but the root has fewer items. Two at least, so that each has a neighbour.
     const FEWEST: usize = if WIDTH < 8 { 2 } else { WIDTH / 4 };
+
+    /// A tree of records that are in order, no name twice: built level by level,
+    /// without a search.
+    pub(crate) fn of_sorted(records: &[Arc<Record>]) -> Self {
+        let mut level = Self::level(records, Node::of_records);
+        while level.len() > 1 {
+            level = Self::level(&level, Node::of_children);
+        }
+        Self { root: level.pop().unwrap_or_default(), len: records.len() }
+    }
+
+    /// As few nodes as hold the items, evenly filled: the last has enough, too.
+    fn level<T: Clone>(mut items: &[T], node: fn(Vec<T>) -> Node) -> Vec<Arc<Node>> {
+        let mut nodes = Vec::new();
+        for to_come in (1..=items.len().div_ceil(WIDTH)).rev() {
+            let (own, rest) = items.split_at(items.len() / to_come);
+            nodes.push(Arc::new(node(own.to_vec())));
+            items = rest;
+        }
+        nodes
+    }
 
     /// Number of records.
     #[must_use]
@@ -224,11 +267,7 @@ impl<const WIDTH: usize> Tree<WIDTH> {
     /// Adds a record, in place of the one with its name if there is one.
     pub fn insert(&mut self, record: Arc<Record>) {
         let Some(right) = Self::insert_below(Arc::make_mut(&mut self.root), record, &mut self.len) else { return };
-        let mut names = Names::default();
-        names.insert(0, self.root.names.first());
-        names.insert(1, right.names.first());
-        let items = Items::Children(vec![Arc::clone(&self.root), Arc::new(right)]);
-        self.root = Arc::new(Node { names, items });
+        self.root = Arc::new(Node::of_children(vec![Arc::clone(&self.root), Arc::new(right)]));
     }
 
     /// Gives back the node's new right neighbour if it had to be split.
@@ -465,5 +504,21 @@ mod tests {
         }
         // Half-full nodes would need a fourth level.
         assert_eq!(check_node::<16>(&map.root, None, None), 3);
+    }
+
+    #[test]
+    fn sorted_records_of_any_number_make_a_tree() {
+        let mut model = Model::new();
+        for number in 0..NAMES {
+            let records: Vec<_> = model.values().cloned().collect();
+            let next = object(number * 149 % NAMES);
+            check(&Tree::<4>::of_sorted(&records), &model, &next);
+            let mut map = ResourceMap::of_sorted(&records);
+            check(&map, &model, &next);
+            let added = record(next.clone());
+            map.insert(Arc::clone(&added));
+            model.insert(next.clone(), added);
+            check(&map, &model, &next);
+        }
     }
 }

@@ -148,7 +148,7 @@ pub struct Applied {
 pub struct Restored {
     /// The store's revision.
     pub revision: Revision,
-    /// All objects.
+    /// All objects, each once, in any order.
     pub objects: Vec<Arc<Record>>,
     /// History of all resources, in any order.
     pub history: Vec<Arc<Event>>,
@@ -188,14 +188,13 @@ impl Replica {
 
     /// Replaces everything by a persisted state; watches that run are ended.
     pub fn restore(&mut self, restored: Restored) {
-        let mut resources: HashMap<Arc<str>, ResourceMap> = HashMap::new();
-        for record in restored.objects {
-            resources.entry(Arc::clone(&record.key().resource)).or_default().insert(record);
-        }
+        let mut objects = restored.objects;
+        // Only a look at each if they come from a database.
+        objects.sort_unstable_by(|a, b| a.key().cmp(b.key()));
         let mut state = Snapshot { revision: restored.revision, replaced: restored.revision, ..Snapshot::default() };
-        for (name, map) in resources {
-            let shelf = Shelf { objects: map, changed: restored.revision };
-            state.resources.insert_mut(name, shelf);
+        for records in objects.chunk_by(|a, b| a.key().resource == b.key().resource) {
+            let shelf = Shelf { objects: ResourceMap::of_sorted(records), changed: restored.revision };
+            state.resources.insert_mut(Arc::clone(&records[0].key().resource), shelf);
         }
         let mut history: HashMap<Arc<str>, Vec<Arc<Event>>> = HashMap::new();
         for event in restored.history {
