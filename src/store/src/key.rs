@@ -46,6 +46,17 @@ impl Key {
     pub fn new(resource: impl Into<Arc<str>>, namespace: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
         Self { resource: resource.into(), object: ObjectName::new(namespace, name) }
     }
+
+    /// Gives up its own copies of resource and namespace where another key has
+    /// the same. A key that was decoded has copies of both.
+    pub fn share_texts(&mut self, other: &Self) {
+        if self.resource == other.resource {
+            self.resource = Arc::clone(&other.resource);
+        }
+        if self.object.namespace == other.object.namespace {
+            self.object.namespace = Arc::clone(&other.object.namespace);
+        }
+    }
 }
 
 impl fmt::Display for Key {

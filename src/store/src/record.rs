@@ -142,6 +142,11 @@ impl Record {
         Self { key, revision, uid, bytes, revision_at, object, typed, outline: OnceLock::new(), selectable }
     }
 
+    /// See [`Key::share_texts`].
+    pub fn share_texts(&mut self, other: &Key) {
+        self.key.share_texts(other);
+    }
+
     /// The object's full name.
     #[must_use]
     pub fn key(&self) -> &Key {

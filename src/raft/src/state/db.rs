@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use barque_faults::Bug;
-use barque_store::{Event, EventKind, Key, Record, Remembered, Restored, Revision};
+use barque_store::{Event, EventKind, Key, Record, Remembered, RememberedOutcome, Restored, Revision};
 use rocksdb::{
     BlockBasedOptions, DB, DBCompressionType, FlushOptions, IteratorMode, MemtableFactory, Options, WriteBatch,
     WriteOptions,
@@ -324,7 +324,10 @@ impl Part {
         match key {
             META_KEY => self.meta = Some(value(path, key, stored)?),
             [OBJECT_PREFIX, ..] => {
-                let record: Record = secret(path, key, stored, vault)?;
+                let mut record: Record = secret(path, key, stored, vault)?;
+                if let Some(last) = self.objects.last() {
+                    record.share_texts(last.key());
+                }
                 self.digest.add(&record);
                 self.objects.push(Arc::new(record));
             }
@@ -332,7 +335,17 @@ impl Part {
                 let revision = u64::from_be_bytes(revision.try_into().expect("eight bytes"));
                 self.history.push((Revision(revision), secret(path, key, stored, vault)?));
             }
-            [REMEMBERED_PREFIX, ..] => self.remembered.push(secret(path, key, stored, vault)?),
+            [REMEMBERED_PREFIX, ..] => {
+                let mut remembered: Remembered = secret(path, key, stored, vault)?;
+                if let RememberedOutcome::Committed { results, .. } = &mut remembered.outcome
+                    && let Some((first, others)) = results.split_first_mut()
+                {
+                    for result in others {
+                        result.key.share_texts(&first.key);
+                    }
+                }
+                self.remembered.push(remembered);
+            }
             [FLOOR_PREFIX, resource @ ..] => {
                 let resource = String::from_utf8_lossy(resource);
                 self.floors.insert(Arc::from(&*resource), value(path, key, stored)?);
@@ -456,5 +469,31 @@ mod tests {
         let options = files.find(|item| item.file_name().to_string_lossy().starts_with("OPTIONS-")).expect("recorded");
         let options = std::fs::read_to_string(options.path()).expect("read");
         assert_eq!(options.contains("use_direct_reads=true"), writes_directly(&path));
+    }
+
+    #[test]
+    fn loaded_neighbours_share_resource_and_namespace() {
+        let keys = [("pods", "m", "a"), ("pods", "m", "b"), ("pods", "n", "a"), ("secrets", "n", "a")];
+        let keys = keys.map(|(resource, namespace, name)| Key::new(resource, namespace, name));
+        let ops = keys.iter().map(|key| Op::Put(key.clone(), Draft::encode(&Object::default()))).collect();
+        let applied = Replica::new(Limits::default()).apply(Term(1), &[Txn { ops, ..txn(1) }]);
+        let (mut rows, mut meta) = (Rows::new(Vault::default()), Meta::default());
+        for event in &applied.events {
+            meta.digest.change(event);
+            rows.object(&event.record);
+        }
+        rows.remembered(&applied.remembered[0]);
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("state");
+        let db = tables(&path, &[]);
+        write(&db, rows.finish(&meta)).expect("written");
+        let restored = load(&db, &path, &Vault::default()).expect("loaded").restored;
+        let RememberedOutcome::Committed { results, .. } = &restored.remembered[0].outcome else { panic!("refused") };
+        let of_objects: Vec<&Key> = restored.objects.iter().map(|record| record.key()).collect();
+        for loaded in [of_objects, results.iter().map(|result| &result.key).collect()] {
+            assert_eq!(loaded, keys.each_ref());
+            assert!(Arc::ptr_eq(&loaded[0].resource, &loaded[2].resource));
+            assert!(Arc::ptr_eq(&loaded[0].object.namespace, &loaded[1].object.namespace));
+        }
     }
 }
