@@ -99,9 +99,14 @@ pub trait Duty: Send + Sync + 'static {
 
     /// Runs until the token is revoked. It is dropped then, wherever it is.
     async fn run(&self, context: DutyContext);
+
+    /// Prepares for [`Duty::run`] while this master does not lead. It is dropped,
+    /// wherever it is, before that begins and whenever else leadership changes.
+    async fn stand_by(&self, _view: &View) {}
 }
 
-/// Runs all duties whenever this master leads, until `shutdown`.
+/// Runs all duties whenever this master leads, and has them stand by otherwise,
+/// until `shutdown`.
 ///
 /// A duty that returns or panics while the token is valid is started again.
 pub async fn run_duties(
@@ -112,6 +117,7 @@ pub async fn run_duties(
     switched_off: HashSet<String>,
     shutdown: CancellationToken,
 ) {
+    let duties: Vec<_> = duties.into_iter().filter(|duty| !switched_off.contains(duty.name())).collect();
     let mut leadership = store.leadership();
     loop {
         let current = *leadership.borrow_and_update();
@@ -128,7 +134,7 @@ pub async fn run_duties(
             let running = async {
                 read_ahead(store.view()).await;
                 let mut tasks = JoinSet::new();
-                for duty in duties.iter().filter(|duty| !switched_off.contains(duty.name())) {
+                for duty in &duties {
                     tasks.spawn(supervise(Arc::clone(duty), context.clone()));
                 }
                 while tasks.join_next().await.is_some() {}
@@ -158,10 +164,16 @@ pub async fn run_duties(
             }
             continue;
         }
+        let mut standing_by = JoinSet::new();
+        for duty in &duties {
+            let (duty, view) = (Arc::clone(duty), Arc::clone(store.view()));
+            standing_by.spawn(async move { duty.stand_by(&view).await });
+        }
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             () = shutdown.cancelled() => return,
         }
+        standing_by.shutdown().await;
     }
 }
 
@@ -171,16 +183,19 @@ const OBJECTS_PER_TASK: usize = 512;
 /// Reads what most duties begin with, the Nodes and the outlines of Pods, with all
 /// threads. Left to the duties, which walk in the same order, they are read at the
 /// pace of one thread: who has caught up with the first reads the same object as
-/// that one, at the same time.
+/// that one, at the same time. A master that has stood by has little left to read.
 async fn read_ahead(view: &View) {
-    let readers: [(&str, fn(&Record)); 2] =
-        [("nodes", |node| drop(node.typed::<Node>())), ("pods", |pod| drop(Outline::of(pod)))];
+    let readers: [(&str, fn(&Record) -> bool, fn(&Record)); 2] = [
+        ("nodes", Record::is_typed, |node| drop(node.typed::<Node>())),
+        ("pods", Record::is_outlined, |pod| drop(Outline::of(pod))),
+    ];
     let snapshot = view.snapshot();
     let mut tasks = JoinSet::new();
-    for (resource, read) in readers {
-        let all: Vec<Arc<Record>> = snapshot.list(resource, None).cloned().collect();
+    for (resource, is_read, read) in readers {
+        let unread: Vec<Arc<Record>> =
+            snapshot.list(resource, None).filter(|record| !is_read(record)).cloned().collect();
         // Fewer are not worth a task.
-        for part in all.as_chunks::<OBJECTS_PER_TASK>().0 {
+        for part in unread.as_chunks::<OBJECTS_PER_TASK>().0 {
             let part = part.to_vec();
             tasks.spawn(async move {
                 for record in &part {
@@ -234,7 +249,7 @@ mod tests {
         replica.publish();
         read_ahead(replica.view()).await;
         let snapshot = replica.view().snapshot();
-        let read = snapshot.list("pods", None).filter(|pod| pod.outline::<Outline, ()>(|_| Err(())).is_ok()).count();
+        let read = snapshot.list("pods", None).filter(|pod| pod.is_outlined()).count();
         assert_eq!(read, 2 * OBJECTS_PER_TASK - 1);
     }
 }

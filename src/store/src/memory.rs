@@ -42,6 +42,11 @@ impl MemoryStore {
     pub fn set_term(&self, term: Term) {
         self.leadership.send_modify(|leadership| leadership.term = term);
     }
+
+    /// Says whether duties may run; writes are taken either way.
+    pub fn set_established(&self, established: bool) {
+        self.leadership.send_modify(|leadership| leadership.established = established);
+    }
 }
 
 impl Store for MemoryStore {

@@ -245,6 +245,18 @@ impl Record {
         let _ = self.outline.set(Arc::clone(&view) as _);
         Ok(view)
     }
+
+    /// Whether [`Record::typed`] keeps a view.
+    #[must_use]
+    pub fn is_typed(&self) -> bool {
+        self.typed.get().is_some()
+    }
+
+    /// Whether [`Record::outline`] keeps a view.
+    #[must_use]
+    pub fn is_outlined(&self) -> bool {
+        self.outline.get().is_some()
+    }
 }
 
 impl Record {

@@ -17,7 +17,7 @@ use barque_raft::RaftStore;
 use barque_runtime::{Client, Duty, DutyContext, run_duties};
 use barque_scheduler::SchedulerOptions;
 use barque_sessions::{Identity, SessionOptions, SessionServer};
-use barque_store::{MasterId, Store};
+use barque_store::{MasterId, Store, View};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -110,6 +110,10 @@ impl Duty for Seeing {
     async fn run(&self, context: DutyContext) {
         let Outlook { store, client } = self.outlook.clone();
         self.duty.run(DutyContext { store, client, ..context }).await;
+    }
+
+    async fn stand_by(&self, _view: &View) {
+        self.duty.stand_by(self.outlook.store.view()).await;
     }
 }
 
