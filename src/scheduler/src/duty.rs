@@ -2,6 +2,7 @@
 //! binds in chunks. While a chunk is being committed its Pods count as placed,
 //! so the next plan need not wait; what fails is taken back and tried again.
 
+mod mirror;
 mod panics;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -14,8 +15,9 @@ use barque_api::{Reason, StatusError};
 use barque_runtime::client::STALE_TERM;
 use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
-    Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Record, Revision, Write, WriteKind,
+    Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Record, Revision, View, Write, WriteKind,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -35,6 +37,7 @@ use crate::state::{ClusterState, Effect, PodChange};
 use crate::storage::Step;
 use crate::writes;
 
+use mirror::Mirror;
 use panics::Planning;
 
 /// How the scheduler works.
@@ -85,13 +88,21 @@ type Note = (Arc<str>, EventNote);
 /// The scheduler as a leader duty named `scheduler`.
 #[must_use]
 pub fn duty(options: SchedulerOptions) -> Arc<dyn Duty> {
-    Arc::new(Scheduler { options, planning: plan })
+    Arc::new(Scheduler::new(options, plan))
 }
 
 /// The duty; tests put in a planning of their own.
 pub(crate) struct Scheduler {
-    pub(crate) options: SchedulerOptions,
-    pub(crate) planning: Planning,
+    options: SchedulerOptions,
+    planning: Planning,
+    /// What standing by has left for the next run.
+    mirror: Mutex<Option<Mirror>>,
+}
+
+impl Scheduler {
+    pub(crate) fn new(options: SchedulerOptions, planning: Planning) -> Self {
+        Self { options, planning, mirror: Mutex::default() }
+    }
 }
 
 #[async_trait]
@@ -103,10 +114,15 @@ impl Duty for Scheduler {
     async fn run(&self, context: DutyContext) {
         let (notes, recorded) = mpsc::channel(CHUNKS_OF_EVENTS);
         let filter = EventFilter::default();
+        let mirror = self.mirror.lock().take().unwrap_or_else(|| Mirror::new(&self.options.profiles));
         tokio::select! {
             () = record(&context, &filter, recorded) => {}
-            () = Run::new(self, context.clone(), notes).run() => {}
+            () = Run::new(self, context.clone(), notes).run(mirror) => {}
         }
+    }
+
+    async fn stand_by(&self, view: &View) {
+        mirror::keep_up(&self.mirror, view, &self.options.profiles).await;
     }
 }
 
@@ -198,13 +214,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn run(mut self) {
+    async fn run(mut self, mirror: Mirror) {
         let _scheduling = Scheduling;
         let view = Arc::clone(self.context.store.view());
         let mut revisions = view.subscribe_to(&ClusterState::RESOURCES);
         // A scheduler that ended under this term may have left binds behind.
         self.context.settle().await;
-        self.read_everything();
+        self.begin_with(mirror);
         info!(nodes = self.state.node_count(), pending = self.queue.len(), "scheduler starts");
         let mut resync_at = Instant::now() + self.options.resync;
         loop {
@@ -243,15 +259,19 @@ impl<'a> Run<'a> {
 
     /// Builds the state anew. Only while nothing is in flight.
     fn read_everything(&mut self) {
-        let snapshot = self.context.store.view().snapshot();
-        let (state, changes) = ClusterState::from_snapshot(&snapshot, Arc::clone(&self.options.profiles));
-        *self.state = state;
-        self.seen = [snapshot.revision(); ClusterState::RESOURCES.len()];
+        self.begin_with(Mirror::new(&self.options.profiles));
+    }
+
+    /// Brings a mirror up to date and makes it the state. Only while nothing is in flight.
+    fn begin_with(&mut self, mirror: Mirror) {
+        let (state, revision) = mirror.complete(self.context.store.view());
+        self.state = state;
+        self.seen = [revision; ClusterState::RESOURCES.len()];
         self.queue = PendingQueue::new(self.options.backoff.0, self.options.backoff.1);
         self.told.clear();
         self.told_groups.clear();
         let now = Instant::now();
-        for change in changes {
+        for change in self.state.waiting() {
             self.enqueue(change, now);
         }
     }

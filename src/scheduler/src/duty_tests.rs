@@ -1,5 +1,6 @@
 //! The duty over an in-memory store, with a client that applies writes simply.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::world::World;
 use barque_api::{Object, StatusError};
-use barque_runtime::{Client, Duty, DutyContext, EventSource, LeaderToken, Record, Term, Write, WriteKind};
+use barque_runtime::{Client, Duty, DutyContext, EventSource, LeaderToken, Record, Term, Write, WriteKind, run_duties};
 use barque_store::{Draft, Key, MemoryStore, Op, OpResult, Precondition, RequestId, Store, Txn, TxnOutcome};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -214,6 +215,46 @@ fn node_of(pod: &Object) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_reads_pods_and_when_it_leads_knows_the_latest_too() {
+    let cluster = Cluster::without_scheduler(0);
+    cluster.store.set_established(false);
+    tokio::spawn(run_duties(
+        Arc::clone(&cluster.store) as Arc<dyn Store>,
+        Arc::clone(&cluster.client) as Arc<dyn Client>,
+        World::system(),
+        vec![duty(SchedulerOptions::default())],
+        HashSet::new(),
+        cluster.revoke.clone(),
+    ));
+    let asking = |name: &str, milli_cpu: u64, more: Value| {
+        let mut spec = requests(milli_cpu, 1);
+        merge(&mut spec, more);
+        pod_json(name, spec)
+    };
+    cluster.put("nodes", node_json("n", json!({"status": {"allocatable": {"cpu": "1"}}}))).await;
+    for pod in [
+        asking("early", 400, json!({"nodeName": "n"})),
+        asking("large", 300, json!({})),
+        asking("small", 100, json!({})),
+        asking("gated", 100, json!({"schedulingGates": [{"name": "g"}]})),
+    ] {
+        cluster.put("pods", pod).await;
+    }
+    let read = async {
+        while !cluster.store.view().snapshot().list("pods", None).all(|pod| pod.is_outlined()) {
+            tokio::task::yield_now().await;
+        }
+    };
+    assert!(tokio::time::timeout(Duration::from_secs(20), read).await.is_ok(), "a follower reads Pods");
+    cluster.put("pods", asking("late", 400, json!({"nodeName": "n"}))).await;
+    cluster.store.set_established(true);
+    let reason = |pod: &Object| pod.get(&["status", "conditions"]).cloned().unwrap_or_default()[0]["reason"].clone();
+    cluster.until("small", |pod| node_of(pod) == "n").await;
+    cluster.until("large", |pod| reason(pod) == "Unschedulable").await;
+    cluster.until("gated", |pod| reason(pod) == "SchedulingGated").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_waits_for_a_node_and_says_why() {
     let cluster = Cluster::start(0);
     cluster.put("pods", pod_json("p", requests(100, 64))).await;
@@ -403,7 +444,7 @@ fn plan_with_bug(state: &ClusterState, pods: &[Arc<PodInfo>], options: &PlanOpti
 fn scheduler_with_bug() -> Arc<dyn Duty> {
     let hour = Duration::from_hours(1);
     let options = SchedulerOptions { backoff: (hour, hour), ..SchedulerOptions::default() };
-    Arc::new(Scheduler { options, planning: plan_with_bug })
+    Arc::new(Scheduler::new(options, plan_with_bug))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

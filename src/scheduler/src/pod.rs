@@ -588,6 +588,12 @@ impl PodInfo {
     pub fn is_pending(&self) -> bool {
         self.ours && self.node.is_none() && !self.gated && !self.terminating && !self.terminal
     }
+
+    /// Whether it is the scheduler's, and held back by scheduling gates.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.ours && self.node.is_none() && self.gated && !self.terminating
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, Res
 use barque_api::k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use barque_api::typed::Decode;
 use barque_runtime::panics::guard;
-use barque_runtime::{Event, EventKind, ObjectName, Record, Snapshot};
+use barque_runtime::{Event, EventKind, ObjectName, Record};
 use tracing::warn;
 
 use super::{ClusterState, Entry};
@@ -19,7 +19,6 @@ use crate::failure::Causes;
 use crate::gang::Group;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::profile::Profiles;
 use crate::selector::Labels;
 use crate::storage::{Attachment, Capacity, Claim, Class, Volume};
 
@@ -69,18 +68,15 @@ pub enum PodChange {
 }
 
 impl ClusterState {
-    /// The state of a snapshot, and its Pods for the queue.
+    /// What a new queue has to know: the Pods that wait, by name.
     #[must_use]
-    pub fn from_snapshot(snapshot: &Snapshot, profiles: Arc<Profiles>) -> (Self, Vec<PodChange>) {
-        let mut state = Self::new(profiles);
-        let mut changes = Vec::new();
-        for resource in Self::RESOURCES {
-            for record in snapshot.list(resource, None) {
-                let effect = state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
-                changes.extend(effect.pod);
-            }
-        }
-        (state, changes)
+    pub fn waiting(&self) -> Vec<PodChange> {
+        let unplaced = self.pods.values().filter(|entry| entry.at.is_none()).map(|entry| &entry.info);
+        let mut pods: Vec<_> = unplaced.filter(|pod| pod.is_pending() || pod.is_held()).cloned().collect();
+        pods.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        pods.into_iter()
+            .map(|pod| if pod.gated { PodChange::Gated(pod) } else { PodChange::Pending(pod, true) })
+            .collect()
     }
 
     /// Takes in one change of one of [`Self::RESOURCES`]. Applying a change
@@ -344,11 +340,7 @@ impl ClusterState {
             woken = Some(woken.unwrap_or_default().and(Causes::ROOM).and(Causes::PODS));
         }
         let pod = if assumed || !info.is_pending() {
-            if info.gated && info.ours && info.node.is_none() && !info.terminating {
-                PodChange::Gated(Arc::clone(&info))
-            } else {
-                PodChange::Settled(info.name.clone())
-            }
+            if info.is_held() { PodChange::Gated(Arc::clone(&info)) } else { PodChange::Settled(info.name.clone()) }
         } else {
             let changed = previous.is_none_or(|entry| {
                 !same_uid
