@@ -50,7 +50,7 @@ fn keys_of(extract: Extract, record: &Record) -> Vec<Arc<str>> {
 
 /// Does what may take long, while the other tasks of this thread go on elsewhere
 /// if the runtime has more threads to give.
-fn aside<T>(work: impl FnOnce() -> T) -> T {
+pub fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current() {
         Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
         _ => work(),

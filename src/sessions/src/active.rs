@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use barque_runtime::events::EventFilter;
+use barque_runtime::index::aside;
 use barque_runtime::{DutyContext, Event, EventKind, Key, Revision, Snapshot, Term};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -58,7 +59,7 @@ impl Active {
             context,
             events: EventFilter::default(),
             closed: CancellationToken::new(),
-            index: Mutex::new(AssignmentIndex::from_snapshot(&snapshot)),
+            index: Mutex::new(aside(|| AssignmentIndex::from_snapshot(&snapshot))),
             sessions: Mutex::default(),
             next_id: AtomicU64::new(1),
             metrics,
