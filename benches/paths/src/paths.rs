@@ -8,12 +8,15 @@ use std::sync::Arc;
 use barque_api::Object;
 use barque_api::world::World;
 use barque_apiserver::http::PeerUser;
-use barque_apiserver::{Api, Pipeline, PipelineOptions, RequestContext, User, reconcile_rbac};
+use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, RequestContext, User, reconcile_rbac};
 use barque_raft::state::changes::Changes;
 use barque_raft::state::db::Meta;
 use barque_raft::types::Batch;
 use barque_raft::{KeyRing, Vault};
-use barque_store::{Draft, Key, Limits, MemoryStore, Op, Precondition, Replica, RequestId, Store, Term, Txn, codec};
+use barque_runtime::{Client, EventSource, Write, WriteKind};
+use barque_store::{
+    Draft, Key, Limits, MemoryStore, Op, Precondition, Record, Replica, RequestId, Store, Term, Txn, codec,
+};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -30,6 +33,12 @@ const STORED: usize = 500;
 const NODES: usize = 1_000;
 /// Transactions in one log entry.
 const ENTRY_TXNS: usize = 32;
+/// Who creates the Pods of a Deployment...
+const CONTROLLER: EventSource = EventSource("kube-controller-manager");
+/// ...who binds them...
+const SCHEDULER: EventSource = EventSource("kube-scheduler");
+/// ...and who says that they run.
+const AGENT: EventSource = EventSource("kubelet");
 
 /// A path, and how often it is walked for one number.
 struct Path {
@@ -48,6 +57,20 @@ const PATHS: &[Path] = &[
         prepare: |_, times| asks((0..times).map(|n| post("configmaps", &configmap(&format!("new-{n}"))))),
     },
     Path { name: "create-pod", times: 20, prepare: |_, times| asks((0..times).map(|n| post("pods", &pod(n)))) },
+    Path { name: "replica-create", times: 20, prepare: |_, times| writes(CONTROLLER, (0..times).map(replica)) },
+    Path {
+        name: "replica-bind",
+        times: 20,
+        prepare: |server, times| writes(SCHEDULER, (0..times).map(|n| bind(&server.write(CONTROLLER, replica(n))))),
+    },
+    Path {
+        name: "replica-status",
+        times: 20,
+        prepare: |server, times| {
+            let bound = |n| server.write(SCHEDULER, bind(&server.write(CONTROLLER, replica(n))));
+            writes(AGENT, (0..times).map(|n| running(&bound(n))))
+        },
+    },
     Path { name: "patch", times: 40, prepare: |server, times| asks((0..times).map(|n| patch(server, n))) },
     Path { name: "get", times: 80, prepare: |_, times| asks((0..times).map(get)) },
     Path {
@@ -86,6 +109,7 @@ fn walk_measured_path(server: &Server, work: Work) {
 struct Server {
     runtime: Runtime,
     api: Arc<Api>,
+    client: PipelineClient,
     store: Arc<MemoryStore>,
     user: Arc<User>,
 }
@@ -102,6 +126,7 @@ impl Server {
             groups: vec!["loaders".to_owned(), "system:authenticated".to_owned()],
             ..User::default()
         };
+        let client = PipelineClient::new(Arc::clone(&pipeline));
         let api = runtime.block_on(async {
             let context = RequestContext::internal("paths", None);
             pipeline.bootstrap(&context, None).await.expect("bootstrap");
@@ -112,7 +137,7 @@ impl Server {
             }
             Api::builder(pipeline).build()
         });
-        Self { runtime, api, store, user: Arc::new(user) }
+        Self { runtime, api, client, store, user: Arc::new(user) }
     }
 
     fn ask(&self, request: Request<Full<Bytes>>) {
@@ -125,6 +150,11 @@ impl Server {
         });
         let fine = matches!(status, StatusCode::OK | StatusCode::CREATED);
         assert!(fine, "{status}: {}", String::from_utf8_lossy(&body));
+    }
+
+    /// As a leader duty writes.
+    fn write(&self, source: EventSource, write: Write) -> Arc<Record> {
+        self.runtime.block_on(self.client.write(Term(1), source, write)).expect("written")
     }
 
     /// Removes what a walk has created.
@@ -172,6 +202,11 @@ fn object(value: Value) -> Object {
 fn asks(requests: impl Iterator<Item = Request<Full<Bytes>>>) -> Work {
     let requests: Vec<_> = requests.collect();
     Box::new(move |server| requests.into_iter().for_each(|request| server.ask(request)))
+}
+
+fn writes(source: EventSource, writes: impl Iterator<Item = Write>) -> Work {
+    let writes: Vec<_> = writes.collect();
+    Box::new(move |server| writes.into_iter().for_each(|write| drop(server.write(source, write))))
 }
 
 /// As a client sends it: with the headers of `kubectl`.
@@ -237,6 +272,47 @@ fn pod(number: usize) -> Value {
         "metadata": {"name": format!("new-{number}"), "namespace": "default", "labels": {"app": "load"}},
         "spec": {"schedulingGates": [{"name": "barque.test/load"}], "containers": [container]},
     })
+}
+
+fn pod_write(name: &str, kind: WriteKind) -> Write {
+    Write { resource: "pods", namespace: "default".to_owned(), name: name.to_owned(), kind }
+}
+
+/// The creation of a Pod by its ReplicaSet.
+fn replica(number: usize) -> Write {
+    let mut pod = object(pod(number));
+    pod.remove(&["spec", "schedulingGates"]);
+    let owner = json!({
+        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "new", "uid": "owner", "controller": true,
+        "blockOwnerDeletion": true,
+    });
+    pod.set(&["metadata", "ownerReferences"], json!([owner]));
+    pod.set(&["metadata", "generateName"], json!("new-"));
+    pod_write(&format!("new-{number}"), WriteKind::Create(pod))
+}
+
+fn bind(pod: &Record) -> Write {
+    pod_write(&pod.key().object.name, WriteKind::Bind { uid: pod.uid().to_owned(), node: "node".to_owned() })
+}
+
+/// The status of a Pod that was bound and runs now.
+fn running(pod: &Record) -> Write {
+    const TIME: &str = "2026-01-02T03:04:05Z";
+    let stored = pod.object_once();
+    let mut conditions = stored.get(&["status", "conditions"]).and_then(Value::as_array).expect("bound").clone();
+    for kind in ["PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"] {
+        conditions.push(json!({"type": kind, "status": "True", "lastTransitionTime": TIME, "observedGeneration": 1}));
+    }
+    let container = json!({
+        "name": "main", "image": "example.com/image:1", "imageID": "example.com/image@1", "containerID": "docker://1",
+        "ready": true, "started": true, "restartCount": 0, "state": {"running": {"startedAt": TIME}}, "lastState": {},
+    });
+    let status = json!({
+        "phase": "Running", "qosClass": stored.text(&["status", "qosClass"]), "startTime": TIME, "observedGeneration": 1,
+        "hostIP": "10.0.0.1", "hostIPs": [{"ip": "10.0.0.1"}], "podIP": "10.1.0.1", "podIPs": [{"ip": "10.1.0.1"}],
+        "conditions": conditions, "containerStatuses": [container],
+    });
+    pod_write(&pod.key().object.name, WriteKind::ReplaceStatus { version: pod.revision(), status })
 }
 
 /// The way of transactions in entries: encoded by the leader, decoded and
