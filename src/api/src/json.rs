@@ -120,6 +120,20 @@ pub fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     value.get(..length(value)?)
 }
 
+/// The texts of an object's members: name, in its quotation marks, and value.
+/// Nothing is checked.
+pub fn members(object: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut next = past(object, b'{').filter(|from| from.starts_with(b"\""));
+    std::iter::from_fn(move || {
+        let from = next?;
+        let (name, rest) = from.split_at(length(from)?);
+        let rest = past(rest, b':')?;
+        let (value, rest) = rest.split_at(length(rest)?);
+        next = past(rest, b',');
+        Some((name, value))
+    })
+}
+
 /// The text of a stored object without `metadata.managedFields`, if it has them:
 /// decoded they take ten times the memory of everything else.
 #[must_use]

@@ -24,7 +24,7 @@ pub use ids::{MasterId, RequestId, Revision, Term};
 pub use key::{Key, ObjectName};
 pub use lookout::{Lookout, Scope};
 pub use memory::MemoryStore;
-pub use record::{Draft, Record};
+pub use record::{Draft, Excerpt, Record};
 pub use replica::{Applied, Limits, Remembered, RememberedOutcome, RememberedResult, Replica, Restored};
 pub use snapshot::Snapshot;
 pub use store::{Leadership, Store, StoreError};

@@ -8,6 +8,7 @@ use barque_api::selector::Selectable;
 use barque_api::typed::{self, Decode};
 use barque_api::{Object, Resource, json};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -33,6 +34,10 @@ impl Draft {
     /// replaced when the draft is applied.
     #[must_use]
     pub fn encode(object: &Object) -> Self {
+        Self::encode_with(object, &[])
+    }
+
+    fn encode_with(object: &Object, skipped: &[(String, Vec<Skipped<'_>>)]) -> Self {
         let mut out = Vec::with_capacity(DRAFT_BUFFER_BYTES);
         let mut revision_at = 0;
         out.push(b'{');
@@ -40,15 +45,21 @@ impl Draft {
         let metadata = object.metadata().unwrap_or(&empty);
         let mut wrote_metadata = false;
         for (key, value) in &object.0 {
+            let skipped = skipped.iter().find(|(part, _)| part == key).map(|(_, fields)| fields.as_slice());
             if key == "metadata" {
-                revision_at = write_metadata(&mut out, metadata);
+                revision_at = write_metadata(&mut out, metadata, skipped.unwrap_or_default());
                 wrote_metadata = true;
+            } else if let (Some(skipped), Value::Object(fields)) = (skipped, value) {
+                write_name(&mut out, key);
+                out.push(b'{');
+                write_fields(&mut out, fields.iter(), skipped);
+                out.push(b'}');
             } else {
                 write_member(&mut out, key, value);
             }
         }
         if !wrote_metadata {
-            revision_at = write_metadata(&mut out, metadata);
+            revision_at = write_metadata(&mut out, metadata, &[]);
         }
         out.push(b'}');
         Self {
@@ -78,25 +89,67 @@ impl Draft {
     }
 }
 
-fn write_member(out: &mut Vec<u8>, key: &str, value: &Value) {
+/// Name and JSON of a field that is not decoded.
+type Skipped<'a> = (String, &'a [u8]);
+
+/// A version that is decoded only in part, to make the next one of: the rest is
+/// copied as the text that it is.
+pub struct Excerpt<'a> {
+    /// What is decoded, to be read and changed.
+    pub object: Object,
+    /// The other fields, by the part that they are in, in the order of their names.
+    skipped: Vec<(String, Vec<Skipped<'a>>)>,
+}
+
+impl Excerpt<'_> {
+    /// As [`Draft::encode`] of the whole object. A skipped field that has been set
+    /// has its new value.
+    #[must_use]
+    pub fn draft(&self) -> Draft {
+        Draft::encode_with(&self.object, &self.skipped)
+    }
+}
+
+fn read<T: DeserializeOwned>(text: &[u8]) -> T {
+    serde_json::from_slice(text).expect("the store holds only JSON that it encoded itself")
+}
+
+fn write_name(out: &mut Vec<u8>, key: &str) {
     if out.last() != Some(&b'{') {
         out.push(b',');
     }
     json::write_text(out, key);
     out.push(b':');
+}
+
+fn write_member(out: &mut Vec<u8>, key: &str, value: &Value) {
+    write_name(out, key);
     json::write(out, value);
 }
 
-fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
+/// Writes fields of both sorts, in the order of their names.
+fn write_fields<'a>(out: &mut Vec<u8>, fields: impl Iterator<Item = (&'a String, &'a Value)>, skipped: &[Skipped<'_>]) {
+    let mut fields = fields.peekable();
+    for (name, text) in skipped {
+        while let Some((key, value)) = fields.next_if(|(key, _)| *key < name) {
+            write_member(out, key, value);
+        }
+        if fields.peek().is_none_or(|(key, _)| *key != name) {
+            write_name(out, name);
+            out.extend_from_slice(text);
+        }
+    }
+    for (key, value) in fields {
+        write_member(out, key, value);
+    }
+}
+
+fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>, skipped: &[Skipped<'_>]) -> usize {
     if out.last() != Some(&b'{') {
         out.push(b',');
     }
     out.extend_from_slice(b"\"metadata\":{");
-    for (key, value) in metadata {
-        if key != "resourceVersion" {
-            write_member(out, key, value);
-        }
-    }
+    write_fields(out, metadata.iter().filter(|(key, _)| *key != "resourceVersion"), skipped);
     if out.last() != Some(&b'{') {
         out.push(b',');
     }
@@ -199,6 +252,33 @@ impl Record {
     #[must_use]
     pub fn object_once(&self) -> Arc<Object> {
         self.object.get().map_or_else(|| self.decode(), Arc::clone)
+    }
+
+    /// Decodes those fields of the object's parts that are `wanted`, which is
+    /// asked as in `("spec", "nodeName")`; uid and resourceVersion always are.
+    #[must_use]
+    pub fn excerpt(&self, wanted: fn(&str, &str) -> bool) -> Excerpt<'_> {
+        let mut excerpt = Excerpt { object: Object::default(), skipped: Vec::new() };
+        for (part, text) in json::members(&self.bytes) {
+            let part: String = read(part);
+            if !text.starts_with(b"{") {
+                excerpt.object.0.insert(part, read(text));
+                continue;
+            }
+            let (mut decoded, mut skipped) = (Map::new(), Vec::new());
+            for (name, text) in json::members(text) {
+                let name: String = read(name);
+                let is_needed = part == "metadata" && matches!(name.as_str(), "uid" | "resourceVersion");
+                if is_needed || wanted(&part, &name) {
+                    decoded.insert(name, read(text));
+                } else {
+                    skipped.push((name, text));
+                }
+            }
+            excerpt.object.0.insert(part.clone(), Value::Object(decoded));
+            excerpt.skipped.push((part, skipped));
+        }
+        excerpt
     }
 
     fn decode(&self) -> Arc<Object> {
@@ -356,6 +436,26 @@ mod tests {
         let later = record.reseal(Revision(99_999));
         assert_eq!(later.object().resource_version(), "99999");
         assert!(!later.differs_from(&draft));
+    }
+
+    #[test]
+    fn an_excerpt_is_changed_and_encoded_as_the_whole_object() {
+        let mut whole = object(json!({
+            "count": 1, "data": {}, "list": [{"b": 1}],
+            "metadata": {"labels": {"x": "}"}, "managedFields": [{"k:{\"a\"}": {}}], "uid": "u"},
+            "spec": {"<a>": "\\", "b": {"c": null}, "d": 1.5, "f": true, "z": null},
+        }));
+        let record = Record::seal(Key::new("x", "", "a"), &Draft::encode(&whole), Revision(7));
+        let mut excerpt = record.excerpt(|part, field| (part, field) == ("spec", "b"));
+        assert_eq!(excerpt.object.get(&["spec"]), Some(&json!({"b": {"c": null}})));
+        assert_eq!(excerpt.draft(), Draft::encode(&whole));
+        for changed in [&mut whole, &mut excerpt.object] {
+            changed.remove(&["spec", "b"]);
+            for path in [["spec", "0"], ["spec", "d"], ["spec", "e"], ["spec", "zz"], ["metadata", "n"], ["new", "a"]] {
+                changed.set(&path, json!("new"));
+            }
+        }
+        assert_eq!(excerpt.draft(), Draft::encode(&whole));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use barque_api::status::Cause;
 use barque_api::world::format_time;
 use barque_api::{FieldError, Object, Reason, StatusError};
-use barque_store::{Draft, Precondition, Record, Snapshot};
+use barque_store::{Draft, Op, Precondition, Record, Snapshot};
 use serde_json::{Map, Value, json};
 
 use super::execute::{Plan, Planned};
@@ -119,8 +119,8 @@ impl Pipeline {
     }
 
     fn plan_binding(&self, target: &Target, record: &Record, binding: &Object) -> Result<Planned, StatusError> {
-        // This version is about to end: what is decoded of it becomes the next one.
-        let pod = record.object_once();
+        let mut excerpt = record.excerpt(concerns_binding);
+        let pod = &mut excerpt.object;
         let name = &target.name;
         let conflict = |why: &str| StatusError::conflict("", "pods/binding", name, why);
         meta::check_uid(target, binding, pod.uid())?;
@@ -141,24 +141,23 @@ impl Pipeline {
         if pod.get(&["spec", "schedulingGates"]).and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()) {
             return Err(conflict(&format!("pod {name} has non-empty .spec.schedulingGates")));
         }
-        let mut bound = Arc::unwrap_or_clone(pod);
-        bound.set(&["spec", "nodeName"], json!(binding.text(&["target", "name"])));
+        pod.set(&["spec", "nodeName"], json!(binding.text(&["target", "name"])));
         // Room need not be kept any more.
-        bound.remove(&["status", "nominatedNodeName"]);
+        pod.remove(&["status", "nominatedNodeName"]);
         for map in CARRIED {
             if let Some(Value::Object(entries)) = binding.get(&["metadata", map]) {
                 for (key, value) in entries {
-                    bound.set(&["metadata", map, key], value.clone());
+                    pod.set(&["metadata", map, key], value.clone());
                 }
             }
         }
         let now = format_time(self.world.now());
         let condition =
             json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": now});
-        set_condition(&mut bound, condition);
+        set_condition(pod, condition);
         let mut plan = Plan::default();
         plan.preconditions.push(Precondition::Revision(record.key().clone(), record.revision()));
-        plan.put(record.key().clone(), &bound);
+        plan.ops.push(Op::Put(record.key().clone(), excerpt.draft()));
         Ok(Planned::Write(plan))
     }
 
@@ -286,6 +285,15 @@ impl Pipeline {
         let (row, server) = (self.target(BUDGETS, "", "")?.resource, RequestContext::internal("kube-apiserver", None));
         model::own_fields(&server, &row, Some(object), &mut spent, Door::Status, self.world.now());
         Ok(Some((budget, spent)))
+    }
+}
+
+/// The fields of a Pod that a bind reads or changes.
+fn concerns_binding(part: &str, field: &str) -> bool {
+    match part {
+        "metadata" => field == "deletionTimestamp" || CARRIED.contains(&field),
+        "spec" => matches!(field, "nodeName" | "schedulingGates"),
+        _ => true,
     }
 }
 
