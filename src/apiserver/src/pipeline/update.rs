@@ -124,11 +124,17 @@ impl Pipeline {
                 return Err(StatusError::modified(&row.group, &row.plural, &target.name));
             }
             let current = record.object_once();
-            let mut new = Object::clone(&current);
+            let mut new = Object::default();
             new.set(&["status"], status.clone());
+            let others = current.0.iter().filter(|(field, _)| !matches!(field.as_str(), "spec" | "status"));
+            new.0.extend(others.map(|(field, value)| (field.clone(), value.clone())));
             meta::match_target(target, &mut new, true)?;
             notes.warn_all(model::check(context, row, &mut new)?);
             let old = model::completed(&current);
+            // Not checked: whatever became of it, the door would put this one back.
+            if let Some(spec) = old.get(&["spec"]) {
+                new.set(&["spec"], spec.clone());
+            }
             self.plan_change_as(context, target, Door::Status, snapshot, notes, record, &old, new, Ownership::Update)
         })
         .await
