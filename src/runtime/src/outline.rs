@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
+use barque_api::json::without_managed_fields;
 use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use barque_store::Record;
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Error;
 use serde_json::value::RawValue;
@@ -130,7 +132,10 @@ impl Outline {
     }
 
     fn read(record: &Record) -> Result<Self, Error> {
-        let Stored { metadata, spec, status } = serde_json::from_slice(record.bytes())?;
+        // To cut them out takes less than to have the decoder skip them.
+        let shorter = without_managed_fields(record.bytes());
+        let text = std::str::from_utf8(shorter.as_deref().unwrap_or(&record.bytes()[..])).map_err(Error::custom)?;
+        let Stored { metadata, spec, status } = serde_json::from_str(text)?;
         let (mut spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());
         let node_name: String = take(&mut spec, "nodeName")?;
         let devices: Vec<&RawValue> = take(&mut spec, "resourceClaims")?;
