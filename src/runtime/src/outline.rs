@@ -6,7 +6,7 @@
 //! of the Pods that are [`Alike`].
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use barque_api::json::without_managed_fields;
@@ -161,7 +161,13 @@ impl Outline {
             (status.allocated_resources, status.resources, status.resource_claim_statuses, resizing),
             (&status.container_statuses, &status.init_container_statuses),
         ))?;
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        // Its state is wider than both halves of the digest, so one pass serves them.
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&common);
+        let likeness = [0_u8, 1].map(|half| {
+            hasher.write_u8(half);
+            hasher.finish()
+        });
         Ok(Self {
             metadata: ObjectMeta {
                 namespace: metadata.namespace,
@@ -180,7 +186,7 @@ impl Outline {
             conditions,
             nominated_node_name: status.nominated_node_name.unwrap_or_default(),
             start_time: status.start_time,
-            likeness: [0_u8, 1].map(|half| hasher.hash_one((half, &common))),
+            likeness,
         })
     }
 }
