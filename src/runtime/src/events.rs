@@ -273,15 +273,16 @@ fn event_write(
     if !host.is_empty() {
         source["host"] = json!(host);
     }
-    let event = json!({
+    let mut event = json!({
         "apiVersion": "v1", "kind": "Event",
         "metadata": {"name": name, "namespace": namespace},
-        "involvedObject": involved,
         "reason": note.reason, "message": message, "type": kind_text,
-        "source": source,
         "reportingComponent": component, "reportingInstance": host,
         "firstTimestamp": format_time(now), "lastTimestamp": format_time(now), "count": 1,
     });
+    // Not in the literal, which would serialize copies of them.
+    event["involvedObject"] = involved;
+    event["source"] = source;
     let object = Object::from_value(event).ok()?;
     Some(Write { resource: "events", namespace: namespace.to_owned(), name, kind: WriteKind::Create(object) })
 }
