@@ -37,3 +37,4 @@ pub use agent::{
 };
 pub use error::AgentError;
 pub use options::Options;
+pub use tls::keep_alive;

@@ -15,8 +15,8 @@ use crate::pods::status::OWN_CONDITIONS;
 
 /// Statuses in one batch.
 const MAX_BATCH_PODS: usize = 200;
-/// Bytes of statuses in one batch, roughly.
-const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Bytes of statuses in one batch, roughly. A heartbeat may have to wait behind them.
+const MAX_BATCH_BYTES: usize = 128 << 10;
 /// Events in one batch.
 const MAX_BATCH_EVENTS: usize = 100;
 /// Volumes in one batch.

@@ -60,15 +60,6 @@ impl LivenessTable {
         *self.leading_since.lock() = leading.then(Instant::now);
     }
 
-    /// All ages.
-    pub fn ages(&self) -> Vec<(String, Duration)> {
-        self.ages_at(Instant::now())
-    }
-
-    fn ages_at(&self, now: Instant) -> Vec<(String, Duration)> {
-        self.seen.lock().iter().map(|(node, at)| (node.to_string(), now.saturating_duration_since(*at))).collect()
-    }
-
     /// The ages that are new since the last call, and [`REPEATED`] others. Heartbeats
     /// are limited to so many a second, and so are these, however many nodes there are.
     pub fn news(&self) -> Vec<(String, Duration)> {
@@ -126,7 +117,7 @@ mod tests {
         leader.set(&a, at(0));
         follower.set(&b, at(0));
         leader.set(&b, at(10));
-        follower.absorb_at(leader.ages_at(at(10)), at(10));
+        follower.absorb_at(leader.news_at(at(10)), at(10));
         assert_eq!(follower.age_at("a", at(15)), Some(Duration::from_secs(15)));
         assert_eq!(follower.age_at("b", at(15)), Some(Duration::from_secs(5)));
         follower.absorb_at([("b".to_owned(), Duration::from_secs(50))], at(15));
@@ -140,7 +131,7 @@ mod tests {
     #[test]
     fn news_are_told_at_once_and_the_rest_in_turns() {
         let (leader, follower) = (LivenessTable::default(), LivenessTable::default());
-        let nodes: Vec<Arc<str>> = (0..REPEATED * 3 + 1).map(|number| format!("n-{number}").into()).collect();
+        let nodes: Vec<Arc<str>> = (0..=REPEATED * 3).map(|number| format!("n-{number}").into()).collect();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for node in &nodes {

@@ -17,14 +17,16 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
 
-use crate::active::Active;
+use crate::active::{Active, NODES};
 use crate::certificates::{CertificateIssuer, ShownCertificate, ShownCertificates};
 use crate::identity::{self, Identity};
 use crate::liveness::LivenessTable;
 use crate::metrics::SessionMetrics;
+use crate::node::AGENT_LABELS;
 use crate::options::SessionOptions;
 use crate::session;
 use crate::tokens::{self, TokenIssuer};
@@ -163,10 +165,12 @@ impl SessionServer {
         self.inner.liveness.news()
     }
 
-    /// Ages of all nodes' last signs of life.
+    /// The nodes that agents have registered, whether or not those are there now.
     #[must_use]
-    pub fn ages(&self) -> Vec<(String, Duration)> {
-        self.inner.liveness.ages()
+    pub fn registered_nodes(&self) -> Vec<String> {
+        let snapshot = self.store.view().snapshot();
+        let nodes = snapshot.list(NODES, None).map(|record| record.object());
+        nodes.filter(|node| node.annotation(AGENT_LABELS).is_some()).map(|node| node.name().to_owned()).collect()
     }
 
     /// Takes over the ages that the leader tells.
@@ -187,6 +191,13 @@ pub struct SessionService {
     inner: Arc<Inner>,
     store: Arc<dyn Store>,
     runtime: Handle,
+}
+
+impl SessionService {
+    /// Has the sessions' runtime do something: no heartbeat waits for a signature.
+    async fn aside<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, Status> {
+        AbortOnDropHandle::new(self.runtime.spawn(work)).await.map_err(|error| Status::unavailable(error.to_string()))
+    }
 }
 
 #[tonic::async_trait]
@@ -232,17 +243,23 @@ impl Sessions for SessionService {
 
     async fn token(&self, request: Request<PodTokenRequest>) -> Result<Response<PodToken>, Status> {
         let identity = Identity::of(&request)?;
-        let issuer = self.inner.tokens.get().ok_or_else(|| Status::unavailable("no tokens are made here yet"))?;
+        let issuer =
+            self.inner.tokens.get().cloned().ok_or_else(|| Status::unavailable("no tokens are made here yet"))?;
         let ask = tokens::check(&identity, request.get_ref(), &self.store.view().snapshot())?;
-        tokens::answer(issuer.issue(ask).await).map(Response::new)
+        tokens::answer(self.aside(async move { issuer.issue(ask).await }).await?).map(Response::new)
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
         let chain = request.peer_certs().ok_or_else(|| Status::unauthenticated("no certificate was shown"))?;
         let shown = chain.first().ok_or_else(|| Status::unauthenticated("no certificate was shown"))?.to_vec();
-        let issuer =
-            self.inner.certificates.get().ok_or_else(|| Status::unavailable("no certificates are made here yet"))?;
-        let answer = issuer.renew(&shown, request.get_ref().clone()).await?;
+        let issuer = self
+            .inner
+            .certificates
+            .get()
+            .cloned()
+            .ok_or_else(|| Status::unavailable("no certificates are made here yet"))?;
+        let wish = request.get_ref().clone();
+        let answer = self.aside(async move { issuer.renew(&shown, wish).await }).await??;
         let shown = if Identity::of(&request).is_ok() { &self.inner.shown } else { &self.inner.asking };
         shown.note(&request, Some(&request.get_ref().authorities_pem));
         Ok(Response::new(answer))
@@ -294,7 +311,7 @@ impl Duty for SessionDuty {
         inner.shown.clear();
         inner.usage.clear();
         *inner.active.lock() = Some(Arc::clone(&active));
-        info!(%term, nodes = active.context.store.view().snapshot().count(crate::active::NODES), "sessions are taken");
+        info!(%term, nodes = active.context.store.view().snapshot().count(NODES), "sessions are taken");
         active.follow(seen, &inner.liveness, &inner.usage).await;
         drop(spell);
     }

@@ -167,7 +167,9 @@ async fn heartbeats_write_nothing_and_keep_the_node_alive() {
     let liveness = master.server.liveness();
     assert!(liveness.last_seen("n-1").unwrap() < DEADLINE);
     assert!(liveness.last_seen("n-2").is_none());
-    assert!(master.server.ages().iter().any(|(node, _)| node == "n-1"));
+    assert!(master.server.news().iter().any(|(node, _)| node == "n-1"));
+    master.client.put("nodes", json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "by-hand"}})).await;
+    assert_eq!(master.server.registered_nodes(), ["n-1"]);
 
     // Somebody has given the node up: its heartbeat proves the opposite.
     let mut node = serde_json::Value::Object(master.find("nodes", "", "n-1").unwrap().object().0.clone());

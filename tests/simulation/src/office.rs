@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_agent::AgentError;
@@ -35,9 +34,6 @@ use crate::cable::Cable;
 pub const NODES: &str = "node";
 /// Bytes on their way between a node and its master.
 const PIPE: usize = 1 << 20;
-
-/// A master that says nothing for so long, twice, is given up.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// A duty that writes for others' eyes, for ever. It is in the way of those who
 /// look whether anything is written when nothing happens.
@@ -232,11 +228,7 @@ pub fn masters(
             async move { if entered { Ok(TokioIo::new(near)) } else { Err(refused) } }
         });
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(AgentError::Tls)?;
-        Ok(endpoint
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
-            .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(connector))
+        Ok(barque_agent::keep_alive(endpoint).connect_with_connector_lazy(connector))
     };
     Arc::new(Masters::dialing(Arc::new(dial), addresses, 1))
 }

@@ -37,6 +37,9 @@ const MAX_REDIRECTS: u32 = 3;
 /// A master that is alive answers `Hello` within this time, even when it has to
 /// write thousands of Nodes first. (A paused one is noticed by the connection.)
 const HELLO_TIMEOUT: Duration = Duration::from_secs(15);
+/// A node that has just lost its session in a small cluster waits only so long, once:
+/// no crowd is there before it, and a new leader soon takes it for dead.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Messages on their way to the transport.
 const SEND_QUEUE: usize = 16;
 /// Bytes one message of a master may have: a complete assignment with its
@@ -71,6 +74,14 @@ pub struct Session {
     fence_after: Option<Duration>,
     /// One of many: its coming and going is no news.
     quiet: bool,
+}
+
+/// What an attempt leaves for the next.
+struct Past {
+    /// The end of the last session, or the start of the agent.
+    cut_off_since: Instant,
+    /// How long the next master may take to answer `Hello`.
+    hello_timeout: Duration,
 }
 
 /// How an attempt ended.
@@ -111,11 +122,11 @@ impl Session {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut delay = RETRY_MIN;
         let mut redirects = 0;
-        let mut cut_off_since = Instant::now();
+        let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT };
         loop {
             let address = self.masters.pick();
             let begun = Instant::now();
-            let attempt = self.attempt(&address, &mut cut_off_since);
+            let attempt = self.attempt(&address, &mut past);
             let end = tokio::select! { end = attempt => end, () = shutdown.cancelled() => End::Shutdown };
             let pause = match end {
                 End::Shutdown => return,
@@ -134,7 +145,7 @@ impl Session {
             };
             redirects = 0;
             delay = (delay * 2).min(RETRY_MAX);
-            if self.fence_at(cut_off_since).is_some_and(|at| Instant::now() >= at) {
+            if self.fence_at(past.cut_off_since).is_some_and(|at| Instant::now() >= at) {
                 self.member.fence();
             }
             tokio::select! {
@@ -148,7 +159,7 @@ impl Session {
         self.fence_after.map(|grace| cut_off_since + grace)
     }
 
-    async fn attempt(&self, address: &str, cut_off_since: &mut Instant) -> End {
+    async fn attempt(&self, address: &str, past: &mut Past) -> End {
         let lease = match self.masters.lease(address) {
             Ok(lease) => lease,
             Err(error) => {
@@ -158,7 +169,7 @@ impl Session {
             }
         };
         let mut absence = Duration::ZERO;
-        let end = self.converse(&lease, cut_off_since, &mut absence).await;
+        let end = self.converse(&lease, past, &mut absence).await;
         self.member.outbox.reset();
         let end = match end {
             End::Redirected(Some(leader)) if leader == address => End::Redirected(None),
@@ -181,7 +192,7 @@ impl Session {
         end
     }
 
-    async fn converse(&self, lease: &Lease<'_>, cut_off_since: &mut Instant, absence: &mut Duration) -> End {
+    async fn converse(&self, lease: &Lease<'_>, past: &mut Past, absence: &mut Duration) -> End {
         let (say, outgoing) = mpsc::channel(SEND_QUEUE);
         let introduction = self.member.introduction();
         let hello = Hello {
@@ -205,14 +216,17 @@ impl Session {
             let first = incoming.message().await?;
             Ok::<_, tonic::Status>((incoming, first))
         };
-        let (mut incoming, first) = match timeout(HELLO_TIMEOUT, opening).await {
+        let (mut incoming, first) = match timeout(past.hello_timeout, opening).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => {
                 tracing::debug!(node = self.member.name, master = lease.address, code = ?status.code(),
                     message = status.message(), "master cannot be reached");
                 return End::Failed;
             }
-            Err(_) => return End::Failed,
+            Err(_) => {
+                past.hello_timeout = HELLO_TIMEOUT;
+                return End::Failed;
+            }
         };
         let welcome = match first.and_then(|message| message.body) {
             Some(Heard::Welcome(welcome)) => welcome,
@@ -258,7 +272,8 @@ impl Session {
         }
         let end = self.follow(&mut incoming, &say, &period, &echo).await;
         drop(beats);
-        *cut_off_since = Instant::now();
+        let hello_timeout = if *period.borrow() < CROWDED { RETURN_TIMEOUT } else { HELLO_TIMEOUT };
+        *past = Past { cut_off_since: Instant::now(), hello_timeout };
         // A silent master is missed by each node in its own time.
         if !matches!(end, End::Silent) {
             *absence = absence_after(*period.borrow());

@@ -249,9 +249,8 @@ impl ClusterPaths {
             return Ok(late);
         }
         let all: Vec<Held> = all.into_values().collect();
-        let (ready, snapshot) = (ready(&all), self.store.view().snapshot());
-        let nodes = self.agents.ages().into_iter().map(|(node, _)| node);
-        late.extend(nodes.filter(|node| snapshot.find("nodes", "", node).is_some() && !speaks_for(&ready, node)));
+        let ready = ready(&all);
+        late.extend(self.agents.registered_nodes().into_iter().filter(|node| !speaks_for(&ready, node)));
         let is_late = |witness: &&Member| !ready.contains(format!("{MASTER_PREFIX}{}", witness.id).as_str());
         late.extend(witnesses.iter().filter(is_late).map(|witness| witness.name.clone()));
         Ok(late)

@@ -126,6 +126,7 @@ async fn a_purge_that_was_put_off_is_made_when_the_leader_loses_its_office() {
     let disk = &group.masters[&leader].disk;
     let looks = disk.looks();
     eventually("the purge was asked for", || (disk.looks() >= looks + 2).then_some(())).await;
+    assert_eq!(group.store(leader).status().purged_index, None, "it is put off");
     group.hand_over(heir).await;
     eventually("the log is purged", || group.store(leader).status().purged_index).await;
 }

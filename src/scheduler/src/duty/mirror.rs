@@ -97,14 +97,15 @@ pub async fn keep_up(kept: &Mutex<Option<Mirror>>, view: &View, profiles: &Arc<P
     let mut revisions = view.subscribe_to(&ClusterState::RESOURCES);
     loop {
         revisions.mark_unchanged();
-        let (mut looked, mut more) = (false, true);
+        let (mut look_at, mut more) = (Instant::now(), true);
         while more {
             let began = Instant::now();
             // Taken out, so that a panic leaves none that is half changed.
             let mut mirror = kept.lock().take().unwrap_or_else(|| Mirror::new(profiles));
-            if !looked {
+            // Also in a long pass: after it the history might no longer reach back.
+            if began >= look_at {
                 mirror.look(view);
-                looked = true;
+                look_at = began + GATHERING;
             }
             more = mirror.take_in(OBJECTS_PER_TURN);
             *kept.lock() = Some(mirror);
