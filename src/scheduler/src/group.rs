@@ -51,7 +51,13 @@ impl Candidate {
 
 /// The number of a node among the candidates, if it is one.
 fn position(candidates: &[Candidate], slot: Slot) -> Option<usize> {
-    candidates.binary_search_by_key(&slot, |candidate| candidate.slot).ok()
+    // Each slot is there once at most, so the search is only as wide as the number
+    // of those that are missing: mostly few or none.
+    let behind = candidates.last()?.slot.0.checked_sub(slot.0)? as usize;
+    let last = candidates.len() - 1;
+    let (from, to) = (last.saturating_sub(behind), last.min(slot.0 as usize));
+    let at = candidates[from..=to].binary_search_by_key(&slot, |candidate| candidate.slot).ok()?;
+    Some(from + at)
 }
 
 /// Why a Pod has no place, and the nodes where the departure of less important
@@ -219,4 +225,21 @@ fn refuse(
         }
     }
     Refusal { failure: Arc::new(failure), potential: potential.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidate_is_found_whichever_slots_are_missing() {
+        let candidate = |number| Candidate { slot: Slot(number), taints: 0, preference: 0, images: 0 };
+        for present in 0u32..64 {
+            let numbers = (0u32..6).filter(|number| present & (1u32 << number) != 0);
+            let candidates: Vec<Candidate> = numbers.map(candidate).collect();
+            for slot in (0..8).map(Slot) {
+                assert_eq!(position(&candidates, slot), candidates.iter().position(|one| one.slot == slot));
+            }
+        }
+    }
 }
