@@ -3,19 +3,78 @@
 //! placement elsewhere, lie on one shelf: only the best of each is looked at.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 /// What the nodes of a shelf have in common.
 type Traits = Arc<[i64]>;
 
+/// Nodes that share an entry of a [`Pile`] if their points are the same.
+const RUN_NODES: usize = u64::BITS as usize;
+
 /// See the module's documentation. Nodes are known by their number in the
 /// group; of equals the first is the best.
 pub struct Shelves {
-    shelves: BTreeMap<Traits, BTreeSet<(Reverse<i64>, usize)>>,
+    shelves: BTreeMap<Traits, Pile>,
     /// Where each node lies, with its points.
     places: Vec<Option<(Traits, i64)>>,
     reaches: Vec<Option<Reach>>,
+}
+
+/// The nodes of one shelf, the best first. Neighbours with the same points are bits
+/// of one entry: among nodes that are alike a move seldom changes the tree.
+#[derive(Default)]
+struct Pile {
+    /// By points and number of the run; none is 0.
+    runs: BTreeMap<(Reverse<i64>, usize), u64>,
+    nodes: usize,
+}
+
+impl Pile {
+    /// The key of a node's entry, and its bit there.
+    fn locate(node: usize, points: i64) -> ((Reverse<i64>, usize), u64) {
+        ((Reverse(points), node / RUN_NODES), 1 << (node % RUN_NODES))
+    }
+
+    /// Of these points and nodes, faster than one by one.
+    fn of(mut nodes: Vec<(Reverse<i64>, usize)>) -> Self {
+        nodes.sort_unstable();
+        let mut runs: Vec<_> = nodes.iter().map(|&(Reverse(points), node)| Self::locate(node, points)).collect();
+        runs.dedup_by(|next, run| {
+            let same = next.0 == run.0;
+            if same {
+                run.1 |= next.1;
+            }
+            same
+        });
+        Self { runs: runs.into_iter().collect(), nodes: nodes.len() }
+    }
+
+    /// Adds a node that is not there.
+    fn insert(&mut self, node: usize, points: i64) {
+        let (key, bit) = Self::locate(node, points);
+        *self.runs.entry(key).or_insert(0) |= bit;
+        self.nodes += 1;
+    }
+
+    /// Takes a node away that is there with these points.
+    fn remove(&mut self, node: usize, points: i64) {
+        let (key, bit) = Self::locate(node, points);
+        if let Entry::Occupied(mut run) = self.runs.entry(key) {
+            *run.get_mut() &= !bit;
+            if *run.get() == 0 {
+                run.remove();
+            }
+            self.nodes -= 1;
+        }
+    }
+
+    /// The best node, and its points.
+    fn top(&self) -> Option<(usize, i64)> {
+        let (&(Reverse(points), run), bits) = self.runs.first_key_value()?;
+        Some((run * RUN_NODES + bits.trailing_zeros() as usize, points))
+    }
 }
 
 /// A shelf that is not empty.
@@ -103,7 +162,7 @@ impl Shelves {
                 }
                 self.places[node] = Some((Arc::clone(&traits), points));
             }
-            self.shelves.insert(traits, pile.into_iter().collect());
+            self.shelves.insert(traits, Pile::of(pile));
         }
     }
 
@@ -115,8 +174,8 @@ impl Shelves {
             if *before != points
                 && let Some(shelf) = self.shelves.get_mut(traits)
             {
-                shelf.remove(&(Reverse(*before), node));
-                shelf.insert((Reverse(points), node));
+                shelf.remove(node, *before);
+                shelf.insert(node, points);
                 *before = points;
             }
             return;
@@ -129,7 +188,7 @@ impl Shelves {
         for reach in self.reaches.iter_mut().flatten() {
             reach.shift(node, &traits, true);
         }
-        self.shelves.entry(Arc::clone(&traits)).or_default().insert((Reverse(points), node));
+        self.shelves.entry(Arc::clone(&traits)).or_default().insert(node, points);
         self.places[node] = Some((traits, points));
     }
 
@@ -140,8 +199,8 @@ impl Shelves {
             reach.shift(node, &traits, false);
         }
         if let Some(shelf) = self.shelves.get_mut(&traits) {
-            shelf.remove(&(Reverse(points), node));
-            if shelf.is_empty() {
+            shelf.remove(node, points);
+            if shelf.nodes == 0 {
                 self.shelves.remove(&traits);
             }
         }
@@ -149,9 +208,9 @@ impl Shelves {
 
     /// The shelves, in the order of their traits.
     pub fn all(&self) -> impl Iterator<Item = Shelf<'_>> {
-        self.shelves.iter().filter_map(|(traits, nodes)| {
-            let (Reverse(points), top) = nodes.first()?;
-            Some(Shelf { traits, top: *top, points: *points, nodes: nodes.len() })
+        self.shelves.iter().filter_map(|(traits, pile)| {
+            let (top, points) = pile.top()?;
+            Some(Shelf { traits, top, points, nodes: pile.nodes })
         })
     }
 
@@ -189,6 +248,20 @@ mod tests {
         shelves.take(2);
         shelves.take(0);
         assert_eq!(tops(&shelves), [(1, 7, 2)], "an empty shelf is gone");
+    }
+
+    #[test]
+    fn equal_neighbours_share_an_entry_and_keep_their_order() {
+        const NODES: usize = 2 * RUN_NODES + 1;
+        let entries = |shelves: &Shelves| shelves.shelves.values().map(|pile| pile.runs.len()).sum::<usize>();
+        let mut shelves = Shelves::new(NODES, Vec::new());
+        shelves.fill(|_, _| Some(7));
+        assert_eq!(entries(&shelves), 3);
+        for node in 0..NODES {
+            assert_eq!(tops(&shelves), [(node, 7, NODES)]);
+            shelves.put(node, &[], 5);
+        }
+        assert_eq!((tops(&shelves), entries(&shelves)), (vec![(0, 5, NODES)], 3));
     }
 
     #[test]
