@@ -2,6 +2,7 @@
 //! weighted as upstream's plugin of the same name: 0 to 100 points, kept in
 //! thousandths so that small differences count.
 
+use std::cell::Cell;
 use std::cmp::{max, min};
 
 use crate::node::{NodeInfo, Usage};
@@ -242,6 +243,47 @@ fn evenness(shares: &[i64]) -> i64 {
     }
 }
 
+/// Gives [`fit`] and [`balance`] of node after node, for one profile and shape. A
+/// node that is as large and as full as the last one gets the same without arithmetic.
+#[derive(Debug, Default)]
+pub struct Gauge(Cell<Option<Reading>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    /// All that both scores read of a node, apart from extended resources.
+    amounts: [i64; 8],
+    points: (i64, i64),
+}
+
+impl Gauge {
+    /// Points for fit, and for balance.
+    #[must_use]
+    pub fn points(&self, profile: &Profile, node: &NodeInfo, usage: &Usage, shape: &Shape) -> (i64, i64) {
+        let (total, used) = (&node.allocatable, &usage.requested);
+        let amounts = [
+            total.milli_cpu,
+            total.memory,
+            total.ephemeral_storage,
+            used.milli_cpu,
+            used.memory,
+            used.ephemeral_storage,
+            usage.score_milli_cpu,
+            usage.score_memory,
+        ];
+        if let Some(last) = self.0.get()
+            && last.amounts == amounts
+        {
+            return last.points;
+        }
+        let points = (fit(profile, node, usage, shape), balance(profile, node, usage, shape));
+        // Extended resources count only for Pods that ask for them.
+        if shape.requests.resources.other.is_empty() {
+            self.0.set(Some(Reading { amounts, points }));
+        }
+        points
+    }
+}
+
 /// Resources of which the use can be balanced.
 pub const MAX_BALANCED: usize = 8;
 
@@ -341,6 +383,39 @@ mod tests {
         assert_eq!(points(uneven(), requests(2000, 0)), 62_500, "it becomes worse");
         assert_eq!(points(json!({}), requests(0, 4096)), 62_500, "nothing is assumed for those without requests");
         assert_eq!(points(uneven(), json!({})), 0);
+    }
+
+    /// Keeps out that a node gets the points of one that differs in something that counts.
+    #[test]
+    fn a_gauge_tells_nodes_apart() {
+        const GPU: &str = "example.com/gpu";
+        let names =
+            [ResourceName::Cpu, ResourceName::Memory, ResourceName::EphemeralStorage, ResourceName::Other(GPU.into())];
+        let all = Vec::from(names.map(|name| (name, 1)));
+        let profile = Profile { fit_resources: all.clone(), balanced_resources: all, ..Profile::default() };
+        let changes: [fn(&mut Resources, &mut Usage); 9] = [
+            |total, _| total.milli_cpu *= 2,
+            |total, _| total.memory *= 2,
+            |_, usage| usage.requested.milli_cpu += 1000,
+            |_, usage| usage.requested.memory += 1 << 30,
+            |_, usage| usage.requested.ephemeral_storage += 50 << 30,
+            |total, _| total.ephemeral_storage *= 2,
+            |_, usage| usage.score_milli_cpu += 1000,
+            |_, usage| usage.score_memory += 1 << 30,
+            |total, _| total.other = [(GPU.into(), 2)].into_iter().collect(),
+        ];
+        let plain = Shape::clone(&pod("p", requests(1000, 1024)).shape);
+        let mut extended = plain.clone();
+        extended.requests.resources.other.insert(GPU.into(), 1);
+        for shape in [plain, extended] {
+            let (gauge, mut node, mut usage) = (Gauge::default(), node("a", json!({})), Usage::default());
+            for change in changes {
+                change(&mut node.allocatable, &mut usage);
+                let points = (fit(&profile, &node, &usage, &shape), balance(&profile, &node, &usage, &shape));
+                assert_eq!(gauge.points(&profile, &node, &usage, &shape), points);
+                assert_eq!(gauge.points(&profile, &node, &usage, &shape), points, "once more");
+            }
+        }
     }
 
     #[test]

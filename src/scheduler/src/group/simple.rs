@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::node::{NodeInfo, Usage};
 use crate::pod::PodInfo;
 use crate::room::{has_room, reject_room};
-use crate::score::{self, Marks, Scale};
+use crate::score::{self, Gauge, Marks, Scale};
 use crate::spread::Siblings;
 use crate::state::Slot;
 use crate::work::Work;
@@ -22,6 +22,7 @@ pub struct SimpleGroup {
     candidates: Vec<Candidate>,
     failed: Failure,
     scale: Scale,
+    gauge: Gauge,
     /// By zone and siblings on the node; the points are without those for siblings.
     shelves: Shelves,
     siblings: Siblings,
@@ -61,6 +62,7 @@ impl SimpleGroup {
             candidates,
             failed,
             scale,
+            gauge: Gauge::default(),
             shelves: Shelves::new(0, Vec::new()),
             siblings,
             counted: work.placed.len(),
@@ -119,11 +121,8 @@ impl SimpleGroup {
         if !has_room(profile, &pod.shape, node, &usage) {
             return None;
         }
-        let marks = Marks {
-            fit: score::fit(profile, node, &usage, &pod.shape),
-            balance: score::balance(profile, node, &usage, &pod.shape),
-            ..candidate.marks()
-        };
+        let (fit, balance) = self.gauge.points(profile, node, &usage, &pod.shape);
+        let marks = Marks { fit, balance, ..candidate.marks() };
         let mut points = self.scale.points(&marks);
         points[SPREAD] = 0;
         let zone = self.siblings.in_zones().topology().domain(slot).map_or(-1, |zone| zone as i64);
