@@ -6,6 +6,7 @@ mod body;
 mod console;
 pub mod decoders;
 mod discovery;
+mod frames;
 mod handle;
 mod health;
 mod info;

@@ -4,7 +4,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,15 +12,14 @@ use barque_api::{StatusError, crd};
 use barque_faults::{Bug, Place};
 use barque_store::{Event, EventKind, HistoryError, Key, Lookout, ObjectName, Record, Revision, Snapshot, View};
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{SinkExt, StreamExt};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, Version};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::Api;
+use super::frames::{self, Writer, gathered};
 use super::list::{consistency, only_namespace};
 use super::metrics::Streaming;
 use super::negotiate::Format;
@@ -36,10 +34,6 @@ const MAX_WATCH_SECONDS: u64 = 86_400;
 /// Media type of watches in protobuf.
 const PROTOBUF_STREAM: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
-/// Frames that wait for a slow reader, besides what the connection buffers.
-const CHANNEL_FRAMES: usize = 16;
-/// Frames are put together up to this size: with HTTP/2's own head, one TLS record.
-const PIECE_BYTES: usize = (16 << 10) - 9;
 /// Changes read from the history in one go.
 const CHANGES_PER_READ: usize = 128;
 
@@ -88,32 +82,6 @@ async fn redefined(definitions: &mut Option<tokio::sync::watch::Receiver<Revisio
     }
 }
 
-/// Frames that wait go as one piece; none waits for others. Over HTTP/2 each
-/// piece costs a TLS record and a system call.
-fn gathered(mut frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
-    let mut left_over: Option<Bytes> = None;
-    futures::stream::poll_fn(move |context| {
-        let first = if left_over.is_some() { left_over.take() } else { ready!(frames.poll_recv(context)) };
-        let Some(first) = first else { return Poll::Ready(None) };
-        let mut bytes = first.len();
-        let mut parts: Vec<Bytes> = Vec::new();
-        while let Ok(frame) = frames.try_recv() {
-            bytes += frame.len();
-            if bytes > PIECE_BYTES {
-                left_over = Some(frame);
-                break;
-            }
-            parts.push(frame);
-        }
-        if parts.is_empty() {
-            return Poll::Ready(Some(first));
-        }
-        parts.insert(0, first);
-        let piece: Vec<u8> = parts.concat();
-        Poll::Ready(Some(Bytes::from(piece)))
-    })
-}
-
 /// One running watch.
 struct Watcher {
     view: Arc<View>,
@@ -128,7 +96,7 @@ struct Watcher {
     generation: tokio::sync::watch::Receiver<u64>,
     bookmarks: bool,
     bookmark_period: Duration,
-    sender: mpsc::Sender<Bytes>,
+    writer: Writer,
     stall: Duration,
     world: World,
     /// When the watch ends by itself.
@@ -171,7 +139,7 @@ impl Api {
         let defined = Defined::of(&target, &view.snapshot());
         let generation = view.generation();
         let start = self.watch_start(&options).await?;
-        let (sender, receiver) = mpsc::channel(CHANNEL_FRAMES);
+        let (writer, reader) = frames::channel();
         let resource = &target.resource;
         let mut watcher = Watcher {
             view: Arc::clone(view),
@@ -185,7 +153,7 @@ impl Api {
             generation,
             bookmarks: options.bookmarks,
             bookmark_period: self.options.watch_bookmark_period,
-            sender,
+            writer,
             stall: self.options.watch_stall_timeout,
             world: self.pipeline.world().clone(),
             end: Instant::now() + lifetime,
@@ -200,9 +168,9 @@ impl Api {
         });
         // Over HTTP/1 hyper gathers by itself, and a WebSocket wants the events one by one.
         let mut response = Response::new(if version == Version::HTTP_2 {
-            Body::from_stream(gathered(receiver).map(Ok::<_, std::io::Error>))
+            Body::from_stream(gathered(reader).map(Ok::<_, std::io::Error>))
         } else {
-            Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, std::io::Error>))
+            Body::from_stream(reader.map(Ok::<_, std::io::Error>))
         });
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         Ok(response)
@@ -302,7 +270,7 @@ impl Watcher {
                 () = self.lookout.changed() => {}
                 () = redefined(&mut self.definitions) => {}
                 () = stopped.as_mut() => return self.farewell(self.lookout.pass_over(after)).await,
-                () = self.sender.closed() => return Err(Gone),
+                () = self.writer.reader.closed() => return Err(Gone),
             }
         }
     }
@@ -382,8 +350,9 @@ impl Watcher {
 
     /// Records in the version that is watched. What cannot be converted ends
     /// the watch, and the client is told why.
-    async fn shown(&self, records: Vec<Arc<Record>>) -> Result<Vec<Arc<Record>>, Gone> {
-        match self.pipeline.shown_records(&self.target.resource, records).await {
+    async fn shown(&mut self, records: Vec<Arc<Record>>) -> Result<Vec<Arc<Record>>, Gone> {
+        let shown = self.pipeline.shown_records(&self.target.resource, records).await;
+        match shown {
             Ok(records) => Ok(records),
             Err(error) => {
                 self.error(&error).await?;
@@ -431,7 +400,7 @@ impl Watcher {
         }
     }
 
-    async fn bookmark(&self, revision: Revision, initial_events_end: bool) -> Result<(), Gone> {
+    async fn bookmark(&mut self, revision: Revision, initial_events_end: bool) -> Result<(), Gone> {
         let ahead = if barque_faults::bug(Bug::EarlyBookmark) { 3 } else { 0 };
         let revision = Revision(revision.0 + ahead);
         match self.presenter.frame("BOOKMARK", &self.presenter.bookmark(revision, initial_events_end)) {
@@ -440,11 +409,11 @@ impl Watcher {
         }
     }
 
-    async fn farewell(&self, revision: Revision) -> Result<(), Gone> {
+    async fn farewell(&mut self, revision: Revision) -> Result<(), Gone> {
         if self.bookmarks { self.bookmark(revision, false).await } else { Ok(()) }
     }
 
-    async fn expired(&self, error: &HistoryError) -> Result<(), Gone> {
+    async fn expired(&mut self, error: &HistoryError) -> Result<(), Gone> {
         let status = match error {
             HistoryError::Compacted { asked, floor } => {
                 StatusError::expired(format!("too old resource version: {asked} ({floor})"))
@@ -457,27 +426,27 @@ impl Watcher {
     }
 
     /// The last event: why there will be no more.
-    async fn error(&self, error: &StatusError) -> Result<(), Gone> {
+    async fn error(&mut self, error: &StatusError) -> Result<(), Gone> {
         match self.presenter.frame("ERROR", error.to_value().to_string().as_bytes()) {
             Ok(frame) => self.push(frame).await,
             Err(_) => Err(Gone),
         }
     }
 
-    async fn push(&self, frame: Bytes) -> Result<(), Gone> {
-        match self.sender.try_send(frame) {
+    async fn push(&mut self, frame: Bytes) -> Result<(), Gone> {
+        match self.writer.frames.try_send(frame) {
             Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(Gone),
-            Err(mpsc::error::TrySendError::Full(frame)) => Box::pin(self.push_slowly(frame)).await,
+            Err(refused) if refused.is_full() => Box::pin(self.push_slowly(refused.into_inner())).await,
+            Err(_) => Err(Gone),
         }
     }
 
     /// Waits for the reader, which still has to leave in time.
-    async fn push_slowly(&self, frame: Bytes) -> Result<(), Gone> {
+    async fn push_slowly(&mut self, frame: Bytes) -> Result<(), Gone> {
         let limit = self.end.min(Instant::now() + self.stall);
         tokio::select! {
             biased;
-            sent = self.sender.send(frame) => sent.map_err(|_| Gone),
+            sent = self.writer.frames.feed(frame) => sent.map_err(|_| Gone),
             () = sleep_until(limit) => Err(Gone),
             () = self.stopping.cancelled() => Err(Gone),
         }
@@ -490,27 +459,7 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
-
-    #[tokio::test]
-    async fn frames_that_wait_go_together_and_large_ones_alone() {
-        let (sender, receiver) = mpsc::channel(CHANNEL_FRAMES);
-        let mut pieces = pin!(gathered(receiver));
-        let mut next = || pieces.next().now_or_never();
-        let text = |text: &'static str| Bytes::from(text);
-        let large = Bytes::from(vec![b'x'; PIECE_BYTES]);
-        sender.try_send(text("a")).expect("room");
-        assert_eq!((next(), next()), (Some(Some(text("a"))), None), "one alone does not wait");
-        for frame in [text("b"), text("c"), large.clone(), text("d"), text("e")] {
-            sender.try_send(frame).expect("room");
-        }
-        drop(sender);
-        for expected in [Some(text("bc")), Some(large), Some(text("de")), None] {
-            assert_eq!(next(), Some(expected));
-        }
-    }
 
     /// Keeps out: room in every idle watcher for a first list or a conversion.
     #[test]
