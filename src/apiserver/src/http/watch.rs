@@ -237,7 +237,7 @@ impl Watcher {
             after = self.lookout.pass_over(after);
             let (events, complete) = match self.view.changes(&self.target.resource.storage, after, CHANGES_PER_READ) {
                 Ok(read) => read,
-                Err(error) => return self.expired(&error).await,
+                Err(error) => return Box::pin(self.expired(&error)).await,
             };
             barque_faults::reach(Place::WatchEvents);
             let caught_up = events.len() < CHANGES_PER_READ;
@@ -390,11 +390,12 @@ impl Watcher {
         self.sent.inc();
         // Ages are as of the event, not of the start of the watch.
         self.presenter.now = self.world.now();
-        match self.presenter.event(kind, record, first) {
+        let frame = self.presenter.event(kind, record, first).map_err(Box::new);
+        match frame {
             Ok(frame) => self.push(frame).await,
             Err(error) => {
                 // What cannot be shown must not be skipped either.
-                self.error(&error).await?;
+                Box::pin(self.error(&error)).await?;
                 Err(Gone)
             }
         }
@@ -403,9 +404,11 @@ impl Watcher {
     async fn bookmark(&mut self, revision: Revision, initial_events_end: bool) -> Result<(), Gone> {
         let ahead = if barque_faults::bug(Bug::EarlyBookmark) { 3 } else { 0 };
         let revision = Revision(revision.0 + ahead);
-        match self.presenter.frame("BOOKMARK", &self.presenter.bookmark(revision, initial_events_end)) {
+        let frame =
+            self.presenter.frame("BOOKMARK", &self.presenter.bookmark(revision, initial_events_end)).map_err(Box::new);
+        match frame {
             Ok(frame) => self.push(frame).await,
-            Err(error) => self.error(&error).await,
+            Err(error) => Box::pin(self.error(&error)).await,
         }
     }
 
@@ -461,13 +464,13 @@ impl Watcher {
 mod tests {
     use super::*;
 
-    /// Keeps out: room in every idle watcher for a first list or a conversion.
+    /// Keeps out: room in every idle watcher for a first list, a conversion or an error.
     #[test]
     fn the_future_of_a_watcher_is_small() {
         fn size<A, B, F>(_: impl FnOnce(A, B) -> F) -> usize {
             size_of::<F>()
         }
         let bytes = size(Watcher::run);
-        assert!(bytes <= 2_048, "{bytes}");
+        assert!(bytes <= 1_024, "{bytes}");
     }
 }
