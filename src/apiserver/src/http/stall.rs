@@ -8,31 +8,28 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Sleep;
 
 /// Wraps a transport with a limit on how long a write may stand still.
 pub(super) struct StallGuard<T> {
     inner: T,
     limit: Duration,
-    timer: Pin<Box<Sleep>>,
-    waiting: bool,
+    /// Only while a write stands still.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<T> StallGuard<T> {
     pub(super) fn new(inner: T, limit: Duration) -> Self {
-        Self { inner, limit, timer: Box::pin(tokio::time::sleep(limit)), waiting: false }
+        Self { inner, limit, timer: None }
     }
 
     fn watch<R>(&mut self, context: &mut Context<'_>, result: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
         if result.is_ready() {
-            self.waiting = false;
+            self.timer = None;
             return result;
         }
-        if !self.waiting {
-            self.waiting = true;
-            self.timer.as_mut().reset(Instant::now() + self.limit);
-        }
-        match self.timer.as_mut().poll(context) {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.limit)));
+        match timer.as_mut().poll(context) {
             Poll::Ready(()) => Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer reads nothing"))),
             Poll::Pending => Poll::Pending,
         }
@@ -78,7 +75,21 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for StallGuard<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::AsyncWriteExt;
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::Instant;
+
+    #[tokio::test]
+    async fn there_is_a_timer_only_while_a_write_stands_still() {
+        let (near, mut far) = tokio::io::duplex(8);
+        let mut guarded = StallGuard::new(near, Duration::from_hours(1));
+        assert!(guarded.timer.is_none());
+        assert!(guarded.write_all(&[0; 9]).now_or_never().is_none());
+        assert!(guarded.timer.is_some());
+        far.read_exact(&mut [0; 8]).await.expect("they were written");
+        guarded.write_all(&[0]).await.expect("there is room");
+        assert!(guarded.timer.is_none());
+    }
 
     #[tokio::test]
     async fn a_write_that_stands_still_fails() {
