@@ -18,6 +18,7 @@ mod negotiate;
 mod own;
 mod pages;
 mod path;
+mod peers;
 mod present;
 mod protobuf;
 mod query;
@@ -98,6 +99,7 @@ pub struct Api {
     registry: SharedRegistry,
     metrics: Metrics,
     indicators: Indicators,
+    peers: peers::Peers,
     documents: discovery::Documents,
     fairness: Fairness,
     audit: Option<Audit>,
@@ -212,6 +214,7 @@ impl ApiBuilder {
             started: self.pipeline.world().now(),
             metrics: Metrics::new(&self.registry),
             indicators: Indicators::default(),
+            peers: peers::Peers::default(),
             documents: discovery::Documents::new(Arc::clone(&self.pipeline)),
             fairness,
             audit: self.audit,

@@ -204,7 +204,8 @@ async fn connection(
     let (_, session) = stream.get_ref();
     let chain = session.peer_certificates().unwrap_or_default();
     let standing = standing(api, chain);
-    let user: Option<Arc<User>> = chain.first().filter(|_| standing.client).and_then(user_of_certificate).map(Arc::new);
+    let user: Option<Arc<User>> =
+        chain.first().filter(|_| standing.client).and_then(user_of_certificate).map(|user| api.peers.share(user));
     let is_http2 = session.alpn_protocol() == Some(b"h2");
     let departure = Departure::new(everybody, &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
