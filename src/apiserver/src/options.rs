@@ -74,6 +74,9 @@ pub struct ServerOptions {
     pub max_in_flight: usize,
     /// A request waits for a seat no longer than this.
     pub max_queueing: Duration,
+    /// Who gets no seat is told so this long after asking, or after a quarter of
+    /// the request's time if that is less.
+    pub refusal_pause: Duration,
     /// A request (streams excepted) is given up after this long; clients may
     /// ask for less.
     pub request_timeout: Duration,
@@ -126,6 +129,7 @@ impl Default for ServerOptions {
             max_connections: 8_192,
             max_in_flight: 1_024,
             max_queueing: Duration::from_secs(15),
+            refusal_pause: Duration::from_secs(1),
             request_timeout: Duration::from_mins(1),
             max_streams: 16_384,
             proxy_to_loopback: false,

@@ -14,6 +14,10 @@
 //! Unlike upstream, lending is decided request by request and not every ten
 //! seconds, and a write holds its seat for as long as it is worked on: its
 //! watchers cost no work of their own here.
+//!
+//! A refusal is not free, and a client that ignores `Retry-After` would spend a
+//! master's time on refusals alone. So they are held back for a moment, in which
+//! their connection (in HTTP/2, their stream) brings no other request.
 
 mod config;
 mod drops;
@@ -35,22 +39,24 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use rustc_hash::FxHashMap;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::auth::{Attributes, User};
 use crate::http::Counted;
-use config::Config;
+use config::{Config, Flow};
 pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
 use drops::{Dropped, Drops};
 pub use dump::Dump;
 use dump::Present;
-use seats::{Arrival, Seats, Share, Ticket};
+use seats::{Arrival, QUEUE_FULL, Seats, Share, Ticket};
 
 /// Objects that a list reads for one seat.
 const OBJECTS_PER_SEAT: usize = 100;
 /// Most seats that one request takes.
 const MAX_SEATS: u32 = 10;
+/// Most refusals that are held back at once: each keeps its answer in memory.
+const MAX_HELD: usize = 8_192;
 /// Why a request is refused that has waited too long.
 const TIME_OUT: &str = "time-out";
 
@@ -180,6 +186,8 @@ pub struct Fairness {
     state: Arc<Mutex<State>>,
     total: u32,
     max_wait: Duration,
+    /// Places for refusals that are held back.
+    held: Semaphore,
     metrics: Metrics,
 }
 
@@ -226,7 +234,7 @@ impl Fairness {
             drops: FxHashMap::default(),
             began: Instant::now(),
         };
-        Self { state: Arc::new(Mutex::new(state)), total, max_wait, metrics }
+        Self { state: Arc::new(Mutex::new(state)), total, max_wait, held: Semaphore::new(MAX_HELD), metrics }
     }
 
     /// Shows the metrics.
@@ -244,6 +252,31 @@ impl Fairness {
         registry.register(name, "Time that requests waited for a seat", metrics.waited);
         let name = "apiserver_flowcontrol_nominal_limit_seats";
         registry.register(name, "Seats that a priority level is guaranteed", metrics.nominal);
+    }
+
+    /// Refuses a request whose queues are full, before anything is spent on it.
+    /// One that passes has no place yet: it has to ask [`Fairness::admit`].
+    ///
+    /// # Errors
+    /// 429.
+    pub fn screen(&self, user: &User, request: &Attributes) -> Result<(), Refused> {
+        let config = {
+            let state = self.state.lock();
+            if state.waiting.is_empty() {
+                return Ok(());
+            }
+            Arc::clone(&state.config)
+        };
+        let flow = config.classify(user, request);
+        let is_full = flow.level.is_some_and(|level| self.state.lock().seats.is_full(level, flow.hash));
+        if is_full { Err(self.refuse(&flow, QUEUE_FULL, Duration::ZERO)) } else { Ok(()) }
+    }
+
+    /// Holds a refusal back until then, unless too many are.
+    pub async fn hold(&self, until: Instant) {
+        if let Ok(_place) = self.held.try_acquire() {
+            tokio::time::sleep_until(until).await;
+        }
     }
 
     /// Waits for leave to work on a request, which was sent to `uri`. `stored` is
@@ -282,19 +315,7 @@ impl Fairness {
             }
         };
         let label = LevelLabel { priority_level: Arc::clone(&flow.level_name) };
-        let refuse = |reason: &'static str| {
-            let labels = RejectedLabels {
-                priority_level: Arc::clone(&flow.level_name),
-                flow_schema: Arc::clone(&flow.schema_name),
-                reason,
-            };
-            self.metrics.rejected.get_or_create(&labels).inc();
-            self.metrics.waited_in_vain(&label, arrived.elapsed());
-            let why = if reason == TIME_OUT { Dropped::TimedOut } else { Dropped::Rejected };
-            let seconds = self.state.lock().drop_one(&flow.level_name, why);
-            let (flow_schema, priority_level) = (Arc::clone(&flow.schema_uid), Arc::clone(&flow.level_uid));
-            Refused { error: too_many(seconds), flow_schema, priority_level }
-        };
+        let refuse = |reason: &'static str| self.refuse(&flow, reason, arrived.elapsed());
         let held = match (arrival, waiter) {
             (Arrival::Exempt, _) => None,
             (Arrival::Run(ticket), _) => Some(ticket),
@@ -311,7 +332,7 @@ impl Fairness {
                 }
                 Some(ticket)
             }
-            (Arrival::Wait(_), None) => return Err(refuse("queue-full")),
+            (Arrival::Wait(_), None) => return Err(refuse(QUEUE_FULL)),
         };
         let since = Instant::now();
         let counted = self.metrics.pass(&label, since - arrived);
@@ -323,6 +344,21 @@ impl Fairness {
             flow_schema: flow.schema_uid,
             priority_level: flow.level_uid,
         })
+    }
+
+    /// Counts a request that is not worked on.
+    fn refuse(&self, flow: &Flow<'_>, reason: &'static str, waited: Duration) -> Refused {
+        let labels = RejectedLabels {
+            priority_level: Arc::clone(&flow.level_name),
+            flow_schema: Arc::clone(&flow.schema_name),
+            reason,
+        };
+        self.metrics.rejected.get_or_create(&labels).inc();
+        self.metrics.waited_in_vain(&LevelLabel { priority_level: labels.priority_level }, waited);
+        let why = if reason == TIME_OUT { Dropped::TimedOut } else { Dropped::Rejected };
+        let seconds = self.state.lock().drop_one(&flow.level_name, why);
+        let (flow_schema, priority_level) = (Arc::clone(&flow.schema_uid), Arc::clone(&flow.level_uid));
+        Refused { error: too_many(seconds), flow_schema, priority_level }
     }
 
     /// A limited request asks for seats. If it has to wait, it is told when its

@@ -25,6 +25,8 @@ use rustc_hash::FxHashMap;
 const ASSUMED_MICROS: u64 = 1_000;
 /// Largest hand of queues that a flow chooses from.
 const MAX_HAND: usize = 16;
+/// Why a request is refused that finds no place to wait.
+pub(super) const QUEUE_FULL: &str = "queue-full";
 
 /// A request inside.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -257,7 +259,7 @@ impl Seats {
                 return Arrival::Reject("concurrency-limit");
             }
             if found.queues[queue].waiting.len() >= queueing.length {
-                return Arrival::Reject("queue-full");
+                return Arrival::Reject(QUEUE_FULL);
             }
         }
         self.tickets += 1;
@@ -273,6 +275,14 @@ impl Seats {
         }
         found.enqueue(queue, Waiting { ticket, seats, tag });
         Arrival::Wait(ticket)
+    }
+
+    /// Whether a request of a flow would have to wait, and finds no place to.
+    pub(super) fn is_full(&self, level: &str, flow: u64) -> bool {
+        self.levels.get(level).filter(|level| level.is_waiting()).is_some_and(|level| {
+            let queueing = &level.share.queueing;
+            queueing.queues > 0 && level.queues[level.queue_of(flow)].waiting.len() >= queueing.length
+        })
     }
 
     /// Whether a request of a level may start now.

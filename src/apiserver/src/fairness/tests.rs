@@ -277,6 +277,34 @@ async fn who_waits_holds_no_snapshot() {
     assert_eq!(Arc::strong_count(&snapshot), holders);
 }
 
+#[tokio::test]
+async fn only_whose_queues_are_full_is_refused_beforehand() {
+    let (snapshot, robot, list) = (tiny(), robot(), request("list", "pods", "n"));
+    let fairness = Arc::new(Fairness::new(6, Duration::from_mins(10)));
+    let working = ask(&fairness, &robot, &snapshot).await.expect("a seat");
+    fairness.screen(&robot, &list).expect("it can wait");
+    let waiting = wait_in_queue(&fairness, &robot, &snapshot).await;
+    let refused = fairness.screen(&robot, &list).expect_err("the queue is full");
+    assert_eq!((refused.error.code(), &*refused.flow_schema, &*refused.priority_level), (429, "S", "L"));
+    fairness.screen(&user("x", &[]), &list).expect("another level");
+    fairness.screen(&user("admin", &["system:masters"]), &list).expect("exempt");
+    drop(working);
+    waiting.await.expect("no panic").expect("its turn came");
+    fairness.screen(&robot, &list).expect("there is room again");
+}
+
+/// Keeps out: a flood that fills the memory with its refusals.
+#[tokio::test]
+async fn only_so_many_refusals_are_held_back() {
+    let fairness = Fairness::new(6, Duration::ZERO);
+    let hold = || Box::pin(fairness.hold(Instant::now() + Duration::from_hours(1)));
+    let mut held: Vec<_> = (0..MAX_HELD).map(|_| hold()).collect();
+    assert!(held.iter_mut().all(|one| one.as_mut().now_or_never().is_none()));
+    assert!(hold().now_or_never().is_some());
+    held.pop();
+    assert!(hold().now_or_never().is_none(), "who goes away gives the place back");
+}
+
 fn robot() -> Arc<User> {
     Arc::new(user("system:serviceaccount:n:r", &["system:serviceaccounts:n", "system:authenticated"]))
 }

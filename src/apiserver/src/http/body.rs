@@ -32,18 +32,20 @@ const DISCARD_PAUSE: Duration = Duration::from_millis(250);
 /// connection.
 const MAX_UNREAD_BYTES: usize = 256 << 10;
 
-/// Reads a body to its end for nothing, if that is soon done; false if not. In
-/// HTTP/1 no other request can follow before, and a client whose connection is
-/// closed while it sends never sees the answer.
-pub(super) async fn discard(mut body: Body) -> bool {
+/// How many bytes of a body that nobody has asked for are read, and for how long.
+pub(super) const UNASKED: (usize, Duration) = (MAX_UNREAD_BYTES, DISCARD_PAUSE);
+
+/// Reads a body to its end for nothing, if that is done within so many bytes and
+/// so much time; false if not. In HTTP/1 no other request can follow before, and
+/// a client whose connection is closed while it sends never sees the answer.
+pub(super) async fn discard(mut body: Body, (mut room, patience): (usize, Duration)) -> bool {
     let reading = async {
-        let mut room = MAX_UNREAD_BYTES;
         while let Some(frame) = body.frame().await {
             room = room.checked_sub(frame.ok()?.data_ref().map_or(0, Bytes::len))?;
         }
         Some(())
     };
-    matches!(tokio::time::timeout(DISCARD_PAUSE, reading).await, Ok(Some(())))
+    matches!(tokio::time::timeout(patience, reading).await, Ok(Some(())))
 }
 
 /// Upstream does not look at `Content-Encoding`: a plain body passes whatever

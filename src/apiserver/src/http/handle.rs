@@ -3,6 +3,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 use axum::body::Body;
@@ -32,6 +33,7 @@ use super::stream::{Listener, is_stream};
 use super::{Api, body, busy, console, protobuf, record, review};
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User};
+use crate::fairness::Refused;
 use crate::pipeline::{Decoded, FieldValidation, Permission, RequestContext, decode_json, decode_yaml};
 
 /// Longest `Idempotency-Key`, in bytes.
@@ -60,7 +62,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     // Tokens and keys pass there, which no log must hold.
     let private = matches!(route, Route::Own(_));
     let http1 = parts.version < Version::HTTP_2;
-    let sends_at_once = http1 && !parts.headers.contains_key(EXPECT);
+    let sends_at_once = !parts.headers.contains_key(EXPECT);
     let only_head = parts.method == Method::HEAD;
     let error_form = ErrorForm::of(&parts.headers, &parts.uri);
     let audit_id = record::audit_id(&api, &parts.headers);
@@ -73,9 +75,14 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     let work = trace::within(context, work);
     let answer = AssertUnwindSafe(work).catch_unwind().await;
     let panicked = answer.is_err();
+    let mut held_until = None;
     let mut response = match answer {
         Ok(Ok(response)) => response,
         Ok(Err(Failure::Status(error))) => error_response(&error, error_form.choose()),
+        Ok(Err(Failure::NoSeat(error, pause))) => {
+            held_until = Some(started + pause);
+            error_response(&error, error_form.choose())
+        }
         Ok(Err(Failure::TimedOut)) => closing(late(), http1),
         Err(_) => {
             // The panic itself was reported by the hook.
@@ -86,7 +93,16 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
         }
     };
     // Whoever is refused before the body is looked at may still be sending it.
-    if http1 && !body.is_end_stream() && !(sends_at_once && Box::pin(body::discard(body)).await) {
+    // Who only lacks a seat keeps the connection with any body that is allowed; and
+    // in HTTP/2 an unread one would take the window of other streams while it is held.
+    let unread = match held_until {
+        Some(_) => Some((api.options.body_limit_bytes, api.options.body_timeout)),
+        None => http1.then_some(body::UNASKED),
+    };
+    if let Some(limits) = unread
+        && !body.is_end_stream()
+        && !(sends_at_once && Box::pin(body::discard(body, limits)).await)
+    {
         response = closing(response, http1);
     }
     if let Some(trail) = trail {
@@ -98,6 +114,9 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
         end_span(span, &subject, &response);
     }
     api.metrics.observe(subject, response.status().as_u16(), started.elapsed());
+    if let Some(until) = held_until {
+        Box::pin(api.fairness.hold(until)).await;
+    }
     if only_head { without_body(response) } else { response }
 }
 
@@ -127,6 +146,8 @@ fn end_span(span: &mut trace::Span<'static>, subject: &Subject, response: &Respo
 /// Why there is no answer.
 pub(super) enum Failure {
     Status(StatusError),
+    /// Fairness refuses, which is told no sooner than this long after the request came.
+    NoSeat(StatusError, Duration),
     /// The body did not come.
     TimedOut,
 }
@@ -146,6 +167,7 @@ fn warned(answer: Result<Response<Body>, Failure>, text: &str) -> Result<Respons
             Ok(response)
         }
         Err(Failure::Status(error)) => Err(error.after_warnings(&texts).into()),
+        Err(Failure::NoSeat(error, pause)) => Err(Failure::NoSeat(error.after_warnings(&texts), pause)),
         Err(Failure::TimedOut) => Err(Failure::TimedOut),
     }
 }
@@ -214,24 +236,25 @@ impl Api {
         subject: &mut Subject,
         trail: Option<&Arc<Trail>>,
     ) -> Result<Response<Body>, Failure> {
+        let extension = self.extension(&route);
+        let is_passed_on = extension.is_some() || is_stream(&route);
+        // Before authorization, as upstream's filter.
+        if !is_passed_on && !matches!(route, Route::Health(..)) {
+            self.fairness.screen(&user, &asked).map_err(|refused| self.no_seat(refused, &query, &asked, subject))?;
+        }
         let permission = self.permit(&route, &parts.method, &user, &asked).await?;
         if let Route::Health(kind, only) = &route {
             return Ok(self.health(kind, only.as_deref(), &query));
         }
-        match self.extension(&route) {
-            None if !is_stream(&route) => {}
-            extension => {
-                let answer = self.stream(extension, &user, &asked, &route, parts, std::mem::take(body), subject);
-                return Box::pin(answer).await.map_err(Failure::from);
-            }
+        if is_passed_on {
+            let answer = self.stream(extension, &user, &asked, &route, parts, std::mem::take(body), subject);
+            return Box::pin(answer).await.map_err(Failure::from);
         }
         let (bytes, _room) = self.take_body(&parts, body).await?;
         let snapshot = self.pipeline.store().view().snapshot();
         let stored = record::stored(self, &asked, &route, &query, &snapshot);
-        let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await.map_err(|refused| {
-            subject.flow = Some((refused.flow_schema, refused.priority_level));
-            refused.error
-        })?;
+        let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await;
+        let permit = permit.map_err(|refused| self.no_seat(refused, &query, &asked, subject))?;
         subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
@@ -256,6 +279,15 @@ impl Api {
             Some(listener) => listener.tell(answer)?,
             None => answer,
         })
+    }
+
+    /// What becomes of a request that fairness refuses. Its client is told well
+    /// before it would give up.
+    fn no_seat(&self, refused: Refused, query: &Query, asked: &Attributes, subject: &mut Subject) -> Failure {
+        subject.flow = Some((refused.flow_schema, refused.priority_level));
+        let most = self.options.request_timeout;
+        let within = record::limit(most, query, asked).ok().flatten().unwrap_or(most);
+        Failure::NoSeat(refused.error, self.options.refusal_pause.min(within / 4))
     }
 
     /// Reads the body, as long as there is room for it in memory.

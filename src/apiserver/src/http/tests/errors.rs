@@ -3,11 +3,13 @@
 use axum::body::Body;
 use barque_store::Limits;
 use bytes::Bytes;
-use futures::StreamExt;
-use http::Method;
+use futures::{FutureExt, StreamExt};
+use http::{Method, Uri};
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::auth::{Attributes, User};
 use crate::options::{PipelineOptions, ServerOptions};
 use crate::testing::{Cluster, config_map, gzip, pod, request};
 
@@ -235,6 +237,41 @@ async fn too_much_at_once_is_answered_429() {
     let length = body.len().to_string();
     let fits = request(Method::POST, CONFIG_MAPS, &[("content-length", &length)], Body::from(body));
     assert_eq!(cluster.send(fits).await.code, 201);
+}
+
+/// Keeps out: refusals that cost an authorization or a new connection, and that
+/// a client can have as fast as it asks.
+#[tokio::test]
+async fn who_finds_the_queues_full_is_refused_first_and_told_late() {
+    let long = Duration::from_hours(1);
+    let options = ServerOptions { refusal_pause: long, request_timeout: long, ..ServerOptions::default() };
+    let cluster = Cluster::with(PipelineOptions::default(), options, Limits::default()).await;
+    let create = |query: &str, bytes: usize| {
+        let (path, guest) = (format!("{CONFIG_MAPS}{query}"), [("authorization", "Bearer guest-token")]);
+        cluster.send(request(Method::POST, &path, &guest, Body::from(vec![b' '; bytes])))
+    };
+    assert_eq!(create("", 1).await.code, 403);
+    let groups = vec!["system:authenticated".to_owned()];
+    let guest = Arc::new(User { name: "guest".to_owned(), groups, ..User::default() });
+    let asked = Arc::new(Attributes { verb: "get".to_owned(), resource: "nodes".to_owned(), ..Attributes::default() });
+    let (uri, mut seated, mut waiting) = (Uri::from_static("/"), Vec::new(), Vec::new());
+    loop {
+        let snapshot = cluster.pipeline.store().view().snapshot();
+        let mut asking = Box::pin(cluster.api.fairness.admit(&guest, &asked, &uri, 0, snapshot));
+        match asking.as_mut().now_or_never() {
+            Some(Ok(permit)) => seated.push(permit),
+            None => waiting.push(asking),
+            Some(Err(_)) => break,
+        }
+    }
+    assert!(!seated.is_empty() && !waiting.is_empty());
+    let mut held = Box::pin(create("", 1));
+    assert!(held.as_mut().now_or_never().is_none(), "it is held back");
+    let hurried = create("?timeout=100ms", 1 << 20).await;
+    assert_eq!(hurried.code, 429);
+    assert!(hurried.headers.contains_key("retry-after") && !hurried.headers.contains_key("connection"));
+    assert!(held.now_or_never().is_none(), "it is still held back");
+    assert_eq!(cluster.get(CONFIG_MAPS).await.code, 200, "others are served");
 }
 
 #[tokio::test]
