@@ -133,7 +133,7 @@ enum Command {
         sharing: u16,
     },
     /// What is still done when ten times the peak rate of creates is offered.
-    /// Needs more than 4,096 open files.
+    /// Needs two cores, and more than 4,096 open files.
     Overload {
         /// Seconds of each measurement.
         #[arg(long, default_value_t = 5.0)]

@@ -1,22 +1,27 @@
 //! Open-loop load: requests are due at a rate, whatever becomes of those before.
-//! Each is sent by the next client that is free, so there must be more clients
-//! than the servers keep waiting. What the machine cannot send in time is sent
-//! as soon as it can, and the rate that was reached is part of the result.
+//! No client waits for an answer before it sends more (HTTP/1.1 pipelining), so a
+//! server that answers slowly is offered no less: what it does not read waits in
+//! the sockets. What cannot be sent in time is sent as soon as it can, and the
+//! rate that was reached is part of the result.
 
+use std::io;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
+use barque_tests::client::Stream;
+use futures::future::{join_all, try_join_all};
 use serde::Serialize;
-use tokio::time::Instant;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, sleep_until};
 
-use crate::kube::is_refusal;
-use crate::measure::{Caller, WARM_UP};
+use crate::kube::Requests;
+use crate::measure::WARM_UP;
+use crate::wire::Connection;
 
 /// Connections opened at once: thousands of handshakes would run out of time.
 const OPENED_AT_ONCE: usize = 256;
+/// Requests of a client that share a timer and a system call.
+const BURST: u64 = 4;
 
 /// What became of the requests.
 #[derive(Debug, Default, PartialEq, Serialize)]
@@ -27,24 +32,22 @@ pub struct Tally {
     pub done: u64,
     /// Turned away in it.
     pub refused: u64,
-    /// Neither, at any time.
+    /// Answered otherwise before its end, and connections that broke.
     pub failed: u64,
     /// The first of those.
     pub first_failure: Option<String>,
 }
 
 impl Tally {
-    fn note(&mut self, result: Result<(), String>, call: Range<Instant>, measured: &Range<Instant>) {
-        self.offered += u64::from(measured.contains(&call.start));
-        let in_time = u64::from(measured.contains(&call.end));
-        match result {
-            Ok(()) => self.done += in_time,
-            Err(reason) if is_refusal(&reason) => self.refused += in_time,
-            Err(reason) => {
-                self.failed += 1;
-                self.first_failure.get_or_insert(reason);
-            }
-        }
+    /// By how many the requests that wait for an answer became more in the
+    /// measured time.
+    pub fn unanswered(&self) -> u64 {
+        self.offered.saturating_sub(self.done + self.refused)
+    }
+
+    fn fail(&mut self, reason: String) {
+        self.failed += 1;
+        self.first_failure.get_or_insert(reason);
     }
 
     fn and(self, other: Self) -> Self {
@@ -63,25 +66,21 @@ pub fn per_second(count: u64, time: Duration) -> f64 {
     count as f64 / time.mul_f64(1.0 - WARM_UP).as_secs_f64()
 }
 
-/// Offers `rate` requests a second for a time. No client gives up.
-pub async fn run<C: Caller>(
-    clients: usize,
-    rate: f64,
-    time: Duration,
-    make: impl Fn(usize) -> C,
-) -> Result<Tally, String> {
-    let mut callers: Vec<C> = Vec::with_capacity(clients);
-    while callers.len() < clients {
-        // The first call opens the connection.
-        let mut more: Vec<C> = (callers.len()..clients).take(OPENED_AT_ONCE).map(&make).collect();
-        let opened = join_all(more.iter_mut().map(|caller| caller.call(0))).await;
-        if let Some(reason) = opened.into_iter().filter_map(Result::err).find(|reason| !is_refusal(reason)) {
-            return Err(format!("one of {clients} clients cannot begin: {reason}"));
-        }
-        callers.append(&mut more);
+/// Offers `rate` requests a second for a time. Then the clients hang up.
+pub async fn run(clients: usize, rate: f64, time: Duration, make: impl Fn(usize) -> Requests) -> Result<Tally, String> {
+    let mut all: Vec<Requests> = (0..clients).map(make).collect();
+    let mut streams = Vec::with_capacity(clients);
+    for some in all.chunks_mut(OPENED_AT_ONCE) {
+        let opened = try_join_all(some.iter_mut().map(Requests::open)).await;
+        streams.extend(opened.map_err(|reason| format!("one of {clients} clients cannot begin: {reason}"))?);
     }
-    let (zero, taken) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let working = callers.into_iter().map(|caller| tokio::spawn(offer(caller, Arc::clone(&taken), rate, zero, time)));
+    // The clients take turns, evenly.
+    let (zero, turn) = (Instant::now(), Duration::from_secs_f64(BURST as f64 / rate));
+    let (period, measured) = (turn * clients as u32, zero + time.mul_f64(WARM_UP)..zero + time);
+    let working = all.into_iter().zip(streams).zip(0_u32..).map(|((mut requests, stream), place)| {
+        let append = move |number: u64, bytes: &mut Vec<u8>| bytes.extend_from_slice(requests.encoded(number));
+        tokio::spawn(offer(stream, append, zero + turn * place, period, measured.clone()))
+    });
     let mut tally = Tally::default();
     for outcome in join_all(working).await {
         tally = tally.and(outcome.map_err(|error| error.to_string())?);
@@ -89,44 +88,102 @@ pub async fn run<C: Caller>(
     Ok(tally)
 }
 
-/// One client: takes the next request that nobody has, and sends it when it is due.
-async fn offer<C: Caller>(mut caller: C, taken: Arc<AtomicU64>, rate: f64, zero: Instant, time: Duration) -> Tally {
-    let measured = zero + time.mul_f64(WARM_UP)..zero + time;
-    let mut tally = Tally::default();
+/// One client, until the measured time or its connection ends. `append` adds
+/// the request of a number to some bytes.
+async fn offer(
+    stream: Box<dyn Stream>,
+    append: impl FnMut(u64, &mut Vec<u8>),
+    first: Instant,
+    period: Duration,
+    measured: Range<Instant>,
+) -> Tally {
+    let (from, to) = tokio::io::split(stream);
+    let (mut tally, mut offered) = (Tally::default(), 0);
+    let ended = tokio::select! {
+        biased;
+        () = sleep_until(measured.end) => Ok(()),
+        ended = receive(from, &measured, &mut tally) => ended,
+        ended = send(to, append, first, period, &measured, &mut offered) => ended,
+    };
+    if let Err(error) = ended {
+        tally.fail(error.to_string());
+    }
+    Tally { offered, ..tally }
+}
+
+/// Sends a burst in every period. It counts once the socket has taken all of it.
+async fn send(
+    mut to: impl AsyncWrite + Unpin,
+    mut append: impl FnMut(u64, &mut Vec<u8>),
+    mut due: Instant,
+    period: Duration,
+    measured: &Range<Instant>,
+    offered: &mut u64,
+) -> io::Result<()> {
+    let (mut bytes, mut sent) = (Vec::new(), 0);
     loop {
-        let number = taken.fetch_add(1, Ordering::Relaxed) + 1;
-        let (due, now) = (zero + Duration::from_secs_f64(number as f64 / rate), Instant::now());
-        if due.max(now) >= measured.end {
-            return tally;
+        sleep_until(due).await;
+        bytes.clear();
+        for number in 1..=BURST {
+            append(sent + number, &mut bytes);
         }
-        if due > now {
-            tokio::time::sleep_until(due).await;
+        to.write_all(&bytes).await?;
+        to.flush().await?;
+        if measured.contains(&Instant::now()) {
+            *offered += BURST;
         }
-        let sent = Instant::now();
-        let result = caller.call(number).await;
-        tally.note(result, sent..Instant::now(), &measured);
+        sent += BURST;
+        due += period;
+    }
+}
+
+/// Counts answers.
+async fn receive(from: impl AsyncRead + Unpin, measured: &Range<Instant>, tally: &mut Tally) -> io::Result<()> {
+    let mut connection = Connection::new(from);
+    loop {
+        let answer = connection.answer().await?;
+        let in_time = u64::from(measured.contains(&Instant::now()));
+        match answer.status {
+            200..300 => tally.done += in_time,
+            429 => tally.refused += in_time,
+            status => tally.fail(format!("{status} {}", answer.text)),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
-    #[test]
-    fn only_what_is_carried_out_in_time_is_goodput() {
-        let (zero, mut tally) = (Instant::now(), Tally::default());
-        let at = |micros: u64| zero + Duration::from_micros(micros);
-        let calls = [
-            (0, 5, Ok(())),
-            (5, 20, Ok(())),
-            (20, 30, Err("429 too many")),
-            (30, 900, Ok(())),
-            (40, 900, Err("504 too late")),
-        ];
-        for (sent, answered, result) in calls {
-            tally.note(result.map_err(str::to_owned), at(sent)..at(answered), &(at(10)..at(100)));
-        }
-        let first_failure = Some("504 too late".to_owned());
-        assert_eq!(Tally::default().and(tally), Tally { offered: 3, done: 1, refused: 1, failed: 1, first_failure });
+    /// A client of a server that answers nothing before it has two bursts, then
+    /// three requests, and hangs up.
+    async fn against_a_slow_server(warm_up: Duration) -> Tally {
+        const ANSWERS: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n\
+            HTTP/1.1 429 Too Many Requests\r\ncontent-length: 0\r\n\r\n\
+            HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 4\r\n\r\nlate";
+        let (ours, mut theirs) = tokio::io::duplex(1024);
+        let server = async {
+            let mut asked = [0; 2 * BURST as usize];
+            theirs.read_exact(&mut asked).await.unwrap();
+            assert!(asked.into_iter().map(u64::from).eq(1..=2 * BURST));
+            theirs.write_all(ANSWERS).await.unwrap();
+            theirs.shutdown().await.unwrap();
+        };
+        let (zero, append) = (Instant::now(), |number: u64, bytes: &mut Vec<u8>| bytes.push(number as u8));
+        let measured = zero + warm_up..zero + Duration::from_hours(2);
+        let both =
+            futures::future::join(offer(Box::new(ours), append, zero, Duration::from_millis(1), measured), server);
+        tokio::time::timeout(Duration::from_mins(1), both).await.unwrap().0
+    }
+
+    #[tokio::test]
+    async fn clients_wait_for_no_answer_and_only_what_is_carried_out_in_time_is_goodput() {
+        let tally = against_a_slow_server(Duration::ZERO).await;
+        assert!(tally.offered >= 2 * BURST && tally.unanswered() == tally.offered - 2, "{tally:?}");
+        assert_eq!((tally.done, tally.refused, tally.failed), (1, 1, 2));
+        let early = Tally { failed: 2, first_failure: Some("504 late".to_owned()), ..Tally::default() };
+        assert_eq!(Tally::default().and(against_a_slow_server(Duration::from_hours(1)).await), early);
     }
 }

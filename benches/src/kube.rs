@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_tests::client::Stream;
 use barque_tests::kubeconfig::{Access, Kubeconfig};
 use barque_tests::{Client, Cluster, Member};
 use serde_json::{Value, json};
@@ -291,15 +292,24 @@ impl Requests {
         let (path, body) = (Template::new(path, ""), Template::body(operation, worker));
         Self { wire: targets.wire(worker, accept), operation, worker, bytes, path, body }
     }
-}
 
-/// Whether the failure of one of [`Requests`] is a server's "too many requests".
-pub fn is_refusal(reason: &str) -> bool {
-    reason.starts_with("429 ")
-}
+    /// Opens the connection with a first request, which may be turned away, and
+    /// gives it to somebody who sends the others.
+    pub async fn open(&mut self) -> Result<Box<dyn Stream>, String> {
+        match self.call(0).await {
+            Err(reason) if !reason.starts_with("429 ") => Err(reason),
+            _ => self.wire.take_stream().ok_or_else(|| "the server has closed the connection".to_owned()),
+        }
+    }
 
-impl Caller for Requests {
-    async fn call(&mut self, number: u64) -> Result<(), String> {
+    /// The bytes of the request of this number.
+    pub fn encoded(&mut self, number: u64) -> &[u8] {
+        self.compose(number);
+        self.wire.composed()
+    }
+
+    /// Puts a request together; gives the status that it should be answered with.
+    fn compose(&mut self, number: u64) -> u16 {
         let one = ((self.worker * 7_919 + number as usize) % PREPARED) as u64;
         let (wanted, method, path, kind, body) = match self.operation {
             Operation::Create => {
@@ -313,7 +323,15 @@ impl Caller for Requests {
                 (200, "PATCH", self.path.with(one), "application/merge-patch+json", self.body.with(number))
             }
         };
-        let answer = self.wire.send(method, path, kind, body.as_bytes()).await?;
+        self.wire.compose(method, path, kind, body.as_bytes());
+        wanted
+    }
+}
+
+impl Caller for Requests {
+    async fn call(&mut self, number: u64) -> Result<(), String> {
+        let wanted = self.compose(number);
+        let answer = self.wire.send_composed().await?;
         if answer.status == wanted { Ok(()) } else { Err(format!("{} {}", answer.status, answer.text)) }
     }
 }

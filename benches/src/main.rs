@@ -10,6 +10,7 @@ mod admission;
 mod all;
 mod bulk;
 mod cli;
+mod cores;
 mod environment;
 mod etcd;
 mod failover;

@@ -1,11 +1,15 @@
 //! More than a cluster can do: what it still gets done.
+//!
+//! The masters have one core, for the peak and for the overload alike, and the
+//! load has the others: so even a small machine can offer many times their peak.
 
 use std::time::Duration;
 
-use barque_tests::{Client, Cluster, Options};
+use barque_tests::{Client, Options};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::cores::Cores;
 use crate::flood::{self, Tally};
 use crate::kube::{Operation, Requests, Targets, measure, stage};
 use crate::measure::{Sample, median};
@@ -55,7 +59,8 @@ async fn term_and_sessions(client: &Client) -> Result<(u64, u64), String> {
 
 /// Finds the peak of a new cluster, and then overloads it.
 async fn round(time: Duration) -> Result<Round, String> {
-    let cluster = Cluster::start(Options::simulated(NODES)).await;
+    let cores = Cores::own()?;
+    let cluster = cores.start_apart(Options::simulated(NODES)).await?;
     cluster.await_nodes(NODES as usize).await;
     let targets = Targets::of(&cluster).ordinary().await?;
     let leader = cluster.client_of(&cluster.leader().await);
@@ -96,10 +101,12 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
         let trouble = trouble.map_or(String::new(), |reason| format!("  {} ERRORS, one: {reason}", one.over.failed));
         report.line(&format!(
             "overload       {CLIENTS:?} clients create {borne:.0?}/s; of {:.0}/s offered {:.0} are done, {:.0} turned \
-             away; largest master {:.0} MiB before, {:.0} at most; {} elections, {} sessions opened anew{trouble}",
+             away, {:.0} left waiting; largest master {:.0} MiB before, {:.0} at most; {} elections, \
+             {} sessions opened anew{trouble}",
             rate(one.over.offered),
             rate(one.over.done),
             rate(one.over.refused),
+            rate(one.over.unanswered()),
             one.before_mib,
             one.most_mib,
             one.elections,
@@ -111,6 +118,7 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
     let sum = |count: fn(&Round) -> u64| all.iter().map(count).sum::<u64>();
     let (offered, done) = (of_peak(|over| over.offered), of_peak(|over| over.done));
     let (refused, failed) = (of_peak(|over| over.refused), sum(|one| one.over.failed));
+    let unanswered = of_peak(Tally::unanswered);
     let (elections, sessions) = (sum(|one| one.elections), sum(|one| one.sessions_opened));
     let peak = median(all.iter().map(|one| one.peak));
     let (before_mib, most_mib) = (most(all.iter().map(|one| one.before_mib)), most(all.iter().map(|one| one.most_mib)));
@@ -118,7 +126,8 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
     report.add(
         "overload",
         json!({
-            "rounds": all, "peak": peak, "of_peak": {"offered": offered, "done": done, "refused": refused},
+            "rounds": all, "peak": peak,
+            "of_peak": {"offered": offered, "done": done, "refused": refused, "unanswered": unanswered},
             "failed": failed, "before_mib": before_mib, "most_mib": most_mib, "elections": elections,
             "sessions_opened": sessions,
         }),

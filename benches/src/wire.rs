@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use barque_tests::Client;
 use barque_tests::client::Stream;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, Sleep};
 
 /// Bytes in a line of an answer's head; longer ones are not expected.
@@ -35,14 +35,15 @@ pub struct Answer {
 pub struct Wire {
     client: Client,
     headers: String,
-    open: Option<Connection>,
+    open: Option<Connection<Box<dyn Stream>>>,
     request: Vec<u8>,
     /// One for all requests: putting a timer off takes no lock, registering one does.
     timer: Pin<Box<Sleep>>,
 }
 
-struct Connection {
-    stream: BufReader<Box<dyn Stream>>,
+/// Where answers come from.
+pub struct Connection<S> {
+    stream: BufReader<S>,
     line: Vec<u8>,
 }
 
@@ -57,6 +58,11 @@ impl Wire {
     /// One request; `kind` is the content type of the body.
     pub async fn send(&mut self, method: &str, path: &str, kind: &str, body: &[u8]) -> Result<Answer, String> {
         self.compose(method, path, kind, body);
+        self.send_composed().await
+    }
+
+    /// Sends what [`Wire::compose`] has put together.
+    pub async fn send_composed(&mut self) -> Result<Answer, String> {
         let mut connection = match self.open.take() {
             Some(connection) => connection,
             // Boxed, or the state of a handshake would be moved about with every request.
@@ -75,7 +81,18 @@ impl Wire {
         Ok(answer)
     }
 
-    fn compose(&mut self, method: &str, path: &str, kind: &str, body: &[u8]) {
+    /// Gives the connection away, if one is open.
+    pub fn take_stream(&mut self) -> Option<Box<dyn Stream>> {
+        self.open.take().map(|connection| connection.stream.into_inner())
+    }
+
+    /// The request that was put together last.
+    pub fn composed(&self) -> &[u8] {
+        &self.request
+    }
+
+    /// Puts a request together, as for [`Wire::send`].
+    pub fn compose(&mut self, method: &str, path: &str, kind: &str, body: &[u8]) {
         self.request.clear();
         let mut add = |part: &str| self.request.extend_from_slice(part.as_bytes());
         for part in [method, " ", path, " HTTP/1.1\r\n", self.headers.as_str()] {
@@ -91,13 +108,21 @@ impl Wire {
     }
 }
 
-impl Connection {
-    fn new(stream: Box<dyn Stream>) -> Self {
+impl<S: Stream> Connection<S> {
+    async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer> {
+        self.stream.write_all(request).await?;
+        self.answer().await
+    }
+}
+
+impl<S: AsyncRead + Unpin> Connection<S> {
+    /// On a stream of which nothing is half read.
+    pub fn new(stream: S) -> Self {
         Self { stream: BufReader::with_capacity(READ, stream), line: Vec::new() }
     }
 
-    async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer> {
-        self.stream.write_all(request).await?;
+    /// Reads the next answer.
+    pub async fn answer(&mut self) -> io::Result<Answer> {
         let status = self.line().await?.split(|byte| *byte == b' ').nth(1).and_then(|digits| number(digits, 10));
         let status = status.and_then(|code| u16::try_from(code).ok()).ok_or_else(|| io::Error::other("no status"))?;
         let (mut announced, mut chunked, mut closes) = (None, false, false);

@@ -386,7 +386,11 @@ pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
     let result = report.last("overload");
     let (peak, times) = (number(result, "/peak")?, number(result, "/of_peak/offered")?);
     let (refused, failed) = (number(result, "/of_peak/refused")?, number(result, "/failed")?);
-    let load = format!("{times:.1} × {peak:.0}/s; turned away: {refused:.1} × that peak; {failed} requests failed");
+    let waiting = number(result, "/of_peak/unanswered")?;
+    let load = format!(
+        "{times:.1} × {peak:.0}/s, the masters on one core; turned away: {refused:.1} × that peak, left waiting: \
+         {waiting:.1} ×; {failed} requests failed"
+    );
     let (most, before) = (number(result, "/most_mib")? * MB_PER_MIB, number(result, "/before_mib")? * MB_PER_MIB);
     let largest = format!("{most:.0} MB at most, with all that was created; {before:.0} MB before");
     let goodput = Row::at_least("goodput meanwhile", 80.0, number(result, "/of_peak/done")? * 100.0, "% of the peak");
