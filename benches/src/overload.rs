@@ -60,7 +60,8 @@ async fn term_and_sessions(client: &Client) -> Result<(u64, u64), String> {
 /// Finds the peak of a new cluster, and then overloads it.
 async fn round(time: Duration) -> Result<Round, String> {
     let cores = Cores::own()?;
-    let cluster = cores.start_apart(Options::simulated(NODES)).await?;
+    // Those who flood do not connect again.
+    let cluster = cores.start_apart(Options::simulated(NODES).config("connections:\n  goawayChance: 0\n")).await?;
     cluster.await_nodes(NODES as usize).await;
     let targets = Targets::of(&cluster).ordinary().await?;
     let leader = cluster.client_of(&cluster.leader().await);

@@ -393,10 +393,12 @@ pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
     );
     let (most, before) = (number(result, "/most_mib")? * MB_PER_MIB, number(result, "/before_mib")? * MB_PER_MIB);
     let largest = format!("{most:.0} MB at most, with all that was created; {before:.0} MB before");
-    let goodput = Row::at_least("goodput meanwhile", 80.0, number(result, "/of_peak/done")? * 100.0, "% of the peak");
+    let done = number(result, "/of_peak/done")?;
+    let goodput = Row::at_least("goodput meanwhile", 80.0, done * 100.0, "% of the peak");
     Ok(vec![
         Row::new("creates offered", "10 × the peak", &load, Verdict::Shown),
-        goodput.sized(times.round() as usize, overload::TIMES, "× the peak offered"),
+        // What waits in a socket costs a master nothing.
+        goodput.sized((done + refused).round() as usize, overload::TIMES, "× the peak answered"),
         Row::at_most("leadership meanwhile", 0.0, number(result, "/elections")?, "elections"),
         Row::at_most("agents meanwhile", 0.0, number(result, "/sessions_opened")?, "sessions opened anew"),
         Row::new("memory of the largest master meanwhile", "bounded", &largest, Verdict::Shown),

@@ -96,7 +96,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     // Who only lacks a seat keeps the connection with any body that is allowed; and
     // in HTTP/2 an unread one would take the window of other streams while it is held.
     let unread = match held_until {
-        Some(_) => Some((api.options.body_limit_bytes, api.options.body_timeout)),
+        Some(until) => Some((api.options.body_limit_bytes, (until - Instant::now()).max(body::UNASKED.1))),
         None => http1.then_some(body::UNASKED),
     };
     if let Some(limits) = unread
@@ -115,7 +115,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     }
     api.metrics.observe(subject, response.status().as_u16(), started.elapsed());
     if let Some(until) = held_until {
-        Box::pin(api.fairness.hold(until)).await;
+        Box::pin(api.stopping.run_until_cancelled(api.fairness.hold(until))).await;
     }
     if only_head { without_body(response) } else { response }
 }
