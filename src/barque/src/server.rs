@@ -16,7 +16,7 @@ use barque_raft::{
 };
 use barque_runtime::{Client, run_duties};
 use barque_store::{MasterId, Store};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -71,6 +71,9 @@ fn processors() -> usize {
 
 /// How long leadership may take to be handed over at a graceful stop.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Connections that wait to be accepted. Whoever finds no room tries again only after
+/// a second; with much more of it, callers would give up before their turn.
+const BACKLOG: u32 = 1_024;
 
 /// Why a master ends.
 #[derive(Debug, thiserror::Error)]
@@ -195,10 +198,11 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let authority = certificates.current().authority.clone();
     let peer_tls = certificates.peers();
     let for_agents = Threads::start("agents", agent_threads()).map_err(ServerError::Threads)?;
-    // A socket is watched by the runtime that made it.
-    let cluster = for_agents.spawn(listen(config.cluster.listen)).await;
-    let cluster = cluster.map_err(|error| ServerError::Stopped(error.to_string()))??;
-    let api_listener = listen(config.api.listen).await?;
+    let cluster = {
+        let _inside = for_agents.handle().enter();
+        listen(config.cluster.listen)?
+    };
+    let api_listener = listen(config.api.listen)?;
     let raft = Threads::start("raft", RAFT_THREADS).map_err(ServerError::Threads)?;
     let options = replica_options_with(&config, &authority, peer_tls.clone())?;
     let opened = raft.spawn(open(options)).await;
@@ -382,8 +386,14 @@ async fn open(options: barque_raft::Options) -> Result<RaftStore, OpenError> {
     RaftStore::open(options).await
 }
 
-async fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
-    TcpListener::bind(address).await.map_err(|source| ServerError::Listen { address, source })
+/// The runtime in which this is called watches the socket.
+fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
+    let listening = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.and_then(|socket| {
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    });
+    listening.map_err(|source| ServerError::Listen { address, source })
 }
 
 /// Founds the group, unless this master joins one or belongs to one.

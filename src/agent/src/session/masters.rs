@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
 use crate::error::AgentError;
@@ -14,6 +15,9 @@ use crate::{renewal, tls};
 
 /// Addresses remembered; clusters have three or five masters.
 const MAX_KNOWN: usize = 32;
+/// Sessions of one process that are being opened at once. Thousands of simulated
+/// nodes would keep each other from finishing their handshakes in time, for ever.
+const MAX_OPENING: usize = 256;
 /// File with the learned addresses, in the agent's data directory.
 const FILE: &str = "masters.json";
 
@@ -27,6 +31,7 @@ pub struct Masters {
     configured: Vec<String>,
     inner: Mutex<Inner>,
     memory: Option<Memory>,
+    opening: Semaphore,
 }
 
 /// Where the learned addresses outlive a restart.
@@ -71,7 +76,14 @@ impl Masters {
     /// The same over connections of another kind.
     pub fn dialing(dial: Dial, configured: Vec<String>, sessions_per_connection: usize) -> Self {
         let inner = Inner { known: configured.clone(), ..Inner::default() };
-        Self { dial, sessions_per_connection, configured, inner: Mutex::new(inner), memory: None }
+        Self {
+            dial,
+            sessions_per_connection,
+            configured,
+            inner: Mutex::new(inner),
+            memory: None,
+            opening: Semaphore::new(MAX_OPENING),
+        }
     }
 
     /// Knows the masters of before a restart as well, and keeps on disk whom it
@@ -83,6 +95,11 @@ impl Masters {
         self.learn(None, &kept);
         self.memory = Some(memory);
         self
+    }
+
+    /// Waits for leave to open a session; it is to be given back when that is done.
+    pub(super) async fn leave_to_open(&self) -> SemaphorePermit<'_> {
+        self.opening.acquire().await.expect("it is never closed")
     }
 
     /// The address to try next: the leader's if known, else each in turn.

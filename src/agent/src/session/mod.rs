@@ -13,7 +13,7 @@ use barque_proto::v1::agent_message::Body as Say;
 use barque_proto::v1::master_message::Body as Heard;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{AgentMessage, Heartbeat, Hello, MasterMessage};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{SemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -124,9 +124,8 @@ impl Session {
         let mut redirects = 0;
         let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT };
         loop {
-            let address = self.masters.pick();
             let begun = Instant::now();
-            let attempt = self.attempt(&address, &mut past);
+            let attempt = self.attempt(&mut past);
             let end = tokio::select! { end = attempt => end, () = shutdown.cancelled() => End::Shutdown };
             let pause = match end {
                 End::Shutdown => return,
@@ -159,7 +158,9 @@ impl Session {
         self.fence_after.map(|grace| cut_off_since + grace)
     }
 
-    async fn attempt(&self, address: &str, past: &mut Past) -> End {
+    async fn attempt(&self, past: &mut Past) -> End {
+        let leave = self.masters.leave_to_open().await;
+        let address = &*self.masters.pick();
         let lease = match self.masters.lease(address) {
             Ok(lease) => lease,
             Err(error) => {
@@ -169,7 +170,7 @@ impl Session {
             }
         };
         let mut absence = Duration::ZERO;
-        let end = self.converse(&lease, past, &mut absence).await;
+        let end = self.converse(&lease, leave, past, &mut absence).await;
         self.member.outbox.reset();
         let end = match end {
             End::Redirected(Some(leader)) if leader == address => End::Redirected(None),
@@ -192,7 +193,13 @@ impl Session {
         end
     }
 
-    async fn converse(&self, lease: &Lease<'_>, past: &mut Past, absence: &mut Duration) -> End {
+    async fn converse(
+        &self,
+        lease: &Lease<'_>,
+        leave: SemaphorePermit<'_>,
+        past: &mut Past,
+        absence: &mut Duration,
+    ) -> End {
         let (say, outgoing) = mpsc::channel(SEND_QUEUE);
         let introduction = self.member.introduction();
         let hello = Hello {
@@ -228,6 +235,7 @@ impl Session {
                 return End::Failed;
             }
         };
+        drop(leave);
         let welcome = match first.and_then(|message| message.body) {
             Some(Heard::Welcome(welcome)) => welcome,
             Some(Heard::Redirect(redirect)) => {
