@@ -37,4 +37,3 @@ pub use agent::{
 };
 pub use error::AgentError;
 pub use options::Options;
-pub use tls::keep_alive;

@@ -228,7 +228,7 @@ pub fn masters(
             async move { if entered { Ok(TokioIo::new(near)) } else { Err(refused) } }
         });
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(AgentError::Tls)?;
-        Ok(barque_agent::keep_alive(endpoint).connect_with_connector_lazy(connector))
+        Ok(endpoint.connect_with_connector_lazy(connector))
     };
     Arc::new(Masters::dialing(Arc::new(dial), addresses, 1))
 }

@@ -35,11 +35,8 @@ const LASTING: Duration = Duration::from_secs(2);
 /// Redirects followed without delay.
 const MAX_REDIRECTS: u32 = 3;
 /// A master that is alive answers `Hello` within this time, even when it has to
-/// write thousands of Nodes first. (A paused one is noticed by the connection.)
+/// write thousands of Nodes first.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(15);
-/// A node that has just lost its session in a small cluster waits only so long, once:
-/// no crowd is there before it, and a new leader soon takes it for dead.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Messages on their way to the transport.
 const SEND_QUEUE: usize = 16;
 /// Bytes one message of a master may have: a complete assignment with its
@@ -280,7 +277,8 @@ impl Session {
         }
         let end = self.follow(&mut incoming, &say, &period, &echo).await;
         drop(beats);
-        let hello_timeout = if *period.borrow() < CROWDED { RETURN_TIMEOUT } else { HELLO_TIMEOUT };
+        // The next master may fall silent too, and its successor soon takes this node for dead.
+        let hello_timeout = (*period.borrow() + MIN_PATIENCE).min(HELLO_TIMEOUT);
         *past = Past { cut_off_since: Instant::now(), hello_timeout };
         // A silent master is missed by each node in its own time.
         if !matches!(end, End::Silent) {

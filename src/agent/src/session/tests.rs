@@ -222,6 +222,23 @@ async fn an_agent_finds_a_master_that_joined_during_its_session() {
     assert_eq!(hello.node_name, "n");
 }
 
+/// Keeps out nodes that are taken for dead because two leaders fell silent, one after
+/// the other, with their connections open.
+#[tokio::test]
+async fn masters_that_answer_neither_heartbeat_nor_hello_are_given_up() {
+    let certificates = certificates();
+    let (leader, mut heard, _leader) = certificates.master().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = start(&certificates, dir.path().into(), &[leader], None);
+    let (welcomed, _) = conversation(&mut heard).await;
+    welcomed.welcome(1).await;
+    let (_ignored, _) = conversation(&mut heard).await;
+    let (talk, _) = conversation(&mut heard).await;
+    talk.welcome(2).await;
+    talk.say(complete(2, 1, vec![pod("p1", "ReplicaSet")])).await;
+    node.recorder.until("upsert p1").await;
+}
+
 #[tokio::test]
 async fn an_agent_finds_the_leader_obeys_reports_and_beats() {
     let certificates = certificates();
