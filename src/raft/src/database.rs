@@ -9,12 +9,17 @@ use crate::disk::writes_directly;
 
 /// Size at which RocksDB begins a new manifest.
 const MANIFEST_BYTES: usize = 1 << 20;
+/// Read from a file at once when a whole database is read, at a start.
+pub(crate) const READ_BYTES: usize = 1 << 20;
 
 /// The options that both begin with.
 pub(crate) fn options(path: &Path, write_buffer_bytes: usize) -> Options {
     let mut options = Options::default();
     options.set_paranoid_checks(true);
-    options.set_use_direct_io_for_flush_and_compaction(writes_directly(path));
+    // Hardly a block is read twice, so the kernel need not find memory for copies.
+    let directly = writes_directly(path);
+    options.set_use_direct_io_for_flush_and_compaction(directly);
+    options.set_use_direct_reads(directly);
     options.set_write_buffer_size(write_buffer_bytes);
     options.set_max_background_jobs(2);
     // Many files may lie beside each other before they are written once more, as

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use barque_faults::Bug;
 use openraft::entry::RaftEntry;
-use rocksdb::{BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
+};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -101,11 +103,15 @@ pub(crate) fn voted_term(data_dir: &Path) -> Result<Option<u64>, OpenError> {
 
 /// Opens the database alone.
 pub(crate) fn open_database(path: &Path, write_buffer_bytes: usize, create: bool) -> Result<DB, OpenError> {
+    open_with(path, &options(path, write_buffer_bytes, create), create)
+}
+
+fn open_with(path: &Path, options: &Options, create: bool) -> Result<DB, OpenError> {
     if !create {
         records::check_manifest(path)?;
         records::cut_torn_ends(path)?;
     }
-    DB::open(&options(path, write_buffer_bytes, create), path).map_err(|error| OpenError::database(path, error))
+    DB::open(options, path).map_err(|error| OpenError::database(path, error))
 }
 
 /// Opens the log, or makes a new one when nothing exists and `may_create`.
@@ -121,8 +127,15 @@ pub(crate) fn open(
     }
     // The marker comes into being first: a log without one is damaged.
     let tail = if exists { Tail::open(&paths.tail)? } else { Tail::create(&paths.tail)? };
-    let db = open_database(&paths.database, write_buffer_bytes, !exists)?;
+    // A compaction that is due would read and write as much again, on the same disk.
+    let mut options = options(&paths.database, write_buffer_bytes, !exists);
+    options.set_disable_auto_compactions(exists);
+    let db = open_with(&paths.database, &options, !exists)?;
     let contents = check(&db, &paths.database, vault)?;
+    if exists {
+        let resumed = db.set_options(&[("disable_auto_compactions", "false")]);
+        resumed.map_err(|error| OpenError::database(&paths.database, error))?;
+    }
     check_tail(&db, &paths.database, &contents, tail.mark(), vault)?;
     if contents.needs_renewal {
         renew(&db, &paths.database, vault)?;
@@ -171,7 +184,10 @@ fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
 fn check(db: &DB, path: &Path, vault: &Vault) -> Result<Contents, OpenError> {
     let mut contents = Contents::default();
     let mut first = None;
-    for item in db.iterator(IteratorMode::Start) {
+    let mut once = ReadOptions::default();
+    once.set_readahead_size(database::READ_BYTES);
+    once.fill_cache(false);
+    for item in db.iterator_opt(IteratorMode::Start, once) {
         let (key, stored) = item.map_err(|error| OpenError::database(path, error))?;
         match &*key {
             VOTE_KEY => contents.vote = Some(value(path, &key, &stored)?),
@@ -233,6 +249,19 @@ fn check_tail(db: &DB, path: &Path, contents: &Contents, mark: TailMark, vault: 
 mod tests {
     use super::*;
     use crate::vault::KeyRing;
+
+    /// Keeps out a log whose purged entries stay on the disk after a restart.
+    #[test]
+    fn a_log_is_compacted_again_once_it_is_checked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(dir.path());
+        for _ in 0..2 {
+            drop(open(&paths, 1 << 20, true, &Vault::default()).expect("opened"));
+        }
+        let files = std::fs::read_dir(&paths.database).expect("listed").map(|item| item.expect("an item").path());
+        let last = files.filter(|file| file.to_string_lossy().contains("OPTIONS-")).max().expect("recorded");
+        assert!(std::fs::read_to_string(last).expect("read").contains("disable_auto_compactions=false"));
+    }
 
     #[test]
     fn entries_are_read_again_only_for_a_new_key() {

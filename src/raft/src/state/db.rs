@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use crate::database;
-use crate::disk::writes_directly;
 use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::records;
@@ -200,8 +199,6 @@ fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     // No block is read twice.
     table.disable_cache();
     options.set_block_based_table_factory(&table);
-    // Nor need the kernel find memory for a copy of it, then.
-    options.set_use_direct_reads(writes_directly(path));
     options.create_if_missing(true);
     options.set_max_write_buffer_number(4);
     options.set_max_open_files(256);
@@ -468,7 +465,7 @@ mod tests {
         let mut files = std::fs::read_dir(&path).expect("listed").map(|item| item.expect("an item"));
         let options = files.find(|item| item.file_name().to_string_lossy().starts_with("OPTIONS-")).expect("recorded");
         let options = std::fs::read_to_string(options.path()).expect("read");
-        assert_eq!(options.contains("use_direct_reads=true"), writes_directly(&path));
+        assert_eq!(options.contains("use_direct_reads=true"), crate::disk::writes_directly(&path));
     }
 
     #[test]

@@ -6,12 +6,11 @@ use std::{iter, panic, thread};
 
 use rocksdb::{DB, ReadOptions};
 
+use crate::database::READ_BYTES;
 use crate::error::OpenError;
 
 /// Ranges at most. Each has a thread, and buffers for all files that reach into it.
 const RANGES: usize = 4;
-/// Read from a file at once: past the page cache, the kernel reads nothing ahead.
-const READ_BYTES: usize = 1 << 20;
 
 /// Shows every row to `take`, with what it has made of the earlier rows of the
 /// same range, and gives that back for all ranges, in the order of the keys.
