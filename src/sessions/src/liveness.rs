@@ -17,13 +17,25 @@ const FORGET_AFTER: Duration = Duration::from_hours(24);
 /// Nodes that are told of at a time although nothing is new about them: for a
 /// master that has missed a message, or has just started.
 const REPEATED: usize = 256;
+/// Nodes that come to a leader closer together than this are a crowd.
+const CROWD_GAP: Duration = Duration::from_millis(100);
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct LivenessTable {
     seen: Mutex<HashMap<Arc<str>, Instant>>,
-    leading_since: Mutex<Option<Instant>>,
+    lead: Mutex<Option<Lead>>,
     told: Mutex<Told>,
+}
+
+/// How long this master has been listening as the leader.
+struct Lead {
+    since: Instant,
+    /// When a node last came for the first time.
+    arrival: Instant,
+    /// For how long nodes have been coming in a crowd. That time does not count:
+    /// who is not there yet may be waiting for a turn.
+    crowded: Duration,
 }
 
 /// How far the other masters have been told.
@@ -39,6 +51,28 @@ impl LivenessTable {
     /// A node has just been heard of.
     pub fn mark(&self, node: &Arc<str>) {
         self.set(node, Instant::now());
+    }
+
+    /// A node has opened a session.
+    pub fn arrive(&self, node: &Arc<str>) {
+        self.arrive_at(node, Instant::now());
+    }
+
+    fn arrive_at(&self, node: &Arc<str>, now: Instant) {
+        let heard = self.seen.lock().get(node).copied();
+        // Each counts once, so that nodes that come and go cannot stop the clock for good.
+        if let Some(lead) = self.lead.lock().as_mut().filter(|lead| heard < Some(lead.since)) {
+            let gap = now.saturating_duration_since(std::mem::replace(&mut lead.arrival, now));
+            if gap < CROWD_GAP {
+                lead.crowded += gap;
+            }
+        }
+        self.set(node, now);
+    }
+
+    fn leading_for_at(&self, now: Instant) -> Duration {
+        let lead = self.lead.lock();
+        lead.as_ref().map_or(Duration::ZERO, |lead| now.saturating_duration_since(lead.since + lead.crowded))
     }
 
     fn set(&self, node: &Arc<str>, at: Instant) {
@@ -57,7 +91,8 @@ impl LivenessTable {
 
     /// Leadership begins or ends.
     pub fn lead(&self, leading: bool) {
-        *self.leading_since.lock() = leading.then(Instant::now);
+        let now = Instant::now();
+        *self.lead.lock() = leading.then_some(Lead { since: now, arrival: now, crowded: Duration::ZERO });
     }
 
     /// The ages that are new since the last call, and [`REPEATED`] others. Heartbeats
@@ -100,7 +135,7 @@ impl Liveness for LivenessTable {
     }
 
     fn leading_for(&self) -> Duration {
-        self.leading_since.lock().map_or(Duration::ZERO, |since| Instant::now().saturating_duration_since(since))
+        self.leading_for_at(Instant::now())
     }
 }
 
@@ -146,6 +181,27 @@ mod tests {
             assert_eq!(follower.age_at(node, at(second)), Some(Duration::from_millis(500)));
         }
         assert!(nodes.iter().all(|node| follower.age_at(node, at(6)) == leader.age_at(node, at(6))));
+    }
+
+    /// Keeps out thousands of nodes that are taken for dead while they wait for their
+    /// handshakes with a new leader.
+    #[test]
+    fn a_leaders_patience_does_not_run_while_nodes_come_in_a_crowd() {
+        let table = LivenessTable::default();
+        table.lead(true);
+        let since = table.lead.lock().as_ref().expect("it leads").since;
+        let at = |steps| since + CROWD_GAP / 2 * steps;
+        let node = |number: u32| Arc::<str>::from(format!("n-{number}"));
+        for number in 1..=100 {
+            table.arrive_at(&node(number), at(number));
+        }
+        assert_eq!(table.leading_for_at(at(100)), Duration::ZERO);
+        for number in 1..=100 {
+            table.arrive_at(&node(number), at(100 + number));
+        }
+        assert_eq!(table.leading_for_at(at(200)), at(100) - since, "they have been here before");
+        table.arrive_at(&node(0), at(300));
+        assert_eq!(table.leading_for_at(at(300)), at(200) - since, "one is no crowd");
     }
 
     #[test]

@@ -113,7 +113,7 @@ async fn converse(
         Err(_) => return End::Refused("Timeout", "the Node object could not be written in time".to_owned()),
     }
     let name: Arc<str> = Arc::from(hello.node_name.as_str());
-    inner.liveness.mark(&name);
+    inner.liveness.arrive(&name);
     let registered = active.register(&name, hello.serves_services);
     let mut byte = [0u8; 1];
     active.context.world.entropy.fill(&mut byte);
