@@ -67,6 +67,7 @@ impl TokenSource for FromMasters {
                 }
                 Err(_) => {
                     last = format!("{address} did not answer");
+                    lease.broken();
                     self.masters.doubt(&address);
                 }
             }

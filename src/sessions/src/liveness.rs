@@ -19,6 +19,8 @@ const FORGET_AFTER: Duration = Duration::from_hours(24);
 const REPEATED: usize = 256;
 /// Nodes that come to a leader closer together than this are a crowd.
 const CROWD_GAP: Duration = Duration::from_millis(100);
+/// No crowd is waited for longer: new nodes may go on coming while others die.
+const MAX_CROWDED: Duration = Duration::from_mins(2);
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -60,11 +62,11 @@ impl LivenessTable {
 
     fn arrive_at(&self, node: &Arc<str>, now: Instant) {
         let heard = self.seen.lock().get(node).copied();
-        // Each counts once, so that nodes that come and go cannot stop the clock for good.
+        // Who has been here in this term has had its turn.
         if let Some(lead) = self.lead.lock().as_mut().filter(|lead| heard < Some(lead.since)) {
             let gap = now.saturating_duration_since(std::mem::replace(&mut lead.arrival, now));
             if gap < CROWD_GAP {
-                lead.crowded += gap;
+                lead.crowded = (lead.crowded + gap).min(MAX_CROWDED);
             }
         }
         self.set(node, now);
@@ -202,6 +204,10 @@ mod tests {
         assert_eq!(table.leading_for_at(at(200)), at(100) - since, "they have been here before");
         table.arrive_at(&node(0), at(300));
         assert_eq!(table.leading_for_at(at(300)), at(200) - since, "one is no crowd");
+        for number in 301..10_000 {
+            table.arrive_at(&node(number), at(number));
+        }
+        assert_eq!(table.leading_for_at(at(10_000)), at(10_000) - (since + MAX_CROWDED));
     }
 
     #[test]

@@ -36,7 +36,7 @@ const LASTING: Duration = Duration::from_secs(2);
 const MAX_REDIRECTS: u32 = 3;
 /// A master that is alive answers `Hello` within this time, even when it has to
 /// write thousands of Nodes first.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(15);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(8);
 /// Messages on their way to the transport.
 const SEND_QUEUE: usize = 16;
 /// Bytes one message of a master may have: a complete assignment with its
@@ -314,7 +314,8 @@ impl Session {
             let batch = if may_tell { self.member.outbox.next_batch() } else { None };
             if let Some(batch) = batch {
                 receipt_by = Some(Instant::now() + RECEIPT_TIMEOUT);
-                if say.send(AgentMessage { body: Some(Say::Statuses(batch)) }).await.is_err() {
+                let sending = say.send(AgentMessage { body: Some(Say::Statuses(batch)) });
+                if !matches!(timeout(MIN_PATIENCE, sending).await, Ok(Ok(()))) {
                     return End::Lost;
                 }
             }
