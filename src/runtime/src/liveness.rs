@@ -10,7 +10,7 @@ pub trait Liveness: Send + Sync + 'static {
     /// one knows; `None` if nobody has told it about the node.
     fn last_seen(&self, node: &str) -> Option<Duration>;
 
-    /// For how long this master has led without a break; zero when it does
-    /// not lead.
+    /// For how long this master has led without a break, less the time in which
+    /// nodes came to it in a crowd; zero when it does not lead.
     fn leading_for(&self) -> Duration;
 }
