@@ -69,9 +69,22 @@ impl Paths {
     }
 }
 
-fn options(path: &Path, write_buffer_bytes: usize, create: bool) -> Options {
+/// What the database is opened for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// There is none yet.
+    Create,
+    /// All of it is read first. A compaction that is due would read and write as
+    /// much again, on the same disk: there is none until that is over.
+    Check,
+    /// It was checked before.
+    Reopen,
+}
+
+fn options(path: &Path, write_buffer_bytes: usize, purpose: Purpose) -> Options {
     let mut options = database::options(path, write_buffer_bytes);
-    options.create_if_missing(create);
+    options.create_if_missing(purpose == Purpose::Create);
+    options.set_disable_auto_compactions(purpose == Purpose::Check);
     // A torn end is what a crash leaves, so recovery stops at the first bad
     // record. Whether what follows was ever synced, and the end therefore is
     // damage, is decided by the tail marker.
@@ -102,16 +115,12 @@ pub(crate) fn voted_term(data_dir: &Path) -> Result<Option<u64>, OpenError> {
 }
 
 /// Opens the database alone.
-pub(crate) fn open_database(path: &Path, write_buffer_bytes: usize, create: bool) -> Result<DB, OpenError> {
-    open_with(path, &options(path, write_buffer_bytes, create), create)
-}
-
-fn open_with(path: &Path, options: &Options, create: bool) -> Result<DB, OpenError> {
-    if !create {
+pub(crate) fn open_database(path: &Path, write_buffer_bytes: usize, purpose: Purpose) -> Result<DB, OpenError> {
+    if purpose != Purpose::Create {
         records::check_manifest(path)?;
         records::cut_torn_ends(path)?;
     }
-    DB::open(options, path).map_err(|error| OpenError::database(path, error))
+    DB::open(&options(path, write_buffer_bytes, purpose), path).map_err(|error| OpenError::database(path, error))
 }
 
 /// Opens the log, or makes a new one when nothing exists and `may_create`.
@@ -127,10 +136,8 @@ pub(crate) fn open(
     }
     // The marker comes into being first: a log without one is damaged.
     let tail = if exists { Tail::open(&paths.tail)? } else { Tail::create(&paths.tail)? };
-    // A compaction that is due would read and write as much again, on the same disk.
-    let mut options = options(&paths.database, write_buffer_bytes, !exists);
-    options.set_disable_auto_compactions(exists);
-    let db = open_with(&paths.database, &options, !exists)?;
+    let purpose = if exists { Purpose::Check } else { Purpose::Create };
+    let db = open_database(&paths.database, write_buffer_bytes, purpose)?;
     let contents = check(&db, &paths.database, vault)?;
     if exists {
         let resumed = db.set_options(&[("disable_auto_compactions", "false")]);

@@ -400,7 +400,7 @@ impl Flusher {
     fn reopen(&self) {
         let mut database = self.shared.database_mut();
         *database = None;
-        match db::open_database(self.shared.path(), self.shared.write_buffer_bytes(), false) {
+        match db::open_database(self.shared.path(), self.shared.write_buffer_bytes(), db::Purpose::Reopen) {
             Ok(db) => *database = Some(db),
             Err(error) => error!(error = %chain(&error), "cannot reopen the log"),
         }

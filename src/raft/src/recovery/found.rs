@@ -15,7 +15,7 @@ use crate::envelope::seal;
 use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::log::db as log_db;
-use crate::log::db::{PURGED_KEY, Paths, VOTE_KEY, VoteRow};
+use crate::log::db::{PURGED_KEY, Paths, Purpose, VOTE_KEY, VoteRow};
 use crate::log::tail::{Tail, TailMark};
 use crate::options::{Member, Options};
 use crate::state::db::{self as state_db, Meta, Rows};
@@ -112,7 +112,7 @@ pub(super) fn lay_down(dir: &Path, foundation: Foundation, vault: &Vault) -> Res
     let paths = Paths::new(dir);
     let failed = |error| OpenError::database(&paths.database, error);
     let mut tail = Tail::create(&paths.tail)?;
-    let log = log_db::open_database(&paths.database, WRITE_BUFFER, true)?;
+    let log = log_db::open_database(&paths.database, WRITE_BUFFER, Purpose::Create)?;
     let mut batch = WriteBatch::default();
     let row = VoteRow { vote: Vote::new(epoch.first_term(), master.0), count: 1 };
     batch.put(VOTE_KEY, seal(VOTE_KEY, &row));
