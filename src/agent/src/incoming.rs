@@ -9,6 +9,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use tokio::io::AsyncBufReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -22,7 +23,8 @@ use crate::options::Tls;
 
 /// Handshakes under way at once.
 const MAX_HANDSHAKES: usize = 64;
-/// A handshake that takes longer is given up.
+/// A handshake that takes longer is given up, and so is a client that has said
+/// nothing by then.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept (out of file descriptors, say).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -92,15 +94,58 @@ pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<io::Re
                     }
                 };
                 let _ = tcp.set_nodelay(true);
-                match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::new(config)).accept(tcp)).await {
+                let greeting = async {
+                    let mut stream = TlsAcceptor::from(Arc::new(config)).accept(tcp).await?;
+                    // HTTP/2 waits for a client's preface without limit, and pings only after it.
+                    stream.fill_buf().await?;
+                    io::Result::Ok(stream)
+                };
+                match timeout(HANDSHAKE_TIMEOUT, greeting).await {
                     Ok(Ok(stream)) => {
                         let _ = ready.send(Ok(stream)).await;
                     }
                     Ok(Err(error)) => debug!(%error, "a TLS handshake on the log port failed"),
-                    Err(_) => debug!("a TLS handshake on the log port timed out"),
+                    Err(_) => debug!("a client of the log port did not greet in time"),
                 }
             });
         }
     });
     ReceiverStream::new(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::ClientConfig;
+    use rustls::pki_types::ServerName;
+    use tokio::io::AsyncReadExt;
+    use tokio::time::Instant;
+    use tokio_rustls::TlsConnector;
+
+    use super::*;
+    use crate::test_certificates::certificates;
+
+    /// Keeps out a socket that is held for ever by a master that vanished after its handshake.
+    #[tokio::test]
+    async fn a_client_that_is_silent_after_its_handshake_is_dropped() {
+        let all = certificates();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let _accepted = incoming(listener, all.tls());
+        let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
+        let mut roots = RootCertStore::empty();
+        roots.add(parse(&all.ca)).expect("an authority");
+        let key = PrivateKeyDer::from_pem_slice(all.server.1.as_bytes()).expect("a key");
+        let client = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots)
+            .with_client_auth_cert(vec![parse(&all.server.0)], key)
+            .expect("they fit");
+        let began = Instant::now();
+        let tcp = TcpStream::connect(address).await.expect("connects");
+        let name = ServerName::try_from("n").expect("a name");
+        let mut silent = TlsConnector::from(Arc::new(client)).connect(name, tcp).await.expect("a handshake");
+        timeout(Duration::from_mins(1), silent.read_u8()).await.expect("closed in time").expect_err("nothing is said");
+        assert!(began.elapsed() >= HANDSHAKE_TIMEOUT, "it was dropped for another reason");
+    }
 }

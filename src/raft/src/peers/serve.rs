@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::AsyncBufReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -18,7 +19,8 @@ use crate::peers::tls::PeerTls;
 
 /// Handshakes under way at once.
 const MAX_HANDSHAKES: usize = 256;
-/// A handshake that takes longer is given up.
+/// A handshake that takes longer is given up, and so is a client that has said
+/// nothing by then.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept (out of file descriptors, say).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -52,12 +54,18 @@ pub fn incoming(listener: TcpListener, tls: PeerTls) -> ReceiverStream<io::Resul
             tokio::spawn(async move {
                 let _slot = slot;
                 let _ = tcp.set_nodelay(true);
-                match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await {
+                let greeting = async {
+                    let mut stream = acceptor.accept(tcp).await?;
+                    // HTTP/2 waits for a client's preface without limit, and pings only after it.
+                    stream.fill_buf().await?;
+                    io::Result::Ok(stream)
+                };
+                match timeout(HANDSHAKE_TIMEOUT, greeting).await {
                     Ok(Ok(stream)) => {
                         let _ = ready.send(Ok(stream)).await;
                     }
                     Ok(Err(error)) => debug!(%error, "a TLS handshake on the cluster port failed"),
-                    Err(_) => debug!("a TLS handshake on the cluster port timed out"),
+                    Err(_) => debug!("a client of the cluster port did not greet in time"),
                 }
             });
         }

@@ -12,6 +12,7 @@ mod group;
 mod handover;
 mod members;
 mod partition;
+mod port;
 mod rebuild;
 mod recovery;
 mod steady;
