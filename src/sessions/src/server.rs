@@ -169,7 +169,7 @@ impl SessionServer {
     #[must_use]
     pub fn registered_nodes(&self) -> Vec<String> {
         let snapshot = self.store.view().snapshot();
-        let nodes = snapshot.list(NODES, None).map(|record| record.object());
+        let nodes = snapshot.list(NODES, None).map(|record| record.object_once());
         nodes.filter(|node| node.annotation(AGENT_LABELS).is_some()).map(|node| node.name().to_owned()).collect()
     }
 
