@@ -44,6 +44,8 @@ const SEND_QUEUE: usize = 16;
 const MAX_MESSAGE: usize = 256 << 20;
 /// A master has half a period to answer a heartbeat, and at least so long.
 const MIN_PATIENCE: Duration = Duration::from_secs(2);
+/// A status batch that finds no room in [`SEND_QUEUE`] within this time ends the session.
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// A status batch not confirmed within this time ends the session.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Statuses that were refused are tried again this often.
@@ -315,7 +317,7 @@ impl Session {
             if let Some(batch) = batch {
                 receipt_by = Some(Instant::now() + RECEIPT_TIMEOUT);
                 let sending = say.send(AgentMessage { body: Some(Say::Statuses(batch)) });
-                if !matches!(timeout(MIN_PATIENCE, sending).await, Ok(Ok(()))) {
+                if !matches!(timeout(SEND_TIMEOUT, sending).await, Ok(Ok(()))) {
                     return End::Lost;
                 }
             }
