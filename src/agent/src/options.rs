@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::AgentError;
 
+/// The default of [`Options::sessions_per_connection`].
+pub const SESSIONS_PER_CONNECTION: u16 = 100;
+
 /// Options of one agent process. Field names are the names in a file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -78,7 +81,7 @@ impl Default for Options {
             reserved_cpu: None,
             reserved_memory: None,
             fence_after_seconds: None,
-            sessions_per_connection: 100,
+            sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
         }
     }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use barque_agent::options::SESSIONS_PER_CONNECTION;
 use clap::{Args, Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 
@@ -475,7 +476,12 @@ pub struct DevArgs {
     #[arg(long, env = "BARQUE_DEV_SIMULATED_MAX_PODS", default_value_t = 110)]
     pub simulated_max_pods: u32,
     /// Simulated nodes that share a connection to the leader; real ones have their own.
-    #[arg(long, env = "BARQUE_DEV_SIMULATED_SHARING", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(
+        long,
+        env = "BARQUE_DEV_SIMULATED_SHARING",
+        default_value_t = SESSIONS_PER_CONNECTION,
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(SESSIONS_PER_CONNECTION))
+    )]
     pub simulated_sharing: u16,
     /// First of the ports to use: one that goes over all masters, then one
     /// for clients of each master, then one for peers and agents of each.
