@@ -17,7 +17,7 @@ use crate::{renewal, tls};
 const MAX_KNOWN: usize = 32;
 /// Sessions of one process that are being opened at once. Thousands of simulated
 /// nodes would keep each other from finishing their handshakes in time, for ever.
-const MAX_OPENING: usize = 256;
+pub(super) const MAX_OPENING: usize = 256;
 /// File with the learned addresses, in the agent's data directory.
 const FILE: &str = "masters.json";
 

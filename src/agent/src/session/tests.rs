@@ -13,12 +13,13 @@ use barque_proto::v1::{
     AssignedObject, Assignment, HeartbeatReply, LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodToken,
     PodTokenRequest, Redirect, RenewReply, RenewRequest, StatusReceipt, UsageRequest, Welcome,
 };
-use futures::Stream;
+use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::masters::MAX_OPENING;
 use super::*;
 use crate::assignments::{Assignments, PodChange};
 use crate::node;
@@ -201,6 +202,28 @@ fn pod(uid: &str, owner: &str) -> AssignedObject {
 
 fn complete(term: u64, results_in: u64, upserts: Vec<AssignedObject>) -> Heard {
     Heard::Assignment(Assignment { term, complete: true, results_in, upserts, ..Default::default() })
+}
+
+/// Keeps out thousands of handshakes at once, and open sessions that keep others from opening.
+#[tokio::test]
+async fn a_session_counts_against_the_limit_of_openings_until_it_is_answered() {
+    let certificates = certificates();
+    let (address, mut heard, _master) = certificates.master().await;
+    let masters = Arc::new(Masters::new(certificates.tls(), vec![address.to_string()], 10));
+    let mut others = Vec::new();
+    for _ in 1..MAX_OPENING {
+        others.push(timeout(PATIENCE, masters.leave_to_open()).await.expect("below the limit"));
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let member = member(dir.path(), &Arc::default(), &Arc::default());
+    let session = Session::new(member, Arc::clone(&masters), None, false);
+    let _session = AbortOnDropHandle::new(tokio::spawn(session.run(CancellationToken::new())));
+    let (mut talk, _) = conversation(&mut heard).await;
+    assert!(masters.leave_to_open().now_or_never().is_none(), "one too many may open");
+    talk.welcome(1).await;
+    assert!(matches!(talk.next().await, Some(Say::Heartbeat(_))));
+    assert!(masters.leave_to_open().now_or_never().is_some(), "an open session still counts");
+    drop(others);
 }
 
 /// Keeps out nodes that are lost with the only master that there was when their
