@@ -8,7 +8,7 @@ use rocksdb::{
     BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use serde::{Deserialize, Serialize};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::database;
 use crate::envelope;
@@ -28,6 +28,9 @@ const RENEW_BYTES: usize = 4 << 20;
 /// Size of the blocks in files. Entries are read in runs, all of them when the log
 /// is opened, and each block is a question to the disk.
 const BLOCK_BYTES: usize = 64 << 10;
+/// How RocksDB says that options are in force and only their file was not written
+/// (`DBImpl::SetOptions`).
+const OPTIONS_UNWRITTEN: &str = "Unable to persist options";
 
 /// The vote, counted: so that the loss of one is seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,14 +143,25 @@ pub(crate) fn open(
     let db = open_database(&paths.database, write_buffer_bytes, purpose)?;
     let contents = check(&db, &paths.database, vault)?;
     if exists {
-        let resumed = db.set_options(&[("disable_auto_compactions", "false")]);
-        resumed.map_err(|error| OpenError::database(&paths.database, error))?;
+        resume_compactions(&db, &paths.database)?;
     }
     check_tail(&db, &paths.database, &contents, tail.mark(), vault)?;
     if contents.needs_renewal {
         renew(&db, &paths.database, vault)?;
     }
     Ok((db, tail, contents))
+}
+
+fn resume_compactions(db: &DB, path: &Path) -> Result<(), OpenError> {
+    match db.set_options(&[("disable_auto_compactions", "false")]) {
+        // Nothing is opened by that file, and a master whose disk is nearly full
+        // must start: or nothing could be deleted.
+        Err(error) if error.to_string().contains(OPTIONS_UNWRITTEN) => {
+            warn!(%error, path = %path.display(), "the log's options are in force, but their file was not written");
+            Ok(())
+        }
+        resumed => resumed.map_err(|error| OpenError::database(path, error)),
+    }
 }
 
 fn value<T: serde::de::DeserializeOwned>(path: &Path, key: &[u8], stored: &[u8]) -> Result<T, OpenError> {
@@ -268,6 +282,21 @@ mod tests {
         let files = std::fs::read_dir(&paths.database).expect("listed").map(|item| item.expect("an item").path());
         let last = files.filter(|file| file.to_string_lossy().contains("OPTIONS-")).max().expect("recorded");
         assert!(std::fs::read_to_string(last).expect("read").contains("disable_auto_compactions=false"));
+    }
+
+    /// Keeps out a start that fails for want of room for a file that nobody reads.
+    #[test]
+    fn options_that_cannot_be_written_down_do_not_end_a_start() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, away) = (dir.path().join("log"), dir.path().join("away"));
+        drop(open_database(&path, 1 << 20, Purpose::Create).expect("made"));
+        let db = open_database(&path, 1 << 20, Purpose::Check).expect("opened");
+        // No new file can be made, as on a full disk.
+        std::fs::rename(&path, &away).expect("moved away");
+        db.set_options(&[("disable_auto_compactions", "true")]).expect_err("no place for the file");
+        resume_compactions(&db, &path).expect("resumed");
+        std::fs::rename(&away, &path).expect("moved back");
+        db.put(b"key", b"value").expect("writes go on");
     }
 
     #[test]
