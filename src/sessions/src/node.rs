@@ -6,6 +6,7 @@
 //! describe the machine.
 
 use barque_api::Object;
+use barque_api::json::member;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use serde_json::{Map, Value, json};
@@ -188,11 +189,13 @@ pub fn status(stored: &Map<String, Value>, agent: &Map<String, Value>, now: Time
 }
 
 /// Whether somebody has declared the node's state unknown: its agent, which is
-/// here, knows better.
+/// here, knows better. Asked at heartbeats, so only the conditions are decoded
+/// of the stored JSON.
 #[must_use]
-pub fn is_unknown(stored: &Object) -> bool {
-    let conditions = stored.get(&["status", "conditions"]).and_then(Value::as_array);
-    conditions.into_iter().flatten().any(|c| c.get("status").and_then(Value::as_str) == Some("Unknown"))
+pub fn is_unknown(stored: &[u8]) -> bool {
+    let text = member(stored, "status").and_then(|status| member(status, "conditions"));
+    let conditions: Vec<Value> = text.and_then(|text| serde_json::from_slice(text).ok()).unwrap_or_default();
+    conditions.iter().any(|c| c.get("status").and_then(Value::as_str) == Some("Unknown"))
 }
 
 #[cfg(test)]
@@ -255,7 +258,7 @@ mod tests {
             {"type": "NetworkUnavailable", "status": "False"},
         ]);
         node.set(&["status", "conditions"], set);
-        assert!(is_unknown(&node));
+        assert!(is_unknown(&serde_json::to_vec(&node.0).unwrap()));
         let said = json!({"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": "t5"}]});
         let now = Timestamp::from_second(1_000).unwrap();
         let merged = status(&status_of(&node), said.as_object().unwrap(), now);

@@ -321,19 +321,23 @@ pub async fn refresh_node(active: &Active, agent: &Object, metrics: &SessionMetr
         let stored = snapshot.find(NODES, "", name).cloned();
         let kind = match &stored {
             None => WriteKind::Create(node::create(agent, now)),
-            Some(stored) => match node::metadata_patch(stored.object(), agent) {
-                Some(patch) => WriteKind::Patch(patch),
-                None => {
-                    let before = node::status_of(stored.object());
+            Some(stored) => {
+                // All nodes come to a new leader at once, and nearly all as they were.
+                let known =
+                    stored.excerpt(|part, field| part == "status" || matches!(field, "labels" | "annotations")).object;
+                if let Some(patch) = node::metadata_patch(&known, agent) {
+                    WriteKind::Patch(patch)
+                } else {
+                    let before = node::status_of(&known);
                     let after = node::status(&before, &node::status_of(agent), now);
                     if after == before {
                         return Ok(());
                     }
-                    let mut object = Object::clone(stored.object());
+                    let mut object = Arc::unwrap_or_clone(stored.object_once());
                     object.set(&["status"], Value::Object(after));
                     WriteKind::UpdateStatus(object)
                 }
-            },
+            }
         };
         count(&metrics.node_writes);
         match active.context.client.write(active.term(), SOURCE, write(kind)).await {
@@ -367,12 +371,12 @@ pub async fn take_node_status(
         let snapshot = active.context.store.view().snapshot();
         // A Node that was deleted comes back only when its agent connects anew.
         let Some(stored) = snapshot.find(NODES, "", node) else { return Ok(()) };
-        let before = node::status_of(stored.object());
+        let before = node::status_of(&stored.excerpt(|part, _| part == "status").object);
         let after = node::status(&before, reported, active.context.world.now());
         if after == before {
             return Ok(());
         }
-        let mut object = Object::clone(stored.object());
+        let mut object = Arc::unwrap_or_clone(stored.object_once());
         object.set(&["status"], Value::Object(after));
         count(&metrics.node_writes);
         let write = Write {

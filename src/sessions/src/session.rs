@@ -123,7 +123,7 @@ async fn converse(
         name,
         out: out.clone(),
         handle: Arc::clone(&registered.handle),
-        agent_status: Mutex::new(node::status_of(&agent)),
+        agent_status: Mutex::new(Bytes::copy_from_slice(Value::Object(node::status_of(&agent)).to_string().as_bytes())),
         node_changed: Notify::new(),
         masters_told: Mutex::new(inner.masters.addresses()),
         stretch: 1.0 + f64::from(byte[0]) / 2560.0,
@@ -174,8 +174,9 @@ struct Session {
     name: Arc<str>,
     out: Out,
     handle: Arc<Handle>,
-    /// The node's status as its agent said last.
-    agent_status: Mutex<Map<String, Value>>,
+    /// The node's status as its agent said last, as JSON: decoded it is many times
+    /// as large, and it is seldom needed.
+    agent_status: Mutex<Bytes>,
     node_changed: Notify,
     /// The masters that the agent knows of. It must hear of new ones while this
     /// one lives: it may know no other.
@@ -264,14 +265,15 @@ impl Session {
     fn heard(&self, heartbeat: &Heartbeat, known_at: &mut Option<Revision>) -> Result<(), End> {
         count(&self.inner.metrics.heartbeats);
         if let Some(json) = &heartbeat.node_status {
-            let status = parse_status(json)?;
-            *self.agent_status.lock() = status;
+            parse_status(json)?;
+            // A copy, so that the buffer which it was read into is not kept with it.
+            *self.agent_status.lock() = Bytes::copy_from_slice(json);
             self.node_changed.notify_one();
         } else {
             let snapshot = self.active.context.store.view().snapshot();
             let nodes_at = Some(snapshot.changed(NODES));
             if *known_at != nodes_at
-                && snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.object()))
+                && snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.bytes()))
             {
                 self.node_changed.notify_one();
             } else {
@@ -330,7 +332,8 @@ impl Session {
                     let turn = next.max(now.checked_sub(burst)).unwrap_or(now);
                     sleep_until(turn).await;
                     next = Some(turn + pause);
-                    let receipt = take_batch(&self.active, &self.name, batch, &self.inner.metrics).await;
+                    // Boxed, here and below, so that a session at rest has no room set aside for it.
+                    let receipt = Box::pin(take_batch(&self.active, &self.name, batch, &self.inner.metrics)).await;
                     barque_faults::reach(Place::SessionStatus);
                     if self.active.context.token.is_revoked() {
                         return End::Redirect;
@@ -340,8 +343,12 @@ impl Session {
                     }
                 }
                 () = self.node_changed.notified() => {
-                    let status = self.agent_status.lock().clone();
-                    let taken = take_node_status(&self.active, &self.name, &status, &self.inner.metrics).await;
+                    let json = self.agent_status.lock().clone();
+                    let status = match parse_status(&json) {
+                        Ok(status) => status,
+                        Err(end) => return end,
+                    };
+                    let taken = Box::pin(take_node_status(&self.active, &self.name, &status, &self.inner.metrics)).await;
                     if let Err(error) = taken {
                         debug!(node = %self.name, %error, "the node's status was not written");
                     }
