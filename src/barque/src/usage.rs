@@ -199,7 +199,7 @@ fn metrics(kind: &str, of: &Record, measured: &NodeUsage, more: &Value) -> Optio
     if !name.namespace.is_empty() {
         value["metadata"]["namespace"] = json!(&*name.namespace);
     }
-    if let Some(labels) = of.object().labels() {
+    if let Some(labels) = of.excerpt(|_, field| field == "labels").object.labels() {
         value["metadata"]["labels"] = json!(labels);
     }
     for (key, part) in more.as_object()? {

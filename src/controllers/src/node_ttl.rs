@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record,
     Snapshot, WriteKind,
@@ -57,14 +58,20 @@ pub struct NodeTtlController {
     step: Mutex<Option<usize>>,
 }
 
-fn seconds(node: &Record) -> Option<&str> {
-    node.object().annotation(TTL)
+fn seconds(node: &Record) -> Option<String> {
+    node.typed::<Node>().ok()?.metadata.annotations.as_ref()?.get(TTL).cloned()
+}
+
+/// The pause after a pass over so many nodes.
+pub(crate) fn rest(nodes: usize) -> Option<Duration> {
+    let thousands = (nodes / 1_000) as u32;
+    (thousands > 0).then_some(REST_PER_THOUSAND * thousands)
 }
 
 /// The highest step that nodes have been told.
 fn stored_step(snapshot: &Snapshot) -> usize {
-    let steps =
-        snapshot.list(NODES, None).filter_map(|node| STEPS.iter().position(|s| Some(s.seconds) == seconds(node)));
+    let told = snapshot.list(NODES, None).filter_map(|node| seconds(node));
+    let steps = told.filter_map(|told| STEPS.iter().position(|step| step.seconds == told));
     steps.max().unwrap_or_default()
 }
 
@@ -94,7 +101,7 @@ impl Controller for NodeTtlController {
             let before = last.unwrap_or_else(|| stored_step(&context.snapshot));
             STEPS[*last.insert(step(before, context.snapshot.count(NODES)))].seconds
         };
-        let others = context.snapshot.list(NODES, None).filter(|node| seconds(node) != Some(wanted));
+        let others = context.snapshot.list(NODES, None).filter(|node| seconds(node).as_deref() != Some(wanted));
         let writes: Vec<_> = others
             .map(|node| {
                 let patch = json!({"metadata": {"uid": node.uid(), "annotations": {TTL: wanted}}});
@@ -102,8 +109,7 @@ impl Controller for NodeTtlController {
             })
             .collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
-        let thousands = (context.snapshot.count(NODES) / 1_000) as u32;
-        Reconcile { batches, rest: (thousands > 0).then_some(REST_PER_THOUSAND * thousands), ..Reconcile::default() }
+        Reconcile { batches, rest: rest(context.snapshot.count(NODES)), ..Reconcile::default() }
     }
 }
 

@@ -7,10 +7,9 @@
 //! Source: `pkg/controller/nodeipam/ipam/range_allocator.go`.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
+use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::networks::Network;
-use barque_api::validation::Fields as _;
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
     Record, Write, WriteKind,
@@ -18,7 +17,7 @@ use barque_runtime::{
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::patch;
+use crate::{node_ttl, patch};
 
 const NODES: &str = "nodes";
 /// A network is divided into at most two to the power of this many blocks.
@@ -93,11 +92,13 @@ struct Blocks {
     of: PodNetwork,
     taken: Vec<bool>,
     next: usize,
+    /// A search has found none: it is not repeated for each node that lacks one.
+    is_full: bool,
 }
 
 impl Blocks {
     fn new(of: PodNetwork, next: usize) -> Self {
-        Self { of, taken: vec![false; 1 << (of.node_prefix - of.network.prefix())], next }
+        Self { of, taken: vec![false; 1 << (of.node_prefix - of.network.prefix())], next, is_full: false }
     }
 
     /// Takes all blocks that share addresses with a network. False if there
@@ -113,8 +114,13 @@ impl Blocks {
 
     /// Takes a free one.
     fn take(&mut self) -> Option<Network> {
+        if self.is_full {
+            return None;
+        }
         let count = self.taken.len();
-        let free = (0..count).map(|offset| (self.next + offset) % count).find(|part| !self.taken[*part])?;
+        let free = (0..count).map(|offset| (self.next + offset) % count).find(|part| !self.taken[*part]);
+        self.is_full = free.is_none();
+        let free = free?;
         self.taken[free] = true;
         self.next = (free + 1) % count;
         Some(self.of.network.part(free as u128, self.of.node_prefix))
@@ -136,7 +142,6 @@ impl Controller for NodeIpamController {
 
     /// All nodes are looked at together: they share the blocks.
     fn keys(&self, event: &Event, _snapshot: &Picture) -> Vec<ObjectName> {
-        let cidrs = |record: &Arc<Record>| record.object().at("spec").list("podCIDRs").to_vec();
         let now = cidrs(&event.record);
         let is_settled = event.kind != EventKind::Deleted && !now.is_empty();
         let is_known = event.previous.as_ref().is_some_and(|previous| cidrs(previous) == now);
@@ -155,7 +160,7 @@ impl Controller for NodeIpamController {
         }
         let (mut lacking, mut troubles) = (Vec::new(), Vec::new());
         for node in context.snapshot.list(NODES, None) {
-            let held: Vec<&str> = node.object().at("spec").texts("podCIDRs").collect();
+            let held = cidrs(node);
             if held.is_empty() {
                 lacking.push(node);
             }
@@ -177,13 +182,18 @@ impl Controller for NodeIpamController {
         let told =
             std::mem::replace(&mut memory.told, troubles.iter().map(|(node, _)| node.uid().to_owned()).collect());
         let events = troubles.into_iter().filter(|(node, _)| !told.contains(node.uid())).map(|(node, reason)| {
-            let text = format!("Node {} status is now: {reason}", node.object().name());
+            let text = format!("Node {} status is now: {reason}", node.key().object.name);
             patch::note(NODES, node, EventType::Normal, reason, text)
         });
         let events = events.collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
-        Reconcile { batches, events, ..Reconcile::default() }
+        Reconcile { batches, events, rest: node_ttl::rest(context.snapshot.count(NODES)), ..Reconcile::default() }
     }
+}
+
+/// The blocks that a node holds.
+fn cidrs(node: &Record) -> Vec<String> {
+    node.typed::<Node>().ok().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone()).unwrap_or_default()
 }
 
 /// The API lets nobody change what a node has.
@@ -195,6 +205,9 @@ fn assign(node: &Record, blocks: &[Network]) -> Write {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use barque_api::validation::Fields as _;
     use barque_runtime::DeleteOptions;
 
     use super::*;

@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_runtime::{Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext};
 use parking_lot::Mutex;
 
@@ -94,13 +95,19 @@ impl Controller for AttachDetachController {
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         let before = self.memory.lock().remove(&key.name).unwrap_or_default();
         let node = context.snapshot.find(NODES, "", &key.name);
-        if node.is_some_and(|node| node.object().annotation(MANAGED).is_none()) {
+        // What `object` decodes is kept, so it is asked only of nodes that have to do with volumes.
+        let Ok(typed) = node.map(|node| node.typed::<Node>()).transpose() else { return Reconcile::done() };
+        let is_managed = |node: &Node| node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MANAGED));
+        if typed.as_deref().is_some_and(|node| !is_managed(node)) {
             return Reconcile::done();
         }
-        let needs = node.map_or_else(Needs::default, |node| {
-            Needs::of(&context.snapshot, node.object(), &self.indexes.pods_with_claims_on(context, &key.name))
-        });
+        let pods = self.indexes.pods_with_claims_on(context, &key.name);
         let attachments = self.indexes.attachments_to(context, &key.name);
+        let reported = typed.as_deref().and_then(|node| node.status.as_ref()?.volumes_attached.as_ref());
+        if pods.is_empty() && attachments.is_empty() && reported.is_none_or(Vec::is_empty) {
+            return Reconcile::done();
+        }
+        let needs = node.map_or_else(Needs::default, |node| Needs::of(&context.snapshot, node.object(), &pods));
         let pass = Pass { context, indexes: &self.indexes, node, attachments: &attachments, needs: &needs, before };
         let (reconcile, after) = pass.run();
         if !after.unneeded.is_empty() || !after.told.is_empty() {

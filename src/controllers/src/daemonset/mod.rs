@@ -106,9 +106,12 @@ impl Controller for DaemonSetController {
 /// Whether a change of a node may change where daemons run.
 fn matters(event: &Event) -> bool {
     let Some(before) = event.previous.as_ref().filter(|_| event.kind == EventKind::Modified) else { return true };
-    let (old, new) = (before.object(), event.record.object());
-    let differs = |path: &[&str]| old.get(path) != new.get(path);
-    differs(&["metadata", "labels"]) || differs(&["spec", "taints"]) || differs(&["spec", "unschedulable"])
+    let (Ok(old), Ok(new)) = (before.typed::<Node>(), event.record.typed::<Node>()) else { return true };
+    let [was, is] = [&old, &new].map(|node| {
+        let spec = node.spec.as_ref();
+        (&node.metadata.labels, spec.and_then(|spec| spec.taints.as_ref()), spec.and_then(|spec| spec.unschedulable))
+    });
+    was != is
 }
 
 /// Finds the Pods of a set; gives the writes that make Pods and revisions so.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::StatusError;
-use barque_api::k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort};
+use barque_api::k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use barque_api::k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
 };
@@ -95,8 +95,8 @@ impl EndpointSliceController {
 }
 
 /// The zone that a node is in.
-fn zone_of(node: &Record) -> Option<&str> {
-    node.object().label(ZONE)
+fn zone_of(node: &Record) -> Option<String> {
+    node.typed::<Node>().ok()?.metadata.labels.as_ref()?.get(ZONE).cloned()
 }
 
 impl Controller for EndpointSliceController {
@@ -292,7 +292,7 @@ fn endpoint(
     let node = Some(pods::node_name(&pod.value).to_owned()).filter(|node| !node.is_empty());
     let zone = node.as_ref().and_then(|node| {
         let record = context.snapshot.find(NODES, "", node)?;
-        zone_of(record).map(ToOwned::to_owned)
+        zone_of(record)
     });
     let distribution = distribution(service).filter(|_| ready);
     let spec = pod.value.spec.as_ref();

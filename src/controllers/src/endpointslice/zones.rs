@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use barque_api::k8s_openapi::api::core::v1::Service;
+use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_api::k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, EndpointSlice, ForZone};
 use barque_api::quantity::Quantity;
 use barque_runtime::{EventNote, EventType, Record, Snapshot};
+use serde_json::Value;
 
 use super::slices::{Group, identity};
 use super::{NODES, SERVICES, zone_of};
@@ -40,13 +41,15 @@ pub fn follows_processors(service: &Record) -> bool {
 /// What a node adds to its zone: the zone, if it has one, and processors in
 /// thousandths. `None` if it does not count.
 pub fn part(node: &Record) -> Option<(Option<String>, i64)> {
-    let object = node.object();
-    let counts =
-        object.has_condition("Ready", "True") && CONTROL_PLANE.iter().all(|label| object.label(label).is_none());
+    let typed = node.typed::<Node>().ok()?;
+    let (status, labels) = (typed.status.as_ref()?, typed.metadata.labels.as_ref());
+    let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
+    let counts = is_ready && labels.is_none_or(|labels| CONTROL_PLANE.iter().all(|label| !labels.contains_key(*label)));
     counts.then(|| {
         let zone = zone_of(node).filter(|zone| !zone.is_empty());
-        let cpu = object.get(&["status", "allocatable", "cpu"]).and_then(|cpu| Quantity::from_json(cpu).ok());
-        (zone.map(ToOwned::to_owned), cpu.map_or(0, Quantity::milli_value))
+        let cpu = status.allocatable.as_ref().and_then(|amounts| amounts.get("cpu"));
+        let cpu = cpu.and_then(|cpu| Quantity::from_json(&Value::from(cpu.0.as_str())).ok());
+        (zone, cpu.map_or(0, Quantity::milli_value))
     })
 }
 
