@@ -219,14 +219,24 @@ impl<const WIDTH: usize> Tree<WIDTH> {
     /// One record by the parts of its name.
     #[must_use]
     pub fn find(&self, namespace: &str, name: &str) -> Option<&Arc<Record>> {
-        let name = (namespace.as_bytes(), name.as_bytes());
+        let (records, place) = self.leaf((namespace.as_bytes(), name.as_bytes()));
+        place.ok().map(|at| &records[at])
+    }
+
+    /// The record of a name, or else one next to where that would be; `None` only
+    /// if there is none at all.
+    pub(crate) fn near(&self, object: &ObjectName) -> Option<&Arc<Record>> {
+        let (records, place) = self.leaf((object.namespace.as_bytes(), object.name.as_bytes()));
+        records.get(place.unwrap_or_else(|behind| behind.saturating_sub(1)))
+    }
+
+    /// The records among which a name is, or would be, and its place there.
+    fn leaf(&self, name: Name<'_>) -> (&[Arc<Record>], Result<usize, usize>) {
         let mut node = &self.root;
         loop {
             match &node.items {
                 Items::Children(children) => node = &children[node.names.child(children.len(), name)],
-                Items::Records(records) => {
-                    return node.names.search(0, records.len(), name).ok().map(|at| &records[at]);
-                }
+                Items::Records(records) => return (records, node.names.search(0, records.len(), name)),
             }
         }
     }

@@ -166,6 +166,14 @@ pub struct Record {
     uid: String,
     bytes: Bytes,
     revision_at: u32,
+    /// Behind a pointer: most objects are never decoded, and room for it all in
+    /// each is 64 MB for a million.
+    views: OnceLock<Box<Views>>,
+}
+
+/// What has been read from a record's bytes.
+#[derive(Default)]
+struct Views {
     object: OnceLock<Arc<Object>>,
     typed: OnceLock<Arc<dyn Any + Send + Sync>>,
     outline: OnceLock<Arc<dyn Any + Send + Sync>>,
@@ -191,8 +199,11 @@ impl Record {
     /// Rebuilds a record from what was persisted.
     #[must_use]
     pub fn from_parts(key: Key, uid: String, bytes: Bytes, revision_at: u32, revision: Revision) -> Self {
-        let (object, typed, selectable) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Self { key, revision, uid, bytes, revision_at, object, typed, outline: OnceLock::new(), selectable }
+        Self { key, revision, uid, bytes, revision_at, views: OnceLock::new() }
+    }
+
+    fn views(&self) -> &Views {
+        self.views.get_or_init(Box::default)
     }
 
     /// See [`Key::share_texts`].
@@ -244,14 +255,14 @@ impl Record {
     /// The decoded object, decoded at most once.
     #[must_use]
     pub fn object(&self) -> &Arc<Object> {
-        self.object.get_or_init(|| self.decode())
+        self.views().object.get_or_init(|| self.decode())
     }
 
     /// The decoded object for a reader that looks at very many objects once:
     /// nothing is kept that has not been decoded before.
     #[must_use]
     pub fn object_once(&self) -> Arc<Object> {
-        self.object.get().map_or_else(|| self.decode(), Arc::clone)
+        self.views.get().and_then(|views| views.object.get()).map_or_else(|| self.decode(), Arc::clone)
     }
 
     /// Decodes those fields of the object's parts that are `wanted`, which is
@@ -292,7 +303,7 @@ impl Record {
     /// stored.
     #[must_use]
     pub fn selectable(&self, resource: &Resource) -> &Selectable {
-        self.selectable.get_or_init(|| Box::new(Selectable::of(resource, &self.object_once())))
+        self.views().selectable.get_or_init(|| Box::new(Selectable::of(resource, &self.object_once())))
     }
 
     /// A typed view, decoded at most once for the first type asked for (each
@@ -303,13 +314,13 @@ impl Record {
     /// # Errors
     /// When a field has a type that `T` does not accept.
     pub fn typed<T: Decode>(&self) -> Result<Arc<T>, serde_json::Error> {
-        if let Some(Ok(view)) = self.typed.get().map(|any| Arc::clone(any).downcast::<T>()) {
+        if let Some(Ok(view)) = self.views().typed.get().map(|any| Arc::clone(any).downcast::<T>()) {
             return Ok(view);
         }
         let shorter = json::without_managed_fields(&self.bytes);
         let view = Arc::new(typed::from_slice::<T>(shorter.as_deref().unwrap_or(&self.bytes))?);
         // Losing the race, or a second type, only costs a decode.
-        let _ = self.typed.set(Arc::clone(&view) as _);
+        let _ = self.views().typed.set(Arc::clone(&view) as _);
         Ok(view)
     }
 
@@ -318,24 +329,24 @@ impl Record {
     /// # Errors
     /// Those of `read`.
     pub fn outline<T: Any + Send + Sync, E>(&self, read: fn(&Self) -> Result<T, E>) -> Result<Arc<T>, E> {
-        if let Some(Ok(view)) = self.outline.get().map(|any| Arc::clone(any).downcast::<T>()) {
+        if let Some(Ok(view)) = self.views().outline.get().map(|any| Arc::clone(any).downcast::<T>()) {
             return Ok(view);
         }
         let view = Arc::new(read(self)?);
-        let _ = self.outline.set(Arc::clone(&view) as _);
+        let _ = self.views().outline.set(Arc::clone(&view) as _);
         Ok(view)
     }
 
     /// Whether [`Record::typed`] keeps a view.
     #[must_use]
     pub fn is_typed(&self) -> bool {
-        self.typed.get().is_some()
+        self.views.get().is_some_and(|views| views.typed.get().is_some())
     }
 
     /// Whether [`Record::outline`] keeps a view.
     #[must_use]
     pub fn is_outlined(&self) -> bool {
-        self.outline.get().is_some()
+        self.views.get().is_some_and(|views| views.outline.get().is_some())
     }
 }
 
@@ -343,10 +354,12 @@ impl Record {
     /// The same version without what [`Record::object`] keeps, which is many
     /// times its bytes; `None` if it keeps nothing.
     pub(crate) fn undecoded(&self) -> Option<Arc<Self>> {
-        self.object.get()?;
+        let views = self.views.get()?;
+        views.object.get()?;
+        let views = Views { typed: views.typed.clone(), outline: views.outline.clone(), ..Views::default() };
         let bare =
             Self::from_parts(self.key.clone(), self.uid.clone(), self.bytes.clone(), self.revision_at, self.revision);
-        Some(Arc::new(Self { typed: self.typed.clone(), outline: self.outline.clone(), ..bare }))
+        Some(Arc::new(Self { views: OnceLock::from(Box::new(views)), ..bare }))
     }
 }
 

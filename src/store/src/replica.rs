@@ -301,7 +301,8 @@ impl Replica {
                     return OpResult { revision: same.revision(), record: Some(Arc::clone(same)), changed: false };
                 }
                 let revision = self.state.revision.next();
-                let record = Arc::new(Record::seal(key.clone(), draft, revision));
+                let kept = previous.as_ref().map_or_else(|| self.state.sharing(key), |record| record.key().clone());
+                let record = Arc::new(Record::seal(kept, draft, revision));
                 let kind = if previous.is_some() { EventKind::Modified } else { EventKind::Added };
                 self.modify(&key.resource, revision, |map| map.insert(Arc::clone(&record)));
                 self.record_event(Event::new(kind, Arc::clone(&record), previous), applied);
@@ -393,6 +394,16 @@ mod tests {
         replica.publish();
         let widgets = applied.dropped_events.iter().filter(|event| *event.record.key().resource == *WIDGETS);
         widgets.map(|event| event.revision().0).collect()
+    }
+
+    #[test]
+    fn objects_share_the_texts_that_their_keys_have_in_common() {
+        let mut replica = Replica::new(Limits::default());
+        apply(&mut replica, ["b", "a", "c", "b"].map(|name| put("nodes", name)).to_vec());
+        let keys: Vec<&Key> = replica.state().list("nodes", None).map(|record| record.key()).collect();
+        assert_eq!(keys.len(), 3);
+        assert!(keys.iter().all(|key| Arc::ptr_eq(&key.resource, &keys[0].resource)));
+        assert!(keys.iter().all(|key| Arc::ptr_eq(&key.object.namespace, &keys[0].object.namespace)));
     }
 
     /// A definition and its object come and go, in revisions 1 to 4.

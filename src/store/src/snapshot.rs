@@ -52,6 +52,16 @@ impl Snapshot {
         self.resources.get(&key.resource)?.objects.get(&key.object)
     }
 
+    /// A key for a new object, with the texts that its neighbour has too: copies of
+    /// them are 64 MB for a million objects.
+    pub(crate) fn sharing(&self, key: &Key) -> Key {
+        let mut key = key.clone();
+        if let Some(neighbour) = self.resources.get(&key.resource).and_then(|shelf| shelf.objects.near(&key.object)) {
+            key.share_texts(neighbour.key());
+        }
+        key
+    }
+
     /// One object by the parts of its key.
     #[must_use]
     pub fn find(&self, resource: &str, namespace: &str, name: &str) -> Option<&Arc<Record>> {
