@@ -1,5 +1,6 @@
 //! Code generated from `proto/`: what masters say to each other and to agents.
 
+mod codec;
 pub mod fingerprint;
 
 /// Package `barque.v1`.

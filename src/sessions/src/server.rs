@@ -16,8 +16,10 @@ use barque_store::Store;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
+use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
 
@@ -202,7 +204,7 @@ impl SessionService {
 
 #[tonic::async_trait]
 impl Sessions for SessionService {
-    type OpenStream = ReceiverStream<Result<MasterMessage, Status>>;
+    type OpenStream = BoxStream<MasterMessage>;
 
     async fn open(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<Self::OpenStream>, Status> {
         let identity = Identity::of(&request)?;
@@ -219,7 +221,7 @@ impl Sessions for SessionService {
             Handle::current(),
             place,
         ));
-        Ok(Response::new(ReceiverStream::new(messages)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(|boxed| *boxed))))
     }
 
     type UsageStream = ReceiverStream<Result<NodeUsage, Status>>;

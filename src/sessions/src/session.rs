@@ -32,8 +32,9 @@ use crate::reports::{refresh_node, take_batch, take_node_status};
 use crate::sent::Sent;
 use crate::server::Inner;
 
-/// The way to the agent.
-pub type Out = mpsc::Sender<Result<MasterMessage, Status>>;
+/// The way to the agent. Boxed, as batches are on theirs: a channel has room for
+/// 32 from the start, which would be kilobytes for each node.
+pub type Out = mpsc::Sender<Box<Result<MasterMessage, Status>>>;
 
 /// Longest node name.
 const MAX_NAME_BYTES: usize = 253;
@@ -78,7 +79,7 @@ pub async fn run(
         End::Replaced => Err(Status::aborted("the node has opened another session")),
     };
     // The last word must not keep a task alive for an agent that does not read.
-    let last = out.send(message.map(|body| MasterMessage { body: Some(body) }));
+    let last = out.send(Box::new(message.map(|body| MasterMessage { body: Some(body) })));
     let _ = timeout(Duration::from_secs(5), last).await;
 }
 
@@ -214,7 +215,7 @@ impl Session {
     }
 
     async fn send(&self, body: Body) -> Result<(), ()> {
-        self.out.send(Ok(MasterMessage { body: Some(body) })).await.map_err(|_| ())
+        self.out.send(Box::new(Ok(MasterMessage { body: Some(body) }))).await.map_err(|_| ())
     }
 
     fn period_ms(&self) -> u64 {
@@ -224,7 +225,11 @@ impl Session {
     }
 
     /// Reads what the agent says; never waits for a commit.
-    async fn listen(self: Arc<Self>, mut incoming: Streaming<AgentMessage>, batches: mpsc::Sender<StatusBatch>) -> End {
+    async fn listen(
+        self: Arc<Self>,
+        mut incoming: Streaming<AgentMessage>,
+        batches: mpsc::Sender<Box<StatusBatch>>,
+    ) -> End {
         let mut known_at = None;
         loop {
             let message = match incoming.message().await {
@@ -250,7 +255,7 @@ impl Session {
                     if [batch.pods.len(), batch.events.len(), batch.emptied_volumes.len()].iter().any(|n| *n > limit) {
                         return End::Refused("TooLarge", format!("a batch may have {limit} statuses and events"));
                     }
-                    if batches.try_send(batch).is_err() {
+                    if batches.try_send(Box::new(batch)).is_err() {
                         return End::Refused("TooManyBatches", "too many status batches wait".to_owned());
                     }
                 }
@@ -289,7 +294,7 @@ impl Session {
             masters: if *told == masters { Vec::new() } else { masters.clone() },
         };
         // An agent that does not read gets no reply; it was heard all the same.
-        if self.out.try_send(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) })).is_ok() {
+        if self.out.try_send(Box::new(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) }))).is_ok() {
             *told = masters;
         }
         Ok(())
@@ -319,7 +324,7 @@ impl Session {
     }
 
     /// Commits reports, one batch after the other.
-    async fn commit(&self, mut batches: mpsc::Receiver<StatusBatch>) -> End {
+    async fn commit(&self, mut batches: mpsc::Receiver<Box<StatusBatch>>) -> End {
         let pause = Duration::from_secs(1) / self.inner.options.batches_per_second.max(1);
         // A second's worth of batches may come at once, a flood waits.
         let burst = Duration::from_secs(1);
@@ -333,7 +338,7 @@ impl Session {
                     sleep_until(turn).await;
                     next = Some(turn + pause);
                     // Boxed, here and below, so that a session at rest has no room set aside for it.
-                    let receipt = Box::pin(take_batch(&self.active, &self.name, batch, &self.inner.metrics)).await;
+                    let receipt = Box::pin(take_batch(&self.active, &self.name, *batch, &self.inner.metrics)).await;
                     barque_faults::reach(Place::SessionStatus);
                     if self.active.context.token.is_revoked() {
                         return End::Redirect;

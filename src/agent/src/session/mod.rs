@@ -15,6 +15,7 @@ use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{AgentMessage, Heartbeat, Hello, MasterMessage};
 use tokio::sync::{SemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -65,6 +66,9 @@ const CROWDED: Duration = Duration::from_secs(2);
 /// ...and are sent at multiples of this on the wall clock, in milliseconds: the
 /// leader is woken once for many. Clocks that differ only cost it that gain.
 const TICK_MS: i64 = 100;
+
+/// The way to the master. Boxed: a channel has room for 32 from the start.
+type Out = mpsc::Sender<Box<Say>>;
 
 /// One node's side of its sessions.
 pub struct Session {
@@ -210,7 +214,7 @@ impl Session {
             serves_services: introduction.serves_services,
             held: introduction.held.into(),
         };
-        if say.try_send(AgentMessage { body: Some(Say::Hello(hello)) }).is_err() {
+        if say.try_send(Box::new(Say::Hello(hello))).is_err() {
             return End::Failed;
         }
         let echo = Echo::default();
@@ -218,7 +222,8 @@ impl Session {
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
         let opening = async {
-            let mut incoming = client.open(ReceiverStream::new(outgoing)).await?.into_inner();
+            let outgoing = ReceiverStream::new(outgoing).map(|said: Box<Say>| AgentMessage { body: Some(*said) });
+            let mut incoming = client.open(outgoing).await?.into_inner();
             let first = incoming.message().await?;
             Ok::<_, tonic::Status>((incoming, first))
         };
@@ -297,7 +302,7 @@ impl Session {
     async fn follow(
         &self,
         incoming: &mut tonic::Streaming<MasterMessage>,
-        say: &mpsc::Sender<AgentMessage>,
+        say: &Out,
         period: &watch::Sender<Duration>,
         echo: &Echo,
     ) -> End {
@@ -316,7 +321,7 @@ impl Session {
             let batch = if may_tell { self.member.outbox.next_batch() } else { None };
             if let Some(batch) = batch {
                 receipt_by = Some(Instant::now() + RECEIPT_TIMEOUT);
-                let sending = say.send(AgentMessage { body: Some(Say::Statuses(batch)) });
+                let sending = say.send(Box::new(Say::Statuses(batch)));
                 if !matches!(timeout(SEND_TIMEOUT, sending).await, Ok(Ok(()))) {
                     return End::Lost;
                 }
@@ -427,12 +432,7 @@ fn until_tick(pause: Duration, now_ms: i64) -> Duration {
 }
 
 /// Sends heartbeats on time, whatever else the node is busy with.
-async fn heartbeats(
-    member: Arc<Member>,
-    say: mpsc::Sender<AgentMessage>,
-    mut period: watch::Receiver<Duration>,
-    echo: Echo,
-) {
+async fn heartbeats(member: Arc<Member>, say: Out, mut period: watch::Receiver<Duration>, echo: Echo) {
     let world = World::system();
     let mut sequence = 0;
     loop {
@@ -455,7 +455,7 @@ async fn heartbeats(
             usage: member.usage((full * USAGE_BEATS).clamp(USAGE_EVERY, USAGE_AT_LEAST)),
         };
         echo.expect(Instant::now() + MIN_PATIENCE.max(full / 2));
-        if say.send(AgentMessage { body: Some(Say::Heartbeat(beat)) }).await.is_err() {
+        if say.send(Box::new(Say::Heartbeat(beat))).await.is_err() {
             return;
         }
     }
