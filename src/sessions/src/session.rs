@@ -13,7 +13,7 @@ use barque_proto::v1::master_message::Body;
 use barque_proto::v1::{
     AgentMessage, Heartbeat, HeartbeatReply, Hello, MasterMessage, Redirect, Refusal, StatusBatch, Welcome,
 };
-use barque_runtime::Revision;
+use barque_runtime::{Record, Revision};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -277,9 +277,9 @@ impl Session {
         } else {
             let snapshot = self.active.context.store.view().snapshot();
             let nodes_at = Some(snapshot.changed(NODES));
-            if *known_at != nodes_at
-                && snapshot.find(NODES, "", &self.name).is_some_and(|record| node::is_unknown(record.bytes()))
-            {
+            let has_become_unknown =
+                |record: &Arc<Record>| Some(record.revision()) > *known_at && node::is_unknown(record.bytes());
+            if *known_at != nodes_at && snapshot.find(NODES, "", &self.name).is_some_and(has_become_unknown) {
                 self.node_changed.notify_one();
             } else {
                 *known_at = nodes_at;

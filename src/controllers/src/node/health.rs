@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, Liveness, ObjectName, Picture, Planned, Reconcile,
-    ReconcileContext, Revision, Write, WriteKind,
+    ReconcileContext, Record, Revision, Write, WriteKind,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -28,15 +29,17 @@ const CLUSTER: &str = ":cluster";
 /// told of them.
 const UNTOLD: Duration = Duration::from_secs(3);
 
-/// What a look at all nodes has found. Until a Node changes, and for as long as
-/// it holds, there is nothing to do for any but those that it names.
+/// What a look at all nodes has found. For as long as it holds, there is nothing
+/// to do for any but those that it names and those that change.
 struct Round {
-    /// The last change of any Node.
-    nodes_at: Revision,
-    /// When it was, in the controller's own time.
+    /// Changes of Nodes up to here have been looked at.
+    seen: Revision,
+    /// When it was, in the controller's own time...
     at: Duration,
+    /// ...which begins anew with each term, and so on the wall clock too.
+    on: Timestamp,
     /// Those that are not well, or whose grace may end while this holds.
-    doubtful: Vec<Typed<Node>>,
+    doubtful: BTreeMap<Arc<str>, Typed<Node>>,
 }
 
 /// See the module's documentation.
@@ -68,35 +71,44 @@ impl NodeLifecycleController {
 
     /// The nodes for which there may be something to do; all others are ready
     /// and within their grace.
-    fn doubtful(&self, context: &ReconcileContext, ears: &Ears<'_>) -> Vec<Typed<Node>> {
+    fn doubtful(&self, context: &ReconcileContext) -> Vec<Typed<Node>> {
         // Nodes that live are heard twice in a grace, so a third of it is left to them.
         let holds_for = self.options.monitor_grace / 3;
-        let nodes_at = context.snapshot.changed(NODES);
-        let mut last = self.round.lock();
-        // The controller's time begins anew with each term, in whose first grace no
-        // round holds.
-        if let Some(round) = &*last
-            && ears.may_evict()
-            && round.nodes_at == nodes_at
-            && (round.at..round.at + holds_for).contains(&context.running_for)
-        {
-            return round.doubtful.clone();
-        }
         let stays_well = |node: &Typed<Node>| {
             let age = self.liveness.last_seen(&node.record.key().object.name);
             age.is_some_and(|age| age + holds_for <= self.options.monitor_grace)
                 && ready(&node.value) == "True"
                 && conditions::restore(node, context.now).is_none()
         };
-        let nodes = context.snapshot.list(NODES, None).filter_map(|record| decode::<Node>(Arc::clone(record)));
-        let doubtful: Vec<_> = nodes.filter(|node| !stays_well(node)).collect();
-        *last = Some(Round { nodes_at, at: context.running_for, doubtful: doubtful.clone() });
-        doubtful
+        let in_doubt = |record: &Arc<Record>| {
+            let node = decode::<Node>(Arc::clone(record)).filter(|node| !stays_well(node))?;
+            Some((Arc::clone(&record.key().object.name), node))
+        };
+        let seen = context.snapshot.revision();
+        let mut last = self.round.lock();
+        let holding = last.take().filter(|round| {
+            (round.at..round.at + holds_for).contains(&context.running_for)
+                && clock::since(context.now, round.on) < holds_for
+        });
+        // Of thousands of nodes some always change: that is no reason to look at all.
+        let followed = holding.and_then(|mut round| {
+            let (changes, _) = context.view.changes(NODES, round.seen, usize::MAX).ok()?;
+            for key in changes.iter().map(|change| change.record.key()) {
+                round.doubtful.remove(&key.object.name);
+                round.doubtful.extend(context.snapshot.get(key).and_then(in_doubt));
+            }
+            Some(Round { seen, ..round })
+        });
+        let round = last.insert(followed.unwrap_or_else(|| {
+            let doubtful = context.snapshot.list(NODES, None).filter_map(in_doubt).collect();
+            Round { seen, at: context.running_for, on: context.now, doubtful }
+        }));
+        round.doubtful.values().cloned().collect()
     }
 
     fn look_at_all(&self, context: &ReconcileContext) -> Reconcile {
         let ears = Ears::new(&self.options, self.liveness.as_ref(), context);
-        let nodes = self.doubtful(context, &ears);
+        let nodes = self.doubtful(context);
         let mut reconcile = Reconcile { requeue_after: Some(self.options.monitor_period), ..Reconcile::default() };
         let (mut changes, mut marks) = (Vec::new(), Vec::new());
         for node in &nodes {

@@ -373,17 +373,42 @@ impl Liveness for Asked {
     }
 }
 
-#[test]
-fn nodes_that_are_well_are_not_looked_at_in_every_period() {
+/// A cluster with only the lifecycle controller, and how often that has asked about a node.
+fn counting_cluster() -> (Cluster, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&asked);
-    let mut cluster = Cluster::with_liveness(move |indexes, liveness| {
+    let cluster = Cluster::with_liveness(move |indexes, liveness| {
         let ears = Arc::new(Asked(Arc::clone(liveness) as _, Arc::clone(&counted)));
         vec![Arc::new(NodeLifecycleController::new(NodeLifecycleOptions::default(), ears, Arc::clone(indexes))) as _]
     });
+    (cluster, asked)
+}
+
+#[test]
+fn nodes_that_are_well_are_not_looked_at_in_every_period() {
+    let (mut cluster, asked) = counting_cluster();
     node(&mut cluster, "n1");
     pass(&mut cluster, 12, &["n1"]);
     asked.store(0, Ordering::Relaxed);
     pass(&mut cluster, 20, &["n1"]);
     assert_eq!(asked.load(Ordering::Relaxed), 5);
+}
+
+#[test]
+fn a_node_that_changes_is_looked_at_in_the_next_period_and_the_others_are_not() {
+    let (mut cluster, asked) = counting_cluster();
+    let names: Vec<String> = (0..108).map(|number| format!("n{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    for name in &names[..100] {
+        node(&mut cluster, name);
+    }
+    pass(&mut cluster, 12, &names[..100]);
+    asked.store(0, Ordering::Relaxed);
+    for new in 100..108 {
+        node(&mut cluster, names[new]);
+        pass(&mut cluster, 1, &names[..=new]);
+        assert_eq!(ready_of(&cluster, names[new]).0, "True");
+    }
+    let asked = asked.load(Ordering::Relaxed);
+    assert!(asked < 3 * names.len(), "{asked} times in two rounds");
 }
