@@ -178,7 +178,8 @@ impl Observer {
     /// are as many nodes as are `wanted`: each look at all delays those that join.
     async fn ready_nodes(&self, server: &str, wanted: usize) -> Result<HashSet<String>, String> {
         let (mut ready, mut listed) = (HashSet::new(), 0);
-        let mut query = vec![("limit", NODES_PER_PAGE.to_string())];
+        // The first page is for their number.
+        let mut query = vec![("limit", "1".to_owned())];
         loop {
             let url = reqwest::Url::parse_with_params(&format!("{server}/api/v1/nodes"), &query);
             let request = self.api.get(url.map_err(|error| error.to_string())?).timeout(Duration::from_secs(5));
@@ -198,8 +199,7 @@ impl Observer {
             let Some(token) = page["metadata"]["continue"].as_str().filter(|token| !token.is_empty()) else {
                 return Ok(ready);
             };
-            query.truncate(1);
-            query.push(("continue", token.to_owned()));
+            query = vec![("limit", NODES_PER_PAGE.to_string()), ("continue", token.to_owned())];
         }
     }
 }
