@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
-use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, Liveness, ObjectName, Picture, Planned, Reconcile,
@@ -34,10 +33,8 @@ const UNTOLD: Duration = Duration::from_secs(3);
 struct Round {
     /// Changes of Nodes up to here have been looked at.
     seen: Revision,
-    /// When it was, in the controller's own time...
+    /// When it was, in the controller's own time. Each term has another controller.
     at: Duration,
-    /// ...which begins anew with each term, and so on the wall clock too.
-    on: Timestamp,
     /// Those that are not well, or whose grace may end while this holds.
     doubtful: BTreeMap<Arc<str>, Typed<Node>>,
 }
@@ -86,10 +83,7 @@ impl NodeLifecycleController {
         };
         let seen = context.snapshot.revision();
         let mut last = self.round.lock();
-        let holding = last.take().filter(|round| {
-            (round.at..round.at + holds_for).contains(&context.running_for)
-                && clock::since(context.now, round.on) < holds_for
-        });
+        let holding = last.take().filter(|round| context.running_for < round.at + holds_for);
         // Of thousands of nodes some always change: that is no reason to look at all.
         let followed = holding.and_then(|mut round| {
             let (changes, _) = context.view.changes(NODES, round.seen, usize::MAX).ok()?;
@@ -101,7 +95,7 @@ impl NodeLifecycleController {
         });
         let round = last.insert(followed.unwrap_or_else(|| {
             let doubtful = context.snapshot.list(NODES, None).filter_map(in_doubt).collect();
-            Round { seen, at: context.running_for, on: context.now, doubtful }
+            Round { seen, at: context.running_for, doubtful }
         }));
         round.doubtful.values().cloned().collect()
     }
