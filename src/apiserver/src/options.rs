@@ -74,8 +74,8 @@ pub struct ServerOptions {
     pub max_in_flight: usize,
     /// A request waits for a seat no longer than this.
     pub max_queueing: Duration,
-    /// Who gets no seat is told so this long after asking, later while hundreds are
-    /// refused, and after a quarter of the request's time at the latest.
+    /// Who gets no seat is told so this long after asking, or after a quarter of
+    /// the request's time if that is less.
     pub refusal_pause: Duration,
     /// A request (streams excepted) is given up after this long; clients may
     /// ask for less.

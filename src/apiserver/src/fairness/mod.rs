@@ -16,9 +16,8 @@
 //! watchers cost no work of their own here.
 //!
 //! A refusal is not free, and a client that ignores `Retry-After` would spend a
-//! master's time on refusals alone. So they are held back, the longer the more there
-//! are, and their connection (in HTTP/2, their stream) brings no other request
-//! meanwhile.
+//! master's time on refusals alone. So they are held back for a moment, in which
+//! their connection (in HTTP/2, their stream) brings no other request.
 
 mod config;
 mod drops;
@@ -58,9 +57,6 @@ const OBJECTS_PER_SEAT: usize = 100;
 const MAX_SEATS: u32 = 10;
 /// Most refusals that are held back at once: each keeps its answer in memory.
 const MAX_HELD: usize = 8_192;
-/// A refusal is held back so long for each that is already: however many clients
-/// ask again at once, about a hundred are refused in a second.
-const HOLD_FOR_EACH: Duration = Duration::from_millis(10);
 /// Why a request is refused that has waited too long.
 const TIME_OUT: &str = "time-out";
 
@@ -274,13 +270,6 @@ impl Fairness {
         let flow = config.classify(user, request);
         let is_full = flow.level.is_some_and(|level| self.state.lock().seats.is_full(level, flow.hash));
         if is_full { Err(self.refuse(&flow, QUEUE_FULL, Duration::ZERO)) } else { Ok(()) }
-    }
-
-    /// For how long a refusal that comes now is to be held back, so that all of them
-    /// together take little time.
-    #[must_use]
-    pub fn refusal_backlog(&self) -> Duration {
-        HOLD_FOR_EACH * (MAX_HELD - self.held.available_permits()) as u32
     }
 
     /// Holds a refusal back until then, unless too many are.

@@ -305,18 +305,6 @@ async fn only_so_many_refusals_are_held_back() {
     assert!(hold().now_or_never().is_none(), "who goes away gives the place back");
 }
 
-/// Keeps out: thousands of clients whose refusals take a master's time.
-#[tokio::test]
-async fn the_more_refusals_are_held_back_the_longer_is_the_next() {
-    let fairness = Fairness::new(6, Duration::ZERO);
-    let mut held: Vec<_> =
-        (0..500).map(|_| Box::pin(fairness.hold(Instant::now() + Duration::from_hours(1)))).collect();
-    assert!(held.iter_mut().all(|one| one.as_mut().now_or_never().is_none()));
-    assert_eq!(fairness.refusal_backlog(), Duration::from_secs(5));
-    drop(held);
-    assert_eq!(fairness.refusal_backlog(), Duration::ZERO);
-}
-
 fn robot() -> Arc<User> {
     Arc::new(user("system:serviceaccount:n:r", &["system:serviceaccounts:n", "system:authenticated"]))
 }

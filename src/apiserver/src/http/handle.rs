@@ -287,7 +287,7 @@ impl Api {
         subject.flow = Some((refused.flow_schema, refused.priority_level));
         let most = self.options.request_timeout;
         let within = record::limit(most, query, asked).ok().flatten().unwrap_or(most);
-        Failure::NoSeat(refused.error, self.options.refusal_pause.max(self.fairness.refusal_backlog()).min(within / 4))
+        Failure::NoSeat(refused.error, self.options.refusal_pause.min(within / 4))
     }
 
     /// Reads the body, as long as there is room for it in memory.
