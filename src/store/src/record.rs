@@ -511,7 +511,7 @@ mod tests {
             let selector = barque_api::selector::FieldSelector::parse(text).expect("valid");
             assert_eq!(selector.matches_kept(pods, kept), expected, "{text}");
         }
-        assert!(record.object.get().is_none());
+        assert!(record.undecoded().is_none());
     }
 
     #[test]
