@@ -104,13 +104,13 @@ pub async fn one_writer(plan: &Plan, report: &mut Report) -> Rows {
     let (leader, follower) =
         (number(report.last("store"), "/p50_us")?, number(report.last("store"), "/follower_p50_us")?);
     let alone = (probed.fsync_p50_us + probed.round_trip_p50_us) as f64;
-    let shared = (probed.shared_fsync_p50_us + probed.round_trip_p50_us) as f64;
     let unit = "× (fsync + round trip)";
     let shown = |clause: &str, ratio: f64| Row::new(clause, "–", &format!("{ratio:.2} {unit}"), Verdict::Shown);
     Ok(vec![
         Row::at_most("the store alone, median latency of one writer on the leader", 1.5, leader / alone, unit),
-        shown("the same against an fsync of three files at once, as the replicas share a disk", leader / shared),
-        shown("one writer on a follower, against an fsync of one file", follower / alone),
+        shown("one writer on a follower", follower / alone),
+        shown("three threads that only send and sync", probed.bare_commit_p50_us as f64 / alone),
+        shown("the same if they overwrite their files", probed.bare_commit_in_place_p50_us as f64 / alone),
     ])
 }
 
