@@ -4,7 +4,6 @@
 //! Source: `pkg/controller/ttl`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_runtime::{
@@ -14,14 +13,11 @@ use barque_runtime::{
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::patch;
+use crate::{node, patch};
 
 const NODES: &str = "nodes";
 /// Annotation of a node, in seconds.
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
-/// Pause after a pass, for each full thousand of nodes: while they join, each
-/// would have all looked at.
-const REST_PER_THOUSAND: Duration = Duration::from_millis(50);
 
 /// For clusters of `from` to `to` nodes. Sizes overlap, so that one node more
 /// or less does not change all others again and again.
@@ -60,12 +56,6 @@ pub struct NodeTtlController {
 
 fn seconds(node: &Record) -> Option<String> {
     node.typed::<Node>().ok()?.metadata.annotations.as_ref()?.get(TTL).cloned()
-}
-
-/// The pause after a pass over so many nodes.
-pub(crate) fn rest(nodes: usize) -> Option<Duration> {
-    let thousands = (nodes / 1_000) as u32;
-    (thousands > 0).then_some(REST_PER_THOUSAND * thousands)
 }
 
 /// The highest step that nodes have been told.
@@ -109,7 +99,7 @@ impl Controller for NodeTtlController {
             })
             .collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
-        Reconcile { batches, rest: rest(context.snapshot.count(NODES)), ..Reconcile::default() }
+        Reconcile { batches, rest: node::rest(context.snapshot.count(NODES)), ..Reconcile::default() }
     }
 }
 

@@ -17,7 +17,7 @@ use barque_runtime::{
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::{node_ttl, patch};
+use crate::{node, patch};
 
 const NODES: &str = "nodes";
 /// A network is divided into at most two to the power of this many blocks.
@@ -187,7 +187,7 @@ impl Controller for NodeIpamController {
         });
         let events = events.collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
-        Reconcile { batches, events, rest: node_ttl::rest(context.snapshot.count(NODES)), ..Reconcile::default() }
+        Reconcile { batches, events, rest: node::rest(context.snapshot.count(NODES)), ..Reconcile::default() }
     }
 }
 

@@ -32,6 +32,15 @@ pub use leases::NodeLeaseController;
 const NODES: &str = "nodes";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// See [`rest`].
+const REST_PER_THOUSAND: Duration = Duration::from_millis(50);
+
+/// The pause of a controller after a pass over all of so many nodes: while they
+/// join, each would have all looked at.
+pub(crate) fn rest(nodes: usize) -> Option<Duration> {
+    let thousands = (nodes / 1_000) as u32;
+    (thousands > 0).then_some(REST_PER_THOUSAND * thousands)
+}
 
 /// When a node counts as dead, and how fast its Pods are given up.
 #[derive(Debug, Clone)]
