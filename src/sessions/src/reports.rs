@@ -130,7 +130,7 @@ async fn attempt(
     again
 }
 
-/// `status` of a Pod, empty if absent; the rest is only skipped over.
+/// `status` of an object, empty if absent; the rest is only skipped over.
 fn stored_status(record: &Record) -> Map<String, Value> {
     let status = barque_api::json::member(record.bytes(), "status");
     status.and_then(|status| serde_json::from_slice(status).ok()).unwrap_or_default()
@@ -371,7 +371,7 @@ pub async fn take_node_status(
         let snapshot = active.context.store.view().snapshot();
         // A Node that was deleted comes back only when its agent connects anew.
         let Some(stored) = snapshot.find(NODES, "", node) else { return Ok(()) };
-        let before = node::status_of(&stored.excerpt(|part, _| part == "status").object);
+        let before = stored_status(stored);
         let after = node::status(&before, reported, active.context.world.now());
         if after == before {
             return Ok(());

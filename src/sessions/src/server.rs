@@ -171,7 +171,9 @@ impl SessionServer {
     #[must_use]
     pub fn registered_nodes(&self) -> Vec<String> {
         let snapshot = self.store.view().snapshot();
-        let nodes = snapshot.list(NODES, None).map(|record| record.object_once());
+        let nodes = snapshot
+            .list(NODES, None)
+            .map(|record| record.excerpt(|_, field| matches!(field, "name" | "annotations")).object);
         nodes.filter(|node| node.annotation(AGENT_LABELS).is_some()).map(|node| node.name().to_owned()).collect()
     }
 
