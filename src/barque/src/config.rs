@@ -86,7 +86,7 @@ pub struct ServerConfig {
     pub role: Option<MemberRole>,
     /// Towards clients.
     pub api: ApiConfig,
-    /// How long clients' connections last.
+    /// How long clients' connections last, and how much of what they ask is worked on.
     #[serde(default)]
     pub connections: ConnectionsConfig,
     /// Towards other masters and agents.
@@ -175,11 +175,20 @@ pub struct ConnectionsConfig {
     /// A connection is told to go after this long at most, however little is
     /// asked on it; 0 is no limit.
     pub max_age_minutes: u64,
+    /// Seats that the priority levels of this master share out: requests that are
+    /// worked on at once.
+    pub max_requests_in_flight: usize,
 }
 
 impl Default for ConnectionsConfig {
     fn default() -> Self {
-        Self { drain_delay_ms: 3_000, drain_timeout_ms: 10_000, goaway_chance: 0.001, max_age_minutes: 30 }
+        Self {
+            drain_delay_ms: 3_000,
+            drain_timeout_ms: 10_000,
+            goaway_chance: 0.001,
+            max_age_minutes: 30,
+            max_requests_in_flight: barque_apiserver::ServerOptions::default().max_in_flight,
+        }
     }
 }
 
@@ -623,6 +632,9 @@ impl ServerConfig {
         }
         if self.connections.max_age_minutes > MAX_CONNECTION_MINUTES {
             return fail("connections.maxAgeMinutes", format!("must be at most {MAX_CONNECTION_MINUTES}"));
+        }
+        if self.connections.max_requests_in_flight == 0 {
+            return fail("connections.maxRequestsInFlight", "must be at least 1".into());
         }
         if self.tracing.endpoint.as_ref().is_some_and(|url| !url.starts_with("http://") && !url.starts_with("https://"))
         {

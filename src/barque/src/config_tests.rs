@@ -41,6 +41,16 @@ fn the_list_of_members_says_what_a_master_is() {
 }
 
 #[test]
+fn a_master_has_a_seat_at_least() {
+    let seats = |count: usize| {
+        let rest = format!("connections: {{maxRequestsInFlight: {count}}}");
+        server("[{id: 2, name: m2, address: 'a:1'}]", &rest).map_err(|error| error.to_string())
+    };
+    assert_eq!(seats(1).unwrap().connections.max_requests_in_flight, 1);
+    assert_eq!(seats(0).unwrap_err(), "option connections.maxRequestsInFlight: must be at least 1");
+}
+
+#[test]
 fn services_get_addresses_of_one_family_or_of_both() {
     let blocks = |range: &str| {
         let services = ServicesConfig { cluster_ip_range: range.to_owned(), ..ServicesConfig::default() };

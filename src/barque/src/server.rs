@@ -515,6 +515,7 @@ fn api_options(config: &ServerConfig) -> ServerOptions {
         drain_timeout: Duration::from_millis(config.connections.drain_timeout_ms),
         goaway_chance: config.connections.goaway_chance,
         connection_age: Some(config.connections.max_age_minutes).filter(|most| *most > 0).map(Duration::from_mins),
+        max_in_flight: config.connections.max_requests_in_flight,
         flags: overrides::in_force(config),
         ..ServerOptions::default()
     }
