@@ -11,7 +11,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, Liveness, ObjectName, Outline, Picture, Planned,
-    Reconcile, ReconcileContext,
+    Reconcile, ReconcileContext, Revision, Snapshot,
 };
 use parking_lot::Mutex;
 
@@ -32,12 +32,21 @@ pub struct TaintEvictionController {
     /// When (in the controller's own time) a taint that does not say when it
     /// was put was first noticed, by node and key.
     noticed: Mutex<HashMap<(String, String), Duration>>,
+    /// As they were judged last, with the stamp of the Nodes then.
+    zones: Mutex<Option<(Revision, Arc<Zones>)>>,
 }
 
 impl TaintEvictionController {
     /// A controller that holds evictions back as the node lifecycle does.
     pub fn new(options: NodeLifecycleOptions, liveness: Arc<dyn Liveness>, indexes: Arc<Indexes>) -> Self {
-        Self { options, liveness, indexes, planned: Mutex::default(), noticed: Mutex::default() }
+        Self {
+            options,
+            liveness,
+            indexes,
+            planned: Mutex::default(),
+            noticed: Mutex::default(),
+            zones: Mutex::default(),
+        }
     }
 
     fn look_at(&self, context: &ReconcileContext, node: &Typed<Node>) -> Reconcile {
@@ -113,8 +122,17 @@ impl TaintEvictionController {
         if silent && ears.hear(&node.value) != Hearing::Silent {
             return true;
         }
-        let zones = Zones::of(&all_nodes(&context.snapshot), &self.options);
-        zones.pause(&zone_of(&node.value)).is_none()
+        self.zones(&context.snapshot).pause(&zone_of(&node.value)).is_none()
+    }
+
+    /// Judging them takes all nodes, and each that was given up asks in every period
+    /// for as long as it is held back.
+    fn zones(&self, snapshot: &Snapshot) -> Arc<Zones> {
+        let stamp = snapshot.changed(NODES);
+        let mut last = self.zones.lock();
+        last.take_if(|(judged, _)| *judged != stamp);
+        let (_, zones) = last.get_or_insert_with(|| (stamp, Arc::new(Zones::of(&all_nodes(snapshot), &self.options))));
+        Arc::clone(zones)
     }
 
     fn tell_cancelled(
@@ -221,25 +239,44 @@ mod tests {
     use super::*;
     use crate::testing::Cluster;
 
-    /// Keeps out a memory that grows with every node that there ever was.
-    #[test]
-    fn nodes_that_are_gone_are_forgotten() {
+    fn cluster_and_controller() -> (Cluster, Arc<TaintEvictionController>) {
         let made = Arc::<Mutex<Vec<_>>>::default();
         let kept = Arc::clone(&made);
-        let mut cluster = Cluster::with_liveness(move |indexes, liveness| {
+        let cluster = Cluster::with_liveness(move |indexes, liveness| {
             let ears: Arc<dyn Liveness> = Arc::clone(liveness) as _;
             let options = NodeLifecycleOptions::default();
             let controller = Arc::new(TaintEvictionController::new(options, ears, Arc::clone(indexes)));
             kept.lock().push(Arc::clone(&controller));
             vec![controller as _]
         });
+        let controller = Arc::clone(&made.lock()[0]);
+        (cluster, controller)
+    }
+
+    /// Keeps out a walk over all nodes for each one that is dead.
+    #[test]
+    fn zones_are_judged_anew_only_when_a_node_has_changed() {
+        let (mut cluster, controller) = cluster_and_controller();
+        cluster.create("nodes", json!({"metadata": {"name": "dead"}}));
+        let before = controller.zones(&cluster.snapshot());
+        assert!(before.all_disrupted());
+        cluster.create("pods", json!({"metadata": {"name": "p", "namespace": "default"}}));
+        assert!(Arc::ptr_eq(&before, &controller.zones(&cluster.snapshot())));
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        cluster.create("nodes", json!({"metadata": {"name": "well"}, "status": status}));
+        assert!(!controller.zones(&cluster.snapshot()).all_disrupted());
+    }
+
+    /// Keeps out a memory that grows with every node that there ever was.
+    #[test]
+    fn nodes_that_are_gone_are_forgotten() {
+        let (mut cluster, controller) = cluster_and_controller();
         let taints = json!([{"key": "drain", "effect": "NoExecute"}]);
         cluster.create("nodes", json!({"metadata": {"name": "n"}, "spec": {"taints": taints}}));
         let patient = json!([{"key": "drain", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60}]);
         let metadata = json!({"name": "p", "namespace": "default"});
         cluster.create("pods", json!({"metadata": metadata, "spec": {"nodeName": "n", "tolerations": patient}}));
         cluster.settle();
-        let controller: Arc<TaintEvictionController> = Arc::clone(&made.lock()[0]);
         let remembers = || (controller.planned.lock().len(), controller.noticed.lock().len());
         assert_eq!(remembers(), (1, 1));
         cluster.delete("nodes", "", "n", barque_runtime::DeleteOptions::default());
