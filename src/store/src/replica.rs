@@ -22,7 +22,7 @@ pub struct Limits {
     pub history_events_per_resource: usize,
     /// Sum of the sizes of those, in bytes.
     pub history_bytes_per_resource: usize,
-    /// Answered requests kept for retries.
+    /// Answered requests kept for retries; the last one always is.
     pub remembered_requests: usize,
 }
 
@@ -80,10 +80,13 @@ pub struct Remembered {
 /// The answers of the most recent requests.
 #[derive(Debug, Default)]
 pub(crate) struct Dedup {
-    /// With their sequences, under which the answers are stored: two must never
-    /// have the same.
-    order: VecDeque<(u64, RequestId)>,
-    outcomes: HashMap<RequestId, RememberedOutcome>,
+    /// The oldest first. They are stored under their sequences: two must never have
+    /// the same.
+    answers: VecDeque<Remembered>,
+    /// For each, how many came before it, the forgotten ones too. With the answers
+    /// themselves in it the table grew to 25 MB, and `apply` waited while it did.
+    places: HashMap<RequestId, usize>,
+    forgotten: usize,
 }
 
 impl Dedup {
@@ -92,39 +95,34 @@ impl Dedup {
             remembered.clear();
         }
         remembered.sort_by_key(|r| r.sequence);
-        let mut dedup = Self::default();
-        for entry in remembered {
-            dedup.order.push_back((entry.sequence, entry.request));
-            dedup.outcomes.insert(entry.request, entry.outcome);
-        }
-        dedup
+        let places = remembered.iter().map(|answer| answer.request).zip(0..).collect();
+        Self { answers: remembered.into(), places, forgotten: 0 }
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&RememberedOutcome> {
-        self.outcomes.get(&request)
+        Some(&self.answers[self.places.get(&request)? - self.forgotten].outcome)
     }
 
     /// Everything remembered, oldest first.
     pub(crate) fn all(&self) -> impl Iterator<Item = Remembered> + '_ {
-        self.order.iter().filter_map(|(sequence, request)| {
-            let outcome = self.outcomes.get(request)?.clone();
-            Some(Remembered { sequence: *sequence, request: *request, outcome })
-        })
+        self.answers.iter().cloned()
     }
 
-    /// Remembers an answer; gives back the sequences that are forgotten.
-    fn insert(&mut self, request: RequestId, outcome: RememberedOutcome, limit: usize) -> (Remembered, Vec<u64>) {
-        let sequence = self.order.back().map_or(0, |(last, _)| last + 1);
-        self.order.push_back((sequence, request));
-        self.outcomes.insert(request, outcome.clone());
-        let mut forgotten = Vec::new();
-        while self.order.len() > limit {
-            if let Some((number, oldest)) = self.order.pop_front() {
-                self.outcomes.remove(&oldest);
-                forgotten.push(number);
-            }
+    /// Remembers an answer, in place of the oldest if there are `limit` of them.
+    fn insert(&mut self, request: RequestId, outcome: RememberedOutcome, limit: usize, applied: &mut Applied) {
+        let sequence = self.answers.back().map_or(0, |last| last.sequence + 1);
+        // First, or the queue would double for the one that is too many.
+        while self.answers.len() >= limit
+            && let Some(oldest) = self.answers.pop_front()
+        {
+            self.places.remove(&oldest.request);
+            self.forgotten += 1;
+            applied.forgotten.push(oldest.sequence);
         }
-        (Remembered { sequence, request, outcome }, forgotten)
+        let answer = Remembered { sequence, request, outcome };
+        self.places.insert(request, self.forgotten + self.answers.len());
+        self.answers.push_back(answer.clone());
+        applied.remembered.push(answer);
     }
 }
 
@@ -275,7 +273,8 @@ impl Replica {
                 .iter()
                 .zip(&txn.ops)
                 .map(|(result, op)| RememberedResult {
-                    key: op.key().clone(),
+                    // The stored one, so that the transaction's texts go with it.
+                    key: result.record.as_ref().map_or(op.key(), |record| record.key()).clone(),
                     revision: result.revision,
                     changed: result.changed,
                 })
@@ -286,10 +285,7 @@ impl Replica {
             )
         };
         barque_faults::reach(Place::DedupRemember);
-        let (remembered, forgotten) =
-            self.view.dedup().write().insert(txn.request_id, remembered, self.limits.remembered_requests);
-        applied.remembered.push(remembered);
-        applied.forgotten.extend(forgotten);
+        self.view.dedup().write().insert(txn.request_id, remembered, self.limits.remembered_requests, applied);
         outcome
     }
 
@@ -301,7 +297,7 @@ impl Replica {
                     return OpResult { revision: same.revision(), record: Some(Arc::clone(same)), changed: false };
                 }
                 let revision = self.state.revision.next();
-                let kept = previous.as_ref().map_or_else(|| self.state.sharing(key), |record| record.key().clone());
+                let kept = previous.as_ref().map_or_else(|| self.sharing(key, applied), |record| record.key().clone());
                 let record = Arc::new(Record::seal(kept, draft, revision));
                 let kind = if previous.is_some() { EventKind::Modified } else { EventKind::Added };
                 self.modify(&key.resource, revision, |map| map.insert(Arc::clone(&record)));
@@ -318,6 +314,16 @@ impl Replica {
                 self.record_event(Event::new(EventKind::Deleted, Arc::clone(&record), Some(previous)), applied);
                 OpResult { revision, record: Some(record), changed: true }
             }
+        }
+    }
+
+    /// As [`Snapshot::sharing`], without a search if the last change was next door.
+    fn sharing(&self, key: &Key, applied: &Applied) -> Key {
+        match applied.events.last().map(|event| event.record.key()) {
+            Some(last) if last.resource == key.resource && last.object.namespace == key.object.namespace => {
+                Key::new(Arc::clone(&last.resource), Arc::clone(&last.object.namespace), Arc::clone(&key.object.name))
+            }
+            _ => self.state.sharing(key),
         }
     }
 

@@ -4,9 +4,9 @@
 //! once. Until then the log has it all.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use barque_store::{Applied, Event, Key, Remembered, Replica, Revision, Snapshot};
+use barque_store::{Applied, Event, EventKind, Key, Record, Remembered, Replica, Revision, Snapshot};
 use rocksdb::WriteBatch;
 
 use crate::envelope::seal;
@@ -25,8 +25,9 @@ const TXN_BYTES: usize = 256;
 pub struct Changes {
     /// The revision at which they begin.
     since: Revision,
-    /// Objects that changed, some of them several times.
-    keys: Vec<Key>,
+    /// Objects that changed, some of them several times, and what they became unless they
+    /// were deleted. To look that up again would be 2 % of a busy store's time.
+    objects: Vec<(Key, Option<Weak<Record>>)>,
     /// Events of before that have left the history.
     dropped: Vec<Revision>,
     floors: BTreeMap<Arc<str>, Revision>,
@@ -45,7 +46,8 @@ impl Changes {
     /// Takes note of what one entry changed.
     pub fn add(&mut self, applied: Applied) {
         for event in &applied.events {
-            self.keys.push(event.record.key().clone());
+            let version = (event.kind != EventKind::Deleted).then(|| Arc::downgrade(&event.record));
+            self.objects.push((event.record.key().clone(), version));
             self.bytes += event.record.bytes().len();
         }
         for event in &applied.dropped_events {
@@ -90,7 +92,7 @@ pub struct Increment {
 impl Increment {
     /// Its rows.
     pub fn batch(&self, vault: &Vault) -> WriteBatch {
-        let Changes { keys, dropped, floors, remembered, forgotten, bytes, .. } = &self.changes;
+        let Changes { objects, dropped, floors, remembered, forgotten, bytes, .. } = &self.changes;
         // A version is written as the object, and once more in the history when it ends.
         let mut batch = WriteBatch::with_capacity_bytes(2 * bytes);
         for (resource, floor) in floors {
@@ -107,12 +109,13 @@ impl Increment {
             batch.put(key, vault.seal(&key, &HistoryRow::of(event, lean)));
         }
         batch.put(META_KEY, seal(META_KEY, &self.meta));
-        let mut objects: Vec<_> = keys.iter().map(|name| (object_key(name), name)).collect();
-        objects.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // The last change of each comes first, and stays.
+        let mut objects: Vec<_> = objects.iter().rev().map(|change| (object_key(&change.0), change)).collect();
+        objects.sort_by(|(one, _), (other, _)| one.cmp(other));
         objects.dedup_by(|(one, _), (other, _)| one == other);
-        for (key, name) in objects {
-            match self.state.get(name) {
-                Some(record) => batch.put(&key, vault.seal(&key, record)),
+        for (key, (name, version)) in objects {
+            match version.as_ref().and_then(Weak::upgrade).or_else(|| self.state.get(name).cloned()) {
+                Some(record) => batch.put(&key, vault.seal(&key, &record)),
                 None => batch.delete(&key),
             }
         }
