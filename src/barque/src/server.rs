@@ -43,9 +43,12 @@ use crate::{
 };
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
-/// admission may delay a heartbeat. While one reads old entries from a slow disk,
-/// the other answers.
-const RAFT_THREADS: usize = 2;
+/// admission may delay a heartbeat. A second one applies while the first talks, but
+/// they wake each other for every message. That pays only with processors to spare:
+/// on two, one thread answers a quarter more gets.
+fn raft_threads() -> usize {
+    if processors() > 4 { 2 } else { 1 }
+}
 
 /// Threads for clients. Each has connections of its own, and none wakes another
 /// one to share work, so there are as many as can run at once.
@@ -203,7 +206,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         listen(config.cluster.listen)?
     };
     let api_listener = listen(config.api.listen)?;
-    let raft = Threads::start("raft", RAFT_THREADS).map_err(ServerError::Threads)?;
+    let raft = Threads::start("raft", raft_threads()).map_err(ServerError::Threads)?;
     let options = replica_options_with(&config, &authority, peer_tls.clone())?;
     let opened = raft.spawn(open(options)).await;
     let store = opened.map_err(|error| ServerError::Stopped(error.to_string()))??;

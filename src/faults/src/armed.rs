@@ -88,7 +88,12 @@ pub fn check(place: Place) -> io::Result<()> {
         None => {}
         Some(Action::Stall(milliseconds)) => {
             #[allow(clippy::disallowed_methods, reason = "this is what was asked for")]
-            std::thread::sleep(Duration::from_millis(milliseconds));
+            let stall = || std::thread::sleep(Duration::from_millis(milliseconds));
+            // Other tasks shall overtake this one, also where a runtime has one thread.
+            match tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+                Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(stall),
+                _ => stall(),
+            }
         }
         Some(Action::Crash) => std::process::abort(),
         Some(Action::Fail) => return Err(io::Error::other(format!("a test lets {} fail", place.name()))),

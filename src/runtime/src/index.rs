@@ -13,9 +13,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_store::{Event, EventKind, ObjectName, Record, Revision, Snapshot, View};
+use barque_store::{Event, EventKind, ObjectName, Record, Revision, Snapshot, View, aside};
 use parking_lot::Mutex;
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::panics::guard;
 
@@ -46,15 +45,6 @@ struct State {
 /// The keys of an object; none if working them out panics.
 fn keys_of(extract: Extract, record: &Record) -> Vec<Arc<str>> {
     guard("index", record.key(), || extract(record)).unwrap_or_default()
-}
-
-/// Does what may take long, while the other tasks of this thread go on elsewhere
-/// if the runtime has more threads to give.
-pub fn aside<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current() {
-        Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
-    }
 }
 
 impl State {

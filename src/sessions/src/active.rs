@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use barque_runtime::events::EventFilter;
-use barque_runtime::index::aside;
 use barque_runtime::{DutyContext, Event, EventKind, Key, Revision, Snapshot, Term};
+use barque_store::aside;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

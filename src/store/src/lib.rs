@@ -5,6 +5,7 @@
 //! The read side is [`view::View`], shared by everybody in the process: it is
 //! the watch cache, the informer cache and the database in one.
 
+mod aside;
 pub mod codec;
 mod followers;
 pub mod ids;
@@ -20,6 +21,7 @@ pub mod trace;
 pub mod txn;
 pub mod view;
 
+pub use aside::aside;
 pub use ids::{MasterId, RequestId, Revision, Term};
 pub use key::{Key, ObjectName};
 pub use lookout::{Lookout, Scope};

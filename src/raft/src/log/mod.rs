@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
-use barque_store::codec;
+use barque_store::{aside, codec};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
@@ -207,7 +207,7 @@ impl LogShared {
             (entries, start, first_cached)
         };
         if start < first_cached {
-            let mut older = self.read_stored(start, first_cached, max_bytes)?;
+            let mut older = aside(|| self.read_stored(start, first_cached, max_bytes))?;
             let complete = older.last().is_some_and(|last| last.index() + 1 == first_cached);
             if complete || older.is_empty() {
                 older.append(&mut entries);
@@ -320,8 +320,10 @@ impl LogStore {
 impl Drop for LogStore {
     fn drop(&mut self) {
         self.shared.stopping.store(true, Ordering::Relaxed);
-        self.flusher.stop();
-        *self.shared.database_mut() = None;
+        aside(|| {
+            self.flusher.stop();
+            *self.shared.database_mut() = None;
+        });
         self.shared.closed.cancel();
     }
 }

@@ -17,12 +17,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
-use barque_store::{Limits, Replica, Revision, Term, TxnOutcome, View};
+use barque_store::{Limits, Replica, Revision, Term, TxnOutcome, View, aside};
 use futures::{Stream, StreamExt, TryFutureExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use rocksdb::DB;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -46,6 +46,9 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotDir
 /// Bytes and entries that are applied before they are made visible.
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ENTRIES: usize = 1024;
+/// Bytes that are applied before the other tasks of the thread have their turn,
+/// heartbeats among them: the work of a few milliseconds.
+const TURN_BYTES: usize = 256 << 10;
 /// So many increments fill `write_buffer_bytes`. Large ones save little, and each
 /// needs memory that the kernel has to clear first: with 32 MiB that was a fifth
 /// of a busy replica's time.
@@ -193,7 +196,7 @@ impl StateShared {
                 Err(error) if is_out_of_space(&error) && !self.stopping.load(Ordering::Relaxed) => {
                     // RocksDB resumes by itself when there is room.
                     warn!(%error, "no space for the state: waiting");
-                    self.disk.write_failed();
+                    aside(|| self.disk.write_failed());
                     tokio::time::sleep(FULL_RETRY).await;
                 }
                 done => return done,
@@ -212,10 +215,10 @@ impl StateShared {
         };
         barque_faults::reach(Place::SnapshotBuilt);
         let snapshot = Snapshot { meta: snapshot_meta(&meta), snapshot: dir };
-        let mut current = self.current.lock();
+        let current = self.current.lock();
         // A newer one may have been installed meanwhile.
         if current.as_ref().is_none_or(|held| held.meta.last_log_id < snapshot.meta.last_log_id) {
-            *current = Some(snapshot.clone());
+            set_current(current, Some(snapshot.clone()));
         }
         Ok(snapshot)
     }
@@ -271,6 +274,14 @@ impl StateShared {
     }
 }
 
+/// The files of the former snapshot are deleted without the lock, which the thread
+/// of heartbeats takes too.
+fn set_current(mut current: MutexGuard<'_, Option<Snapshot>>, snapshot: Option<Snapshot>) {
+    let former = std::mem::replace(&mut *current, snapshot);
+    drop(current);
+    drop(former);
+}
+
 fn snapshot_meta(meta: &Meta) -> SnapshotMeta {
     SnapshotMeta { last_log_id: meta.applied, last_membership: meta.membership.clone() }
 }
@@ -312,6 +323,8 @@ pub struct StateMachine {
     /// Whether it is in the middle of some entries or of a snapshot. If it stops
     /// there, memory is not the state at any log index, and must not be written.
     is_torn: bool,
+    /// Bytes applied since other tasks were last given a turn.
+    turn_bytes: usize,
     /// Writes increments behind the back of `apply`.
     writer: Option<JoinHandle<io::Result<()>>>,
     shared: Arc<StateShared>,
@@ -365,7 +378,7 @@ impl StateMachine {
             reads,
         });
         let changes = Changes::since(meta.revision);
-        Ok(Self { replica, meta, changes, is_ahead: false, is_torn: false, writer: None, shared })
+        Ok(Self { replica, meta, changes, is_ahead: false, is_torn: false, turn_bytes: 0, writer: None, shared })
     }
 
     /// What others may know.
@@ -482,13 +495,15 @@ impl Drop for StateMachine {
     fn drop(&mut self) {
         // Saves replaying the log; a crash does without.
         self.close_increment();
-        let written = self.shared.write();
-        if let Some(db) = self.shared.database.db.write().take() {
-            if let Err(error) = written.and_then(|()| db::flush(&db).map_err(io_error)) {
-                warn!(%error, "cannot write the state");
+        aside(|| {
+            let written = self.shared.write();
+            if let Some(db) = self.shared.database.db.write().take() {
+                if let Err(error) = written.and_then(|()| db::flush(&db).map_err(io_error)) {
+                    warn!(%error, "cannot write the state");
+                }
+                db.cancel_all_background_work(true);
             }
-            db.cancel_all_background_work(true);
-        }
+        });
         self.shared.closed.cancel();
     }
 }
@@ -509,7 +524,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (mut applied, mut before) = (0, self.changes.bytes());
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            if self.turn_bytes >= TURN_BYTES {
+                self.turn_bytes = 0;
+                tokio::task::yield_now().await;
+            }
+            let noted = self.changes.bytes();
             let reply = self.apply_entry(&entry, &mut answers)?;
+            self.turn_bytes += self.changes.bytes() - noted;
             applied += 1;
             if let Some(responder) = responder {
                 answers.responders.push((responder, reply));
@@ -548,7 +569,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let loaded = shared.replace(&dir)?;
             if shared.hollow {
                 // What was received holds objects, which a witness does not keep.
-                *shared.current.lock() = None;
+                set_current(shared.current.lock(), None);
                 shared.build()?;
             }
             Ok(loaded)
@@ -561,14 +582,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         info!(applied = ?inside.applied, revision = %inside.revision, "installed a snapshot");
         self.meta = inside;
-        self.replica.restore(restored);
+        aside(|| self.replica.restore(restored));
         self.changes = Changes::since(self.meta.revision);
         (self.is_ahead, self.is_torn) = (false, false);
         // How it went with the former database does not matter any more.
         self.writer = None;
         self.shared.digests.lock().clear();
         if !hollow {
-            *self.shared.current.lock() = Some(Snapshot { meta: meta.clone(), snapshot });
+            set_current(self.shared.current.lock(), Some(Snapshot { meta: meta.clone(), snapshot }));
         }
         // What callers wait for may be in there: the leader's reply will tell.
         self.shared.advance(&self.meta, Callers::new());

@@ -25,7 +25,7 @@ struct Files {
 
 impl Drop for Files {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.path)
+        if let Err(error) = barque_store::aside(|| fs::remove_dir_all(&self.path))
             && error.kind() != io::ErrorKind::NotFound
         {
             warn!(%error, path = %self.path.display(), "cannot remove a snapshot");

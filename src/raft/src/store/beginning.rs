@@ -332,7 +332,9 @@ impl Core {
         let complete_at = complete_at.unwrap_or_default();
         // Until it has caught up, its log ends before what it had acknowledged,
         // and that is in order.
-        if let Err(error) = rejoin::note_begun(&self.data_dir, Note { epoch: self.epoch, complete_at }) {
+        if let Err(error) =
+            barque_store::aside(|| rejoin::note_begun(&self.data_dir, Note { epoch: self.epoch, complete_at }))
+        {
             return refused(chain(&error));
         }
         info!("let in by the leader: the data come from there");
@@ -404,7 +406,7 @@ impl Core {
         }
         info!("the data are complete: this master has a say in elections");
         // From now on an older copy of them is one.
-        match rejoin::forget(&self.data_dir) {
+        match barque_store::aside(|| rejoin::forget(&self.data_dir)) {
             Ok(()) => self.beginning.is_rebuilt.store(false, Ordering::Release),
             Err(error) => warn!(%error, "cannot forget that this master was built anew"),
         }
@@ -448,7 +450,7 @@ impl Core {
         // First of all it must not vote or stand any more.
         self.condemned.cancel();
         self.raft.runtime_config().elect(false);
-        if let Err(error) = rejoin::note_damage(&self.data_dir, what) {
+        if let Err(error) = barque_store::aside(|| rejoin::note_damage(&self.data_dir, what)) {
             warn!(%error, "cannot write down that the data cannot be used");
         }
     }

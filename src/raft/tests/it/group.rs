@@ -327,7 +327,9 @@ impl Group {
         let options = self.options(id);
         let tls = self.authority.master(id);
         let probe = self.masters[&id].disk.probe();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        // As on small machines, and as on large ones.
+        let threads = if id.is_multiple_of(3) { 2 } else { 1 };
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap();
         let starting = runtime.spawn(async move {
             let store = RaftStore::open_with(options, probe).await.unwrap();
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
