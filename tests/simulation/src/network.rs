@@ -152,6 +152,13 @@ impl Network {
         ways.silent.contains(&to) || ways.cuts.get(&(from, to)).is_some_and(|cuts| *cuts > 0)
     }
 
+    /// Half of all lines are refused, as by an earlier version: only calls of their
+    /// own overtake each other, come twice, and get an old index.
+    fn refuses_line(&self) -> bool {
+        let mut ways = self.ways.lock();
+        ways.bug == Some(Bug::ReusedReadIndex) || ways.random.random_ratio(1, 2)
+    }
+
     /// Mostly gives the answer that was given before, long enough for a master to
     /// fall behind in another way and to be asked.
     async fn old_index(&self, content: Body) -> Result<Body, WireError> {
@@ -389,17 +396,32 @@ impl Connection {
 /// Whether a request is one message, and not the beginning of a stream.
 fn is_complete(request: &http::Request<Body>) -> bool {
     let path = request.uri().path();
-    let streams = path.ends_with("StreamAppend") || path.ends_with("InstallSnapshot");
+    let streams = ["StreamAppend", "InstallSnapshot", "Line"].iter().any(|name| path.ends_with(name));
     !streams && http_body::Body::size_hint(request.body()).lower() < REPEATED_BYTES
 }
 
 impl Connection {
-    async fn ask(self: Arc<Self>, mut request: http::Request<Body>) -> Result<http::Response<Body>, WireError> {
+    fn perhaps_break(&self) {
         if self.network.draws(|ways| ways.broken) {
             self.closed.cancel();
         }
+    }
+
+    async fn ask(self: Arc<Self>, mut request: http::Request<Body>) -> Result<http::Response<Body>, WireError> {
+        self.perhaps_break();
         if self.closed.is_cancelled() {
             return Err(lost());
+        }
+        if request.uri().path().ends_with("Line") {
+            if self.network.refuses_line() {
+                return Ok(tonic::Status::unimplemented("no lines").into_http());
+            }
+            let connection = Arc::clone(&self);
+            let each = move |question| {
+                connection.perhaps_break();
+                question
+            };
+            request = request.map(|questions| Body::new(questions.map_frame(each)));
         }
         if is_complete(&request) && self.network.draws(|ways| ways.repeated) {
             request = self.repeat(request).await?;

@@ -190,7 +190,9 @@ struct Group {
 impl Flusher {
     fn run(mut self) {
         loop {
-            let first = match self.queue.recv_timeout(IDLE) {
+            // Once all is noted as committed, nothing is to be noted before the next entry.
+            let idle = if self.written_commit == self.shared.last() { Duration::MAX } else { IDLE };
+            let first = match self.queue.recv_timeout(idle) {
                 Ok(command) => Some(command),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use barque_proto::v1::answer::Body as Told;
 use barque_proto::v1::peers_client::PeersClient;
-use barque_store::MasterId;
+use barque_proto::v1::question::Body as Asked;
+use barque_proto::v1::{Envelope, FollowsReply, FollowsRequest, ReadIndexReply, ReadIndexRequest};
+use barque_store::{MasterId, trace};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::client::conn::http2;
@@ -22,9 +25,12 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::{Request, Status};
 use tracing::{debug, info};
 
 use crate::options::Timings;
+use crate::peers::line::Line;
 use crate::peers::tls::{IdentityError, PeerTls, master_of};
 use crate::peers::wire::{Connected, Http2, Wire, WireError, Wiring};
 
@@ -36,6 +42,10 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 pub(crate) const MAX_MESSAGE_BYTES: usize = 96 << 20;
 /// Longest pause between two attempts to connect.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Metadata of a forwarded request whose sender needs no objects in the reply:
+/// it takes them from its own state. Others get them.
+pub(crate) const LEAN: &str = "barque-lean-reply";
 
 /// A gRPC client over a link.
 pub type Client = PeersClient<Transport>;
@@ -92,6 +102,10 @@ pub struct Link {
     peer: MasterId,
     address: RwLock<String>,
     state: watch::Sender<State>,
+    /// For heartbeats and reads.
+    short: Line,
+    /// For forwarded writes, which may be large: nothing else waits behind them.
+    writes: Line,
     kick: Notify,
     stop: CancellationToken,
     wiring: Wiring,
@@ -112,6 +126,8 @@ impl Link {
             peer,
             address: RwLock::new(address),
             state: watch::Sender::default(),
+            short: Line::default(),
+            writes: Line::default(),
             kick: Notify::new(),
             stop: CancellationToken::new(),
             wiring: wiring.into(),
@@ -153,13 +169,14 @@ impl Link {
 
     /// A client, as soon as the link is up, but not after `patience`.
     pub async fn ready_client(&self, patience: Duration) -> Option<Client> {
-        if let Some(client) = self.client() {
-            return Some(client);
-        }
+        if self.comes_up(patience).await { self.client() } else { None }
+    }
+
+    /// Whether the link is up, now or within `patience`.
+    pub(crate) async fn comes_up(&self, patience: Duration) -> bool {
         let mut state = self.state.subscribe();
         let up = state.wait_for(|state| matches!(state, State::Up(wire) if !wire.is_closed()));
-        timeout(patience, up).await.ok()?.ok()?;
-        self.client()
+        matches!(timeout(patience, up).await, Ok(Ok(_)))
     }
 
     /// Whether nobody listens at the peer's address.
@@ -211,10 +228,16 @@ impl Link {
             match self.connect().await {
                 Ok((wire, connection)) => {
                     delay = Duration::ZERO;
+                    let client = client(Transport { wire: Arc::clone(&wire) });
                     self.state.send_replace(State::Up(wire));
                     let _ = events.send(LinkEvent::Up(self.peer));
                     info!(peer = %self.peer, "connected to peer");
-                    let end = connection.await;
+                    let end = tokio::select! {
+                        biased;
+                        never = self.short.keep(client.clone()) => match never {},
+                        never = self.writes.keep(client) => match never {},
+                        end = connection => end,
+                    };
                     self.state.send_replace(State::Connecting);
                     let _ = events.send(LinkEvent::Lost(self.peer));
                     info!(peer = %self.peer, end = ?end.err(), "connection to peer lost");
@@ -264,6 +287,76 @@ impl Link {
             .await?;
         Ok((Arc::new(Http2(sender)), async move { Ok(connection.await?) }.boxed()))
     }
+}
+
+/// The calls that go over a line if they can. Those that belong to traces cannot:
+/// a question has no metadata.
+impl Link {
+    pub(crate) async fn append(&self, request: Envelope) -> Result<Envelope, Status> {
+        match self.short.ask(Asked::Append(request.clone())).await.transpose()? {
+            Some(Told::Append(reply)) => Ok(reply),
+            Some(_) => Err(mismatched()),
+            None => Ok(Box::pin(self.connected()?.append(request)).await?.into_inner()),
+        }
+    }
+
+    /// With `lean`, the reply has no objects.
+    pub(crate) async fn propose(
+        &self,
+        request: Envelope,
+        lean: bool,
+        traces: Option<MetadataValue<Ascii>>,
+    ) -> Result<Envelope, Status> {
+        let told = if lean && traces.is_none() { self.writes.ask(Asked::Propose(request.clone())).await } else { None };
+        match told.transpose()? {
+            Some(Told::Propose(reply)) => Ok(reply),
+            Some(_) => Err(mismatched()),
+            None => {
+                let mut request = traced(request, traces);
+                if lean {
+                    request.metadata_mut().insert(LEAN, MetadataValue::from_static("1"));
+                }
+                Ok(Box::pin(self.connected()?.propose(request)).await?.into_inner())
+            }
+        }
+    }
+
+    pub(crate) async fn read_index(
+        &self,
+        request: ReadIndexRequest,
+        traces: Option<MetadataValue<Ascii>>,
+    ) -> Result<ReadIndexReply, Status> {
+        let told = if traces.is_none() { self.short.ask(Asked::ReadIndex(request)).await } else { None };
+        match told.transpose()? {
+            Some(Told::ReadIndex(reply)) => Ok(reply),
+            Some(_) => Err(mismatched()),
+            None => Ok(Box::pin(self.connected()?.read_index(traced(request, traces))).await?.into_inner()),
+        }
+    }
+
+    pub(crate) async fn follows(&self) -> Result<FollowsReply, Status> {
+        match self.short.ask(Asked::Follows(FollowsRequest {})).await.transpose()? {
+            Some(Told::Follows(reply)) => Ok(reply),
+            Some(_) => Err(mismatched()),
+            None => Ok(Box::pin(self.connected()?.follows(FollowsRequest {})).await?.into_inner()),
+        }
+    }
+
+    fn connected(&self) -> Result<Client, Status> {
+        self.client().ok_or_else(|| Status::unavailable("not connected"))
+    }
+}
+
+fn mismatched() -> Status {
+    Status::internal("the answer is one to another kind of question")
+}
+
+fn traced<T>(message: T, traces: Option<MetadataValue<Ascii>>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(traces) = traces {
+        request.metadata_mut().insert(trace::HEADER, traces);
+    }
+    request
 }
 
 fn client(transport: Transport) -> Client {

@@ -3,6 +3,7 @@
 
 pub(crate) mod candidacy;
 pub(crate) mod common;
+mod line;
 pub mod link;
 pub mod links;
 pub(crate) mod network;
@@ -10,4 +11,5 @@ pub mod serve;
 pub mod service;
 pub(crate) mod suspicion;
 pub mod tls;
+mod together;
 pub mod wire;

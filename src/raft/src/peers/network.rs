@@ -33,6 +33,7 @@ use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
 use crate::peers::link::{Client, Link};
 use crate::peers::links::Links;
+use crate::peers::together;
 use crate::retention::Retention;
 use crate::state::snapshot::{self, SnapshotDir};
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
@@ -90,7 +91,7 @@ impl RaftNetworkFactory<C> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerNetwork {
-        // One message at a time: a plain call costs less than a stream.
+        // One message at a time: no stream is opened for it.
         self.to(target, node, false)
     }
 }
@@ -160,7 +161,7 @@ impl PeerNetwork {
         let sent = Arc::new(AtomicU64::new(0));
         let last_sent = Arc::<Mutex<Option<LogId>>>::default();
         let (counted, noted) = (Arc::clone(&sent), Arc::clone(&last_sent));
-        let requests = input.map(move |request| {
+        let requests = together::requests(input).map(move |request| {
             if barque_faults::bug(Bug::WithoutQuorum) {
                 *noted.lock() = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
             }
@@ -231,9 +232,11 @@ impl RaftNetworkV2<C> for PeerNetwork {
         rpc: AppendEntriesRequest<C>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
-        let mut client = self.client(option.soft_ttl()).await?;
-        let reply = client.append(envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        content(reply.get_ref()).map_err(|status| rpc_error(&status))
+        if !self.link.comes_up(option.soft_ttl()).await {
+            return Err(unreachable("not connected"));
+        }
+        let reply = self.link.append(append_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
+        content(&reply).map_err(|status| rpc_error(&status))
     }
 
     fn stream_append<S>(

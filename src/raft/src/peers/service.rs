@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_faults::Place;
+use barque_proto::v1::answer::Body as Told;
 use barque_proto::v1::peers_server::{Peers, PeersServer};
+use barque_proto::v1::question::Body as Asked;
 use barque_proto::v1::snapshot_chunk::Body;
 use barque_proto::v1::{
-    DescribeReply, DescribeRequest, Envelope, FollowsReply, FollowsRequest, GossipReply, GossipRequest, ReadIndexReply,
-    ReadIndexRequest, SnapshotChunk, StateDigest, SuspectReply, SuspectRequest,
+    Answer, DescribeReply, DescribeRequest, Envelope, FollowsReply, FollowsRequest, GossipReply, GossipRequest,
+    Question, ReadIndexReply, ReadIndexRequest, SnapshotChunk, StateDigest, SuspectReply, SuspectRequest,
 };
 use barque_store::trace::{self, SpanKind};
 use barque_store::{MasterId, Term, codec};
@@ -22,16 +24,19 @@ use openraft::raft::{
 use openraft::vote::RaftLeaderId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
+use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
 use crate::epoch::Epoch;
 use crate::error::chain;
 use crate::peers::candidacy;
-use crate::peers::link::MAX_MESSAGE_BYTES;
+use crate::peers::line;
+use crate::peers::link::{LEAN, MAX_MESSAGE_BYTES};
 use crate::peers::network::{content, envelope};
 use crate::peers::suspicion;
 use crate::peers::tls::Recognized;
+use crate::peers::together;
 use crate::peers::wire::Caller;
 use crate::state::snapshot::Receiver;
 use crate::store::administer::Order;
@@ -100,6 +105,9 @@ fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>)
     core.takes_part()?;
     core.is_complete();
     core.heard.now();
+    if core.log.vote() == Some(rpc.vote) {
+        *core.followed.lock() = Some(Instant::now());
+    }
     Ok(())
 }
 
@@ -146,11 +154,70 @@ impl PeerService {
 
     /// Who asks; a former member is refused.
     fn sender<T>(&self, request: &Request<T>) -> Result<MasterId, Status> {
-        let id = self.named(request)?;
+        self.unless_removed(self.named(request)?)
+    }
+
+    fn unless_removed(&self, id: MasterId) -> Result<MasterId, Status> {
         if is_removed(&self.core.view.snapshot(), id) {
             return Err(Status::permission_denied(format!("master {id} {REMOVED}")));
         }
         Ok(id)
+    }
+
+    /// Answers a question of a line, whose sender may have been removed since it
+    /// opened that.
+    async fn answer(self, sender: MasterId, asked: Asked) -> Result<Told, Status> {
+        self.unless_removed(sender)?;
+        match asked {
+            Asked::Append(request) => self.take_append(sender, &request).await.map(Told::Append),
+            Asked::Propose(request) => self.take_forwarded(&request, true, None).await.map(Told::Propose),
+            Asked::ReadIndex(request) => self.confirm_read(sender, request).await.map(Told::ReadIndex),
+            Asked::Follows(_) => Ok(Told::Follows(FollowsReply { term: self.core.follows(sender) })),
+        }
+    }
+
+    async fn take_append(&self, sender: MasterId, request: &Envelope) -> Result<Envelope, Status> {
+        barque_faults::reach(Place::PeerAppend);
+        let rpc: AppendEntriesRequest<C> = content(request)?;
+        may_follow(&self.core, sender, &rpc)?;
+        Ok(envelope(&self.append_answer(rpc).await?))
+    }
+
+    async fn take_forwarded(
+        &self,
+        request: &Envelope,
+        lean: bool,
+        traces: Option<&MetadataValue<Ascii>>,
+    ) -> Result<Envelope, Status> {
+        barque_faults::reach(Place::PeerForward);
+        let forwarded: ForwardRequest = content(request)?;
+        if !(1..=MAX_FORWARDED).contains(&forwarded.txns.len()) {
+            return Err(Status::invalid_argument("too many transactions in one request, or none"));
+        }
+        let wait = Duration::from_millis(forwarded.wait_ms).min(MAX_FORWARD_WAIT);
+        let deadline = Instant::now() + wait;
+        let traces = propose::traces(traces, forwarded.txns.len()).into_iter().flatten();
+        let begin = |context| trace::begin(SpanKind::Server, "commit", Some(context));
+        let spans: Vec<_> = traces.filter_map(begin).collect();
+        let mut results = self.core.attempt_here(forwarded.txns, deadline).await;
+        drop(spans);
+        if lean {
+            results = results.into_iter().map(Attempt::lean).collect();
+        }
+        barque_faults::reach(Place::PeerForwarded);
+        Ok(envelope(&ForwardReply { results }))
+    }
+
+    async fn confirm_read(&self, asker: MasterId, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
+        barque_faults::reach(Place::PeerReadIndex);
+        let leadership = *self.core.leadership.borrow();
+        if leadership.leader != Some(self.core.id) {
+            return Err(Status::failed_precondition("this master does not lead"));
+        }
+        let acknowledged = request.follows_term.map(|term| (asker, term));
+        let index = timeout(READ_INDEX_WAIT, self.core.read_index(acknowledged)).await;
+        let index = index.ok().flatten().ok_or_else(|| Status::unavailable("a quorum did not confirm the read"))?;
+        Ok(ReadIndexReply { index, term: leadership.term.0 })
     }
 
     async fn append_answer(&self, rpc: AppendEntriesRequest<C>) -> Result<AppendEntriesResponse<C>, Status> {
@@ -237,15 +304,11 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl Peers for PeerService {
+    type LineStream = BoxStream<'static, Result<Answer, Status>>;
     type StreamAppendStream = BoxStream<'static, Result<Envelope, Status>>;
 
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        barque_faults::reach(Place::PeerAppend);
-        let sender = self.sender(&request)?;
-        let rpc: AppendEntriesRequest<C> = content(request.get_ref())?;
-        may_follow(&self.core, sender, &rpc)?;
-        let answer = self.append_answer(rpc).await?;
-        Ok(Response::new(envelope(&answer)))
+        self.take_append(self.sender(&request)?, request.get_ref()).await.map(Response::new)
     }
 
     async fn stream_append(
@@ -274,7 +337,7 @@ impl Peers for PeerService {
             };
             futures::future::ready(accepted)
         });
-        let answers = self.core.raft.stream_append(accepted).map(|answer| match answer {
+        let answers = together::answers(self.core.raft.stream_append(accepted)).map(|answer| match answer {
             Ok(result) => Ok(envelope(&result)),
             Err(error) => Err(fatal(&error)),
         });
@@ -318,41 +381,23 @@ impl Peers for PeerService {
     }
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        barque_faults::reach(Place::PeerForward);
         self.sender(&request)?;
-        let header = request.metadata().get(trace::HEADER).cloned();
-        let lean = request.metadata().contains_key(propose::LEAN);
-        let forwarded: ForwardRequest = content(request.get_ref())?;
-        if !(1..=MAX_FORWARDED).contains(&forwarded.txns.len()) {
-            return Err(Status::invalid_argument("too many transactions in one request, or none"));
-        }
-        let wait = Duration::from_millis(forwarded.wait_ms).min(MAX_FORWARD_WAIT);
-        let deadline = Instant::now() + wait;
-        let traces = propose::traces(header.as_ref(), forwarded.txns.len()).into_iter().flatten();
-        let begin = |context| trace::begin(SpanKind::Server, "commit", Some(context));
-        let spans: Vec<_> = traces.filter_map(begin).collect();
-        let mut results = self.core.attempt_here(forwarded.txns, deadline).await;
-        drop(spans);
-        if lean {
-            results = results.into_iter().map(Attempt::lean).collect();
-        }
-        barque_faults::reach(Place::PeerForwarded);
-        Ok(Response::new(envelope(&ForwardReply { results })))
+        let (lean, traces) = (request.metadata().contains_key(LEAN), request.metadata().get(trace::HEADER));
+        self.take_forwarded(request.get_ref(), lean, traces).await.map(Response::new)
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
-        barque_faults::reach(Place::PeerReadIndex);
         let asker = self.sender(&request)?;
         let trace = propose::traces(request.metadata().get(trace::HEADER), 1).into_iter().flatten().next();
         let _span = trace.and_then(|context| trace::begin(SpanKind::Server, "read index", Some(context)));
-        let leadership = *self.core.leadership.borrow();
-        if leadership.leader != Some(self.core.id) {
-            return Err(Status::failed_precondition("this master does not lead"));
-        }
-        let acknowledged = request.get_ref().follows_term.map(|term| (asker, term));
-        let index = timeout(READ_INDEX_WAIT, self.core.read_index(acknowledged)).await;
-        let index = index.ok().flatten().ok_or_else(|| Status::unavailable("a quorum did not confirm the read"))?;
-        Ok(Response::new(ReadIndexReply { index, term: leadership.term.0 }))
+        self.confirm_read(asker, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn line(&self, request: Request<Streaming<Question>>) -> Result<Response<Self::LineStream>, Status> {
+        let (sender, service) = (self.sender(&request)?, self.clone());
+        // A server that stops waits for its streams to end.
+        let questions = request.into_inner().take_until(self.core.stop.clone().cancelled_owned());
+        Ok(Response::new(line::serve(questions, move |asked| service.clone().answer(sender, asked)).boxed()))
     }
 
     async fn follows(&self, request: Request<FollowsRequest>) -> Result<Response<FollowsReply>, Status> {

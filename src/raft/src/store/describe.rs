@@ -10,7 +10,7 @@ use barque_store::{MasterId, Revision, Term};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Code;
 use tracing::error;
 
@@ -315,8 +315,7 @@ impl Core {
 
 /// Asks the others again and again.
 pub(crate) async fn observe(core: Arc<Core>) {
-    let mut tick = interval(PERIOD);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = core.every(PERIOD);
     loop {
         tick.tick().await;
         let peers: Vec<MasterId> = core.links.all().into_iter().map(|(id, _)| id).collect();

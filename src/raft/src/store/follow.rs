@@ -11,7 +11,7 @@ use barque_store::{Leadership, MasterId, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use tracing::{error, info, warn};
 
 use crate::epoch::Epoch;
@@ -90,7 +90,7 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             changed = applied.changed(), if awaits_barrier => if changed.is_err() {
                 break;
             },
-            () = sleep(pause) => {}
+            () = sleep_until(core.next_multiple(pause)) => {}
         }
         if let Err(failure) = &core.raft.metrics().borrow_watched().running_state {
             error!(%failure, "raft has stopped");
@@ -155,8 +155,7 @@ async fn shorten_log(core: &Core) {
 
 /// Looks after the disk's space.
 pub(crate) async fn watch_disk(core: Arc<Core>) {
-    let mut tick = interval(DISK_CHECK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = core.every(DISK_CHECK);
     loop {
         tick.tick().await;
         let disk = Arc::clone(&core.disk);
@@ -170,8 +169,7 @@ pub(crate) async fn watch_disk(core: Arc<Core>) {
 /// Hands leadership over when the disk is full or does not finish a write. Not
 /// where its space is looked at: a disk that hangs may not answer that either.
 pub(crate) async fn leave_bad_disk(core: Arc<Core>) {
-    let mut tick = interval(DISK_CHECK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = core.every(DISK_CHECK);
     loop {
         tick.tick().await;
         let leads = core.leadership.borrow().leader == Some(core.id);
@@ -204,8 +202,7 @@ async fn heirs_with_room(core: &Core) -> Vec<MasterId> {
 
 /// Compares the digests of the state with those of the peers.
 pub(crate) async fn compare_states(core: Arc<Core>) {
-    let mut tick = interval(COMPARE_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = core.every(COMPARE_INTERVAL);
     loop {
         tick.tick().await;
         for (peer, link) in core.links.all() {

@@ -3,6 +3,7 @@
 
 pub(crate) mod administer;
 pub(crate) mod beginning;
+mod company;
 pub mod describe;
 mod follow;
 pub(crate) mod identity;
@@ -13,6 +14,7 @@ pub(crate) mod reads;
 pub mod register;
 pub mod status;
 mod steward;
+mod ticks;
 pub(crate) mod witness;
 
 use std::collections::BTreeMap;
@@ -148,6 +150,8 @@ pub(crate) struct Core {
     pub gossip: broadcast::Sender<Gossip>,
     pub bounds: Bounds,
     pub timings: Timings,
+    /// What periods are counted from.
+    pub opened: Instant,
     pub stop: CancellationToken,
     pub diverged: AtomicBool,
     /// One more than the last entry after which a peer was seen to have the same
@@ -173,6 +177,8 @@ pub(crate) struct Core {
     pub acknowledged: Mutex<BTreeMap<MasterId, u64>>,
     /// When a leader was last heard of.
     pub heard: Heard,
+    /// The same for the one that this master follows: a former one does not count.
+    pub followed: Mutex<Option<Instant>>,
     /// Cancelled when this master learns that it was removed.
     pub expelled: CancellationToken,
     /// Cancelled when this master learns that its data are not what they should
@@ -318,6 +324,7 @@ impl RaftStore {
             gossip: broadcast::Sender::new(GOSSIP_CAPACITY),
             bounds: options.bounds,
             timings: options.timings,
+            opened: Instant::now(),
             stop: stop.clone(),
             diverged: AtomicBool::new(false),
             next_compared: AtomicU64::new(0),
@@ -331,6 +338,7 @@ impl RaftStore {
             welcoming: tokio::sync::Mutex::default(),
             acknowledged: Mutex::default(),
             heard: Heard::default(),
+            followed: Mutex::default(),
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
             changes: Changes::default(),
@@ -345,6 +353,7 @@ impl RaftStore {
             follow::leave_bad_disk(Arc::clone(&core)).boxed(),
             follow::compare_states(Arc::clone(&core)).boxed(),
             describe::observe(Arc::clone(&core)).boxed(),
+            ticks::run(Arc::clone(&core)).boxed(),
             steward::run(Arc::clone(&core)).boxed(),
         ];
         if core.own.witness {

@@ -67,6 +67,11 @@ impl Pace {
         Some(Room { _slot: slot, _turn: turn, since: Instant::now(), took: Arc::clone(&self.took) })
     }
 
+    /// Whether a batch of so many transactions is likely to get more, and has room for them.
+    pub fn wants_company(&self, waiting: usize) -> bool {
+        self.last >= BUSY && waiting < self.full
+    }
+
     /// Takes note of how many transactions have left in a batch.
     pub fn left(&mut self, txns: usize) {
         self.last = txns;

@@ -22,9 +22,11 @@ use tokio::time::{Instant, timeout_at};
 use tonic::metadata::{Ascii, MetadataValue};
 use tracing::debug;
 
+use crate::options::Bounds;
 use crate::peers::network::content;
 use crate::state::awaited::Place as Waiter;
 use crate::store::Core;
+use crate::store::company::Company;
 use crate::store::pace::{Pace, Room};
 use crate::types::{Batch, size_of};
 
@@ -32,6 +34,8 @@ use crate::types::{Batch, size_of};
 /// first, and the longest. A new leader takes writes a moment after it is known.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// Longest wait of a batch for transactions that are about to join it.
+const COMPANY_PATIENCE: Duration = Duration::from_millis(10);
 /// Forwarded requests under way at once.
 const FORWARDS_IN_FLIGHT: usize = 16;
 /// Replies kept at once for callers whom the log has not told yet.
@@ -80,10 +84,6 @@ impl Attempt {
         self
     }
 }
-
-/// Metadata of a forwarded request whose sender needs no objects in the reply:
-/// it takes them from its own state. Others get them.
-pub(crate) const LEAN: &str = "barque-lean-reply";
 
 /// Why an attempt was refused for good.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -160,12 +160,14 @@ pub(crate) struct Queue {
     sender: mpsc::UnboundedSender<(Pending, OwnedSemaphorePermit)>,
     /// For transactions, however many come together.
     room: Arc<Semaphore>,
+    company: Arc<Company>,
 }
 
 /// The batcher's end of a [`Queue`].
 pub(crate) struct Arrivals {
     receiver: mpsc::UnboundedReceiver<(Pending, OwnedSemaphorePermit)>,
     room: Arc<Semaphore>,
+    company: Arc<Company>,
     length: usize,
 }
 
@@ -174,20 +176,34 @@ impl Queue {
     pub fn new(length: usize) -> (Self, Arrivals) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(length));
-        (Self { sender, room: Arc::clone(&room) }, Arrivals { receiver, room, length })
+        let company = Arc::new(Company::within(COMPANY_PATIENCE));
+        (
+            Self { sender, room: Arc::clone(&room), company: Arc::clone(&company) },
+            Arrivals { receiver, room, company, length },
+        )
     }
 
     /// Takes all of it or nothing.
     fn push(&self, pending: Pending) -> Result<(), Refusal> {
         let count = u32::try_from(pending.txns.len()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).try_acquire_many_owned(count).map_err(|_| Refusal::Overloaded)?;
+        self.company.announce();
         self.sender.send((pending, room)).map_err(|_| Refusal::ShuttingDown)
     }
 }
 
 impl Arrivals {
-    async fn recv(&mut self) -> Option<Pending> {
-        self.receiver.recv().await.map(|(pending, _room)| pending)
+    /// Waits until there are transactions, and until they may leave.
+    async fn next_batch(&mut self, pace: &mut Pace, bounds: &Bounds) -> Option<(Vec<Pending>, Room)> {
+        let (first, _) = self.receiver.recv().await?;
+        // Not before: when nothing is to be written, all of it can be had.
+        let room = pace.room(first.txns.len() + self.len()).await?;
+        if pace.wants_company(first.txns.len() + self.len()) {
+            self.company.come().await;
+        }
+        let batch = gather(first, self, bounds.entry_txns, bounds.entry_bytes);
+        pace.left(batch.iter().map(|pending| pending.txns.len()).sum());
+        Some((batch, room))
     }
 
     fn try_recv(&mut self) -> Option<Pending> {
@@ -401,11 +417,7 @@ impl Proposer {
 /// Makes log entries of what waits, while this master leads.
 pub(crate) async fn run_local(core: Arc<Core>, mut queue: Arrivals) {
     let mut pace = Pace::new(Arc::clone(&core.entries), &core.bounds);
-    while let Some(first) = queue.recv().await {
-        // Not before: when nothing is to be written, all of it can be had.
-        let Some(room) = pace.room(first.txns.len() + queue.len()).await else { return };
-        let waiting = gather(first, &mut queue, core.bounds.entry_txns, core.bounds.entry_bytes);
-        pace.left(waiting.iter().map(|pending| pending.txns.len()).sum());
+    while let Some((waiting, room)) = queue.next_batch(&mut pace, &core.bounds).await {
         let leadership = *core.leadership.borrow();
         let mut txns = Vec::with_capacity(waiting.iter().map(|pending| pending.txns.len()).sum());
         let mut proposers = Vec::with_capacity(waiting.len());
@@ -467,10 +479,7 @@ async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room:
 pub(crate) async fn run_forward(core: Arc<Core>, mut queue: Arrivals) {
     let mut pace = Pace::new(Arc::new(Semaphore::new(FORWARDS_IN_FLIGHT)), &core.bounds);
     let kept = Arc::new(Semaphore::new(REPLIES_KEPT));
-    while let Some(first) = queue.recv().await {
-        let Some(room) = pace.room(first.txns.len() + queue.len()).await else { return };
-        let waiting = gather(first, &mut queue, core.bounds.entry_txns, core.bounds.entry_bytes);
-        pace.left(waiting.iter().map(|pending| pending.txns.len()).sum());
+    while let Some((waiting, room)) = queue.next_batch(&mut pace, &core.bounds).await {
         let leader = core.leadership.borrow().leader.filter(|leader| *leader != core.id);
         let (core, kept) = (Arc::clone(&core), Arc::clone(&kept));
         tokio::spawn(async move { forward(&core, leader, waiting, room, &kept).await });
@@ -526,16 +535,14 @@ fn tell_now(callers: Vec<(usize, oneshot::Sender<Vec<Attempt>>)>, results: Vec<A
 /// entry is committed, so it comes before any repetition, and `apply` gives that
 /// the first outcome.
 async fn forward(core: &Core, leader: Option<MasterId>, waiting: Vec<Pending>, room: Room, kept: &Semaphore) {
-    let link = leader.and_then(|leader| core.links.get(leader));
-    let client = match link {
-        Some(link) => link.ready_client(CONNECT_PATIENCE).await,
-        None => None,
-    };
-    let Some(mut client) = client else {
-        for pending in waiting {
-            pending.answer(Attempt::NotProposed);
+    let link = match leader.and_then(|leader| core.links.get(leader)) {
+        Some(link) if link.comes_up(CONNECT_PATIENCE).await => link,
+        _ => {
+            for pending in waiting {
+                pending.answer(Attempt::NotProposed);
+            }
+            return;
         }
-        return;
     };
     let taken: Vec<Pending> = waiting.into_iter().filter(Pending::take).collect();
     let Some(deadline) = taken.iter().map(|pending| pending.deadline).max() else { return };
@@ -552,25 +559,19 @@ async fn forward(core: &Core, leader: Option<MasterId>, waiting: Vec<Pending>, r
     barque_faults::reach(Place::Forward);
     let request = ForwardRequest { wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX), txns };
     let payload = codec::encode_sized(&request, bytes).into();
-    let mut request = tonic::Request::new(Envelope { payload });
-    if !core.own.witness {
-        request.metadata_mut().insert(LEAN, MetadataValue::from_static("1"));
-    }
-    if let Some(traces) = traces_header(&traces) {
-        request.metadata_mut().insert(trace::HEADER, traces);
-    }
+    let asking = link.propose(Envelope { payload }, !core.own.witness, traces_header(&traces));
     // A leader that is paused or cut off answers nobody: its callers' slots are
     // wanted for its successor.
     let mut watched = core.leadership.subscribe();
     let reply = tokio::select! {
-        reply = timeout_at(deadline, client.propose(request)) => reply,
+        reply = timeout_at(deadline, asking) => reply,
         _ = watched.wait_for(|now| now.leader.is_some() && now.leader != leader) => {
             Ok(Err(tonic::Status::cancelled("the leader was overtaken")))
         }
     };
     barque_faults::reach(Place::ForwardAnswered);
     let results = match reply {
-        Ok(Ok(reply)) => content::<ForwardReply>(reply.get_ref()).map(|reply| reply.results).ok(),
+        Ok(Ok(reply)) => content::<ForwardReply>(&reply).map(|reply| reply.results).ok(),
         Ok(Err(status)) => {
             debug!(%status, "a forwarded write got no answer");
             None
@@ -647,8 +648,8 @@ mod tests {
     }
 
     /// Keeps out queues that other masters fill with more than they are to hold.
-    #[test]
-    fn a_queue_holds_so_many_transactions_however_they_come() {
+    #[tokio::test]
+    async fn a_queue_holds_so_many_transactions_however_they_come() {
         let (queue, mut arrivals) = Queue::new(5);
         let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops: Vec::new() };
         let push = |count| attempt(&queue, vec![(txn.clone(), false); count], Instant::now()).queued;

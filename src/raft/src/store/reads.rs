@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
-use barque_proto::v1::{FollowsRequest, ReadIndexRequest};
+use barque_proto::v1::ReadIndexRequest;
 use barque_store::trace::{self, SpanContext};
 use barque_store::{MasterId, Revision, StoreError};
 use futures::StreamExt;
@@ -39,6 +39,7 @@ use tracing::debug;
 
 use crate::epoch::Epoch;
 use crate::store::Core;
+use crate::store::company::Company;
 use crate::store::propose::traces_header;
 use crate::store::status::majority;
 use crate::types::{Membership, TypeConfig, term_of};
@@ -48,6 +49,8 @@ use crate::types::{Membership, TypeConfig, term_of};
 const ROUNDS_IN_FLIGHT: usize = 4;
 /// Readers that wait for a round to start.
 const WAITING_READERS: usize = 65_536;
+/// Longest wait of a round for readers who are about to join.
+const COMPANY_PATIENCE: Duration = Duration::from_millis(2);
 /// Pause before the next attempt, unless the leader changes sooner.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// For one round.
@@ -71,6 +74,7 @@ pub(crate) struct Reader {
 /// The readers that wait.
 pub(crate) struct Rounds {
     queue: mpsc::Sender<Reader>,
+    company: Company,
     /// Voters that did not answer in time, the last one at the end.
     late: Mutex<Vec<u64>>,
 }
@@ -78,7 +82,7 @@ pub(crate) struct Rounds {
 impl Rounds {
     pub fn new() -> (Self, mpsc::Receiver<Reader>) {
         let (queue, readers) = mpsc::channel(WAITING_READERS);
-        (Self { queue, late: Mutex::default() }, readers)
+        (Self { queue, company: Company::within(COMPANY_PATIENCE), late: Mutex::default() }, readers)
     }
 
     /// Takes part in the next round; if it succeeds, the state here is new
@@ -86,6 +90,7 @@ impl Rounds {
     async fn join(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         let reader = Reader { answer, trace: trace::current() };
+        self.company.announce();
         self.queue.send(reader).await.is_ok() && answered.await.unwrap_or(false)
     }
 
@@ -108,14 +113,17 @@ impl Rounds {
 /// Runs the rounds.
 pub(crate) async fn run(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) {
     let slots = Arc::new(Semaphore::new(ROUNDS_IN_FLIGHT));
+    let mut was_shared = false;
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         let Some(first) = readers.recv().await else { return };
-        // Lets those who are about to read join.
-        tokio::task::yield_now().await;
+        if was_shared {
+            core.reads.company.come().await;
+        }
         let mut waiting = vec![first];
         while let Ok(next) = readers.try_recv() {
             waiting.push(next);
         }
+        was_shared = waiting.len() > 1;
         let core = Arc::clone(&core);
         // The leader's part shows in one of the traces that share it.
         let trace = waiting.iter().find_map(|reader| reader.trace);
@@ -199,15 +207,15 @@ impl Core {
         if leader == self.id {
             return self.read_index(None).await;
         }
-        let mut client = self.links.get(leader)?.ready_client(CONNECT_PATIENCE).await?;
-        let mut request = tonic::Request::new(ReadIndexRequest { follows_term: self.follows(leader) });
-        if let Some(trace) = traces_header(&[trace]) {
-            request.metadata_mut().insert(trace::HEADER, trace);
+        let link = self.links.get(leader)?;
+        if !link.comes_up(CONNECT_PATIENCE).await {
+            return None;
         }
-        match client.read_index(request).await {
+        let request = ReadIndexRequest { follows_term: self.follows(leader) };
+        match link.read_index(request, traces_header(&[trace])).await {
             // In another epoch the numbers mean something else.
-            Ok(reply) if Epoch::of(reply.get_ref().term) != self.epoch => None,
-            Ok(reply) => Some(reply.get_ref().index),
+            Ok(reply) if Epoch::of(reply.term) != self.epoch => None,
+            Ok(reply) => Some(reply.index),
             Err(status) => {
                 debug!(%status, "the leader did not confirm a read");
                 None
@@ -257,9 +265,8 @@ impl Core {
 
     /// Gives the voter back if it follows this master in a term.
     async fn ask_whether(&self, voter: u64, term: u64) -> Option<u64> {
-        let mut client = self.links.get(MasterId(voter))?.client()?;
-        let reply = client.follows(FollowsRequest {}).await.ok()?;
-        (reply.get_ref().term == Some(term)).then_some(voter)
+        let reply = self.links.get(MasterId(voter))?.follows().await.ok()?;
+        (reply.term == Some(term)).then_some(voter)
     }
 
     /// A read index for which Raft sends heartbeats to all.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_store::{MasterId, Term};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::measure::Measured;
@@ -46,8 +46,7 @@ struct Wish {
 /// See the module's documentation.
 pub(crate) async fn run(core: Arc<Core>) {
     let witness = core.own.witness;
-    let mut tick = interval(if witness { WITNESS_PERIOD } else { PERIOD });
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = core.every(if witness { WITNESS_PERIOD } else { PERIOD });
     let mut entry_due = Instant::now();
     let mut register_due = Instant::now();
     let mut level_due = Instant::now();
