@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options};
+use barque_tests::{Cluster, Options, process};
 use http::Method;
 use http::header::CONTENT_ENCODING;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::table::{Row, Verdict};
@@ -366,12 +367,16 @@ fn steady(days: &Value, figure: &str, what: &str) -> Result<Row, String> {
 pub async fn idle_masters(report: &mut Report) -> Rows {
     let cluster = Cluster::start(Options::default()).await;
     let mib = memory::settled(&cluster).await;
+    let tell_dev = |signal| process::signal(cluster.dev_pid(), signal).then_some(()).ok_or("barque dev has ended");
+    // `barque dev` asks every master four times a second how it is.
+    tell_dev(Signal::SIGSTOP)?;
     let before: Vec<(u32, Usage)> = Targets::of(&cluster).pids().iter().map(|pid| (*pid, Usage::of(&[*pid]))).collect();
     tokio::time::sleep(IDLE).await;
     let percent: Vec<f64> = before
         .iter()
         .map(|(pid, before)| Usage::of(&[*pid]).since(before, 1).processor_us / 1e4 / IDLE.as_secs_f64())
         .collect();
+    tell_dev(Signal::SIGCONT)?;
     report.line(&format!("idle masters   {} MiB, {percent:.1?} % of a core", memory::list(&mib)));
     report.add("idle masters", json!({"mib": mib, "percent_of_a_core": percent}));
     let most = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
