@@ -373,7 +373,7 @@ mod tests {
         }
     }
 
-    /// A peer that answers nothing, and leaves it to the test to read what is sent.
+    /// A peer that answers nothing, and leaves it to the test to read the entries.
     #[derive(Clone)]
     struct Listening(mpsc::UnboundedSender<Body>);
 
@@ -386,7 +386,9 @@ mod tests {
 
     impl Wire for Listening {
         fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Result<http::Response<Body>, WireError>> {
-            let _ = self.0.send(request.into_body());
+            if request.uri().path().ends_with("StreamAppend") {
+                let _ = self.0.send(request.into_body());
+            }
             futures::future::ready(Ok(http::Response::new(Body::empty()))).boxed()
         }
 
