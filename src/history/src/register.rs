@@ -28,7 +28,24 @@ pub fn check_within(history: &[Operation], steps: u64) -> Vec<Violation> {
             keys.entry(&operation.key).or_default().push(operation);
         }
     }
+    // Each open write that nobody saw doubles the search, and mostly none had an effect.
+    // An order without them is one in which they never happened.
+    keys.retain(|key, operations| search(key, without_unseen(operations), steps).is_err());
     keys.into_iter().filter_map(|(key, operations)| search(key, operations, steps).err()).collect()
+}
+
+/// Of open operations only those that write a value which an answer tells of.
+fn without_unseen<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
+    let told = |operation: &&Operation| match operation.outcome {
+        Outcome::Done { value, .. } => value,
+        _ => None,
+    };
+    let seen: HashSet<u64> = operations.iter().filter_map(told).collect();
+    let was_seen = |operation: &Operation| match operation.action {
+        Action::Create { value } | Action::Update { value, .. } | Action::Overwrite { value } => seen.contains(&value),
+        Action::Delete | Action::Read => false,
+    };
+    operations.iter().copied().filter(|operation| !operation.open() || was_seen(operation)).collect()
 }
 
 /// The register's state: the value, if the object is there.
@@ -66,8 +83,7 @@ fn step(operation: &Operation, state: State) -> Option<State> {
 type Done = Vec<u64>;
 
 fn search(key: &str, mut operations: Vec<&Operation>, steps: u64) -> Result<(), Violation> {
-    // Open writes that nobody ever saw could be left out; reads without an
-    // answer say nothing.
+    // Reads without an answer say nothing.
     operations.retain(|operation| !(operation.open() && operation.action == Action::Read));
     operations.sort_by_key(|operation| operation.call);
     let count = operations.len();

@@ -82,6 +82,18 @@ fn refusals_say_nothing() {
     assert_eq!(check(&[op(1, 0, 1, Action::Create { value: 1 }, Outcome::Refused), read(2, 3, Some(1))]).len(), 1);
 }
 
+/// Keeps out runs without a verdict because a master failed many writes in a row.
+#[test]
+fn open_writes_that_nobody_saw_do_not_exhaust_the_search() {
+    let mut history = vec![create(0, 1, 1), read(100, 101, Some(1))];
+    history.extend((2..42).map(|value| op(9, value, 0, Action::Overwrite { value }, Outcome::Unknown)));
+    assert_eq!(check_within(&history, 1_000), []);
+    // One of them may still be the reason of a conflict.
+    history.truncate(3);
+    history.push(op(1, 102, 103, Action::Update { from: 1, value: 50 }, Outcome::Conflict));
+    assert_eq!(check_within(&history, 1_000), []);
+}
+
 #[test]
 fn the_limit_is_no_verdict() {
     let found = check_within(&[create(0, 1, 1), read(2, 3, Some(1))], 1);
