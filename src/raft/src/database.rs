@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use rocksdb::{LogLevel, Options};
+use rocksdb::{Env, LogLevel, Options};
 
 use crate::disk::writes_directly;
 
@@ -11,6 +11,12 @@ use crate::disk::writes_directly;
 const MANIFEST_BYTES: usize = 1 << 20;
 /// Read from a file at once when a whole database is read, at a start.
 pub(crate) const READ_BYTES: usize = 1 << 20;
+/// Written to a table at once; a compaction reads twice as much ahead. A sync of the
+/// log waits behind a piece of every table under way: with RocksDB's megabytes the p99
+/// of a busy store's writes was 1.5 to 2 times as long.
+const PIECE_BYTES: usize = 128 << 10;
+/// Log and state.
+const DATABASES: i32 = 2;
 
 /// The options that both begin with.
 pub(crate) fn options(path: &Path, write_buffer_bytes: usize) -> Options {
@@ -20,8 +26,15 @@ pub(crate) fn options(path: &Path, write_buffer_bytes: usize) -> Options {
     let directly = writes_directly(path);
     options.set_use_direct_io_for_flush_and_compaction(directly);
     options.set_use_direct_reads(directly);
+    options.set_writable_file_max_buffer_size(PIECE_BYTES as u64);
+    options.set_compaction_readahead_size(2 * PIECE_BYTES);
     options.set_write_buffer_size(write_buffer_bytes);
+    // A flush and a compaction at a time. Their threads are the whole process's: with
+    // one to flush both databases in small pieces, writes stalled for a second.
     options.set_max_background_jobs(2);
+    let mut process = Env::new().expect("RocksDB's default environment is always there");
+    process.set_high_priority_background_threads(DATABASES);
+    process.set_low_priority_background_threads(DATABASES);
     // Many files may lie beside each other before they are written once more, as
     // one. Most entries of the log are gone by then.
     options.set_level_zero_file_num_compaction_trigger(16);

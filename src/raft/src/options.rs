@@ -197,7 +197,7 @@ pub struct Bounds {
     /// Below so much free space, in bytes, only deletes are accepted. Small
     /// file systems get an eighth of their size instead.
     pub disk_reserve_bytes: u64,
-    /// Memory for writes in each database, in bytes.
+    /// Memory for writes in each database, in bytes, or up to a quarter less.
     pub write_buffer_bytes: usize,
 }
 
@@ -222,13 +222,14 @@ impl Default for Bounds {
     }
 }
 
-impl Bounds {
-    /// Entries between a member's snapshots. Members differ in that: a snapshot
-    /// takes processor and disk, and writes wait if a majority makes one at once.
-    fn snapshot_period(&self, id: MasterId) -> u64 {
-        self.snapshot_entries - self.snapshot_entries / 16 * (id.0 % 5)
-    }
+/// How much a member lets pile up before it does a chore: up to a quarter less than
+/// `most`. All have the same log, so they would do it together otherwise; and writes
+/// wait if the processors and disks of a majority are busy at once.
+pub(crate) fn staggered(most: u64, id: MasterId) -> u64 {
+    most - most / 16 * (id.0 % 5)
+}
 
+impl Bounds {
     fn check(&self) -> Result<(), OpenError> {
         let Self { entries_in_flight, prompt_entries, .. } = self;
         if (1..=*entries_in_flight).contains(prompt_entries) {
@@ -294,7 +295,7 @@ impl Options {
             install_snapshot_timeout: millis(timings.install_snapshot),
             max_payload_entries: bounds.append_entries,
             replication_lag_threshold: bounds.snapshot_entries.saturating_mul(2),
-            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(bounds.snapshot_period(self.id)),
+            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(staggered(bounds.snapshot_entries, self.id)),
             max_in_snapshot_log_to_keep: keep_entries,
             // A witness stands by its own rules.
             enable_elect: !self.witness,
@@ -321,8 +322,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn five_members_make_their_snapshots_at_different_times() {
-        let periods = [1, 2, 3, 4, 5].map(|id| Bounds::default().snapshot_period(MasterId(id)));
+    fn five_members_do_their_chores_at_different_times() {
+        let periods = [1, 2, 3, 4, 5].map(|id| staggered(10_000, MasterId(id)));
         assert_eq!(periods, [9_375, 8_750, 8_125, 7_500, 10_000]);
     }
 

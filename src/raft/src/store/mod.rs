@@ -45,7 +45,7 @@ use crate::epoch::Epoch;
 use crate::error::{OpenError, chain};
 use crate::log::{LogShared, LogStore};
 use crate::metrics::{self, Changes, LeaderChange, METRICS};
-use crate::options::{Bounds, Member, Options, Placement, Timings};
+use crate::options::{Bounds, Member, Options, Placement, Timings, staggered};
 use crate::peers::links::Links;
 use crate::peers::network::Network;
 use crate::peers::service::PeerService;
@@ -262,7 +262,8 @@ impl RaftStore {
     pub async fn open_with(options: Options, space: SpaceProbe) -> Result<Self, OpenError> {
         let mut config = options.raft_config()?;
         let heard = rejoin::hear(&options, rejoin::CONSULTATION).await;
-        let opening = options.clone();
+        let mut opening = options.clone();
+        opening.bounds.write_buffer_bytes = staggered(options.bounds.write_buffer_bytes as u64, options.id) as usize;
         let own = Own {
             name: options.name.clone(),
             zone: options.zone.clone(),
