@@ -28,6 +28,7 @@ mod respond;
 mod review;
 mod select;
 mod serve;
+mod short_reads;
 mod stall;
 mod stream;
 mod tokens;
