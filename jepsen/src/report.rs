@@ -190,6 +190,16 @@ fn timeline(summary: &Summary, operations: &[Operation], faults: &[Event]) -> Re
 mod tests {
     use super::*;
 
+    /// Keeps out two fields of one name, for what was written and what was told.
+    #[test]
+    fn a_history_can_be_read_again() {
+        let (action, outcome) = (Action::Create { value: 7 }, Outcome::Done { value: None, revision: Some(9) });
+        let written = [Operation { process: 1, key: "k".to_owned(), call: 2, back: 3, action, outcome }];
+        let file = tempfile::NamedTempFile::new().unwrap();
+        lines(file.path(), &written).unwrap();
+        assert_eq!([serde_json::from_reader::<_, Operation>(file.reopen().unwrap()).unwrap()], written);
+    }
+
     #[test]
     fn each_run_has_a_directory_that_tells_its_time_and_seed() {
         let store = tempfile::tempdir().unwrap();

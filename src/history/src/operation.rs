@@ -37,7 +37,9 @@ pub enum Outcome {
     /// A write took effect; or a read found the object.
     Done {
         /// The value read; for writes the value written, for deletions the
-        /// value deleted where the answer says it.
+        /// value deleted where the answer says it. In JSON it is `told`: the
+        /// action's `value` stands beside it.
+        #[serde(rename = "told")]
         value: Option<u64>,
         /// Revision of the object, where the answer says it.
         revision: Option<u64>,

@@ -28,10 +28,17 @@ pub fn check_within(history: &[Operation], steps: u64) -> Vec<Violation> {
             keys.entry(&operation.key).or_default().push(operation);
         }
     }
+    keys.into_iter().filter_map(|(key, operations)| check_key(key, operations, steps).err()).collect()
+}
+
+fn check_key(key: &str, operations: Vec<&Operation>, steps: u64) -> Result<(), Violation> {
     // Each open write that nobody saw doubles the search, and mostly none had an effect.
     // An order without them is one in which they never happened.
-    keys.retain(|key, operations| search(key, without_unseen(operations), steps).is_err());
-    keys.into_iter().filter_map(|(key, operations)| search(key, operations, steps).err()).collect()
+    let fewer = without_unseen(&operations);
+    if fewer.len() < operations.len() && search(key, fewer, steps).is_ok() {
+        return Ok(());
+    }
+    search(key, operations, steps)
 }
 
 /// Of open operations only those that write a value which an answer tells of.
