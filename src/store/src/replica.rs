@@ -83,8 +83,8 @@ pub(crate) struct Dedup {
     /// The oldest first. They are stored under their sequences: two must never have
     /// the same.
     answers: VecDeque<Remembered>,
-    /// For each, how many came before it, the forgotten ones too. With the answers
-    /// themselves in it the table grew to 25 MB, and `apply` waited while it did.
+    /// For each, how many came before it, the forgotten ones too. Not the answers
+    /// themselves: `apply` waits while this table grows.
     places: HashMap<RequestId, usize>,
     forgotten: usize,
 }

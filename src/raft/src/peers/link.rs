@@ -174,9 +174,12 @@ impl Link {
 
     /// Whether the link is up, now or within `patience`.
     pub(crate) async fn comes_up(&self, patience: Duration) -> bool {
+        let is_up = |state: &State| matches!(state, State::Up(wire) if !wire.is_closed());
+        if is_up(&self.state.borrow()) {
+            return true;
+        }
         let mut state = self.state.subscribe();
-        let up = state.wait_for(|state| matches!(state, State::Up(wire) if !wire.is_closed()));
-        matches!(timeout(patience, up).await, Ok(Ok(_)))
+        matches!(timeout(patience, state.wait_for(is_up)).await, Ok(Ok(_)))
     }
 
     /// Whether nobody listens at the peer's address.

@@ -26,7 +26,7 @@ pub struct Changes {
     /// The revision at which they begin.
     since: Revision,
     /// Objects that changed, some of them several times, and what they became unless they
-    /// were deleted. To look that up again would be 2 % of a busy store's time.
+    /// were deleted: most need not be looked up again.
     objects: Vec<(Key, Option<Weak<Record>>)>,
     /// Events of before that have left the history.
     dropped: Vec<Revision>,
@@ -114,7 +114,7 @@ impl Increment {
         objects.sort_by(|(one, _), (other, _)| one.cmp(other));
         objects.dedup_by(|(one, _), (other, _)| one == other);
         for (key, (name, version)) in objects {
-            match version.as_ref().and_then(Weak::upgrade).or_else(|| self.state.get(name).cloned()) {
+            match version.as_ref().and_then(|version| version.upgrade().or_else(|| self.state.get(name).cloned())) {
                 Some(record) => batch.put(&key, vault.seal(&key, &record)),
                 None => batch.delete(&key),
             }
