@@ -11,10 +11,11 @@ use crate::disk::writes_directly;
 const MANIFEST_BYTES: usize = 1 << 20;
 /// Read from a file at once when a whole database is read, at a start.
 pub(crate) const READ_BYTES: usize = 1 << 20;
-/// Written to a table at once; a compaction reads twice as much ahead. A sync of the
+/// Written to a file at once; a compaction reads twice as much ahead. A sync of the
 /// log waits behind a piece of every table under way: with RocksDB's megabytes the p99
-/// of a busy store's writes was 1.5 to 2 times as long.
-const PIECE_BYTES: usize = 128 << 10;
+/// of a busy store's writes was 1.4 to 1.8 times as long. With half of this,
+/// compactions fell behind.
+const PIECE_BYTES: usize = 256 << 10;
 /// Log and state.
 const DATABASES: i32 = 2;
 
