@@ -28,7 +28,6 @@ mod respond;
 mod review;
 mod select;
 mod serve;
-mod short_reads;
 mod stall;
 mod stream;
 mod tokens;

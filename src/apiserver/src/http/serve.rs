@@ -26,7 +26,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::leave::Departure;
-use super::short_reads::ShortReads;
 use super::stall::StallGuard;
 use super::{Api, PeerAddress, PeerProxy, PeerUser};
 use crate::auth::User;
@@ -227,11 +226,11 @@ async fn connection(
             Ok::<_, std::convert::Infallible>(response)
         }
     });
+    let socket = TokioIo::new(stream);
     let ended = if is_http2 {
-        let served = Box::pin(http2_builder(options).serve_connection(TokioIo::new(stream), service));
+        let served = Box::pin(http2_builder(options).serve_connection(socket, service));
         see_off(served, &departure, |served| served.graceful_shutdown()).await
     } else {
-        let socket = TokioIo::new(ShortReads(stream));
         let served = Box::pin(http1_builder(options).serve_connection(socket, service).with_upgrades());
         see_off(served, &departure, |served| served.graceful_shutdown()).await
     };
