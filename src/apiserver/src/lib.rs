@@ -17,6 +17,7 @@ pub mod aggregate;
 pub mod audit;
 pub mod auth;
 pub mod fairness;
+mod gather;
 pub mod http;
 pub mod options;
 pub mod outbound;

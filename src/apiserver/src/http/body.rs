@@ -8,8 +8,9 @@ use barque_api::StatusError;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::BodyExt;
 
+use crate::gather::{GatherError, gather};
 use crate::pipeline::too_large;
 
 /// Why a body could not be had.
@@ -65,10 +66,10 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limit: usize, timeout:
     let mut body = body;
     let reading = async {
         if declared.is_none_or(|length| length <= limit) {
-            match Limited::new(&mut body, limit).collect().await {
-                Ok(collected) => return uncompressed(headers, collected.to_bytes()),
-                Err(error) if error.downcast_ref::<LengthLimitError>().is_some() => {}
-                Err(_) => return Err(BodyError::TimedOut),
+            match gather(&mut body, limit).await {
+                Ok(bytes) => return uncompressed(headers, bytes),
+                Err(GatherError::TooLarge) => {}
+                Err(GatherError::Broken(_)) => return Err(BodyError::TimedOut),
             }
         }
         let mut room = limit.saturating_mul(DISCARDED_LIMITS);

@@ -28,7 +28,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -41,6 +40,7 @@ pub use error::OutboundError;
 pub use resolve::{HostPort, ServicePort, resolve};
 pub use tls::{ClientIdentity, SharedIdentity, Trust};
 
+use crate::gather::{GatherError, gather};
 use crate::pipeline::Converter;
 use connect::Connector;
 
@@ -182,12 +182,10 @@ impl Outbound {
     ) -> Result<Response<Bytes>, OutboundError> {
         let exchange = async {
             let (parts, body) = self.open(peer, request).await?.into_parts();
-            match Limited::new(body, limits.max_bytes).collect().await {
-                Ok(collected) => Ok(Response::from_parts(parts, collected.to_bytes())),
-                Err(error) if error.downcast_ref::<LengthLimitError>().is_some() => {
-                    Err(OutboundError::TooLarge { limit: limits.max_bytes })
-                }
-                Err(error) => Err(OutboundError::Broken(chain(&*error))),
+            match gather(body, limits.max_bytes).await {
+                Ok(bytes) => Ok(Response::from_parts(parts, bytes)),
+                Err(GatherError::TooLarge) => Err(OutboundError::TooLarge { limit: limits.max_bytes }),
+                Err(GatherError::Broken(error)) => Err(OutboundError::Broken(chain(&error))),
             }
         };
         tokio::time::timeout(limits.timeout, exchange).await.unwrap_or(Err(OutboundError::DeadlineExceeded))
