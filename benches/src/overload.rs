@@ -4,8 +4,8 @@
 //! load has the others: so even a small machine can offer many times their peak.
 //!
 //! A first pass only finds how many clients get most done. The peak is their rate
-//! just before and just after the overload: the best of several runs would be the
-//! luckiest, and the first has an empty store that writes no tables yet.
+//! just before or just after the overload, whichever is higher: the first pass has
+//! an empty store that writes no tables yet. Its best rate is told as well.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ struct Round {
     best: f64,
     /// With as many clients as that had, before and after the overload.
     around: [f64; 2],
-    /// The mean of these.
+    /// The higher of these.
     peak: f64,
     over: Tally,
     /// Of the largest master, before the overload and the most during it.
@@ -119,11 +119,11 @@ async fn round(time: Duration) -> Result<Round, String> {
     let (over, sizes) = most_during(targets.pids(), flood::run(FLOODERS, offered, time, creates)).await;
     let over = over?;
     await_rest(&targets).await?;
-    let later = bear(&targets, clients, time).await?.per_second;
-    let (around, peak) = ([earlier, later], earlier.midpoint(later));
     cluster.await_nodes(NODES as usize).await;
     let after = term_and_sessions(&leader).await?;
     let (elections, sessions_opened) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
+    let later = bear(&targets, clients, time).await?.per_second;
+    let (around, peak) = ([earlier, later], earlier.max(later));
     Ok(Round { borne, best, around, peak, over, before_mib, most_mib: most(sizes), elections, sessions_opened })
 }
 
@@ -169,7 +169,7 @@ pub async fn run(time: Duration, rounds: usize, report: &mut Report) -> Result<(
     report.add(
         "overload",
         json!({
-            "rounds": all, "peak": peak,
+            "rounds": all, "peak": peak, "done_of_best": of_best,
             "of_peak": {"offered": offered, "done": done, "refused": refused, "unanswered": unanswered},
             "failed": failed, "before_mib": before_mib, "most_mib": most_mib, "elections": elections,
             "sessions_opened": sessions,

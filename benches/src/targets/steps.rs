@@ -400,10 +400,12 @@ pub async fn overloaded(plan: &Plan, report: &mut Report) -> Rows {
     let largest = format!("{most:.0} MB at most, with all that was created; {before:.0} MB before");
     let done = number(result, "/of_peak/done")?;
     let goodput = Row::at_least("goodput meanwhile", 80.0, done * 100.0, "% of the peak");
+    let of_best = format!("{:.0} %", number(result, "/done_of_best")? * 100.0);
     Ok(vec![
         Row::new("creates offered", "10 × the peak", &load, Verdict::Shown),
         // What waits in a socket costs a master nothing.
         goodput.sized((done + refused).round() as usize, overload::TIMES, "× the peak answered"),
+        Row::new("the same, of the best rate while the store was new", "–", &of_best, Verdict::Shown),
         Row::at_most("leadership meanwhile", 0.0, number(result, "/elections")?, "elections"),
         Row::at_most("agents meanwhile", 0.0, number(result, "/sessions_opened")?, "sessions opened anew"),
         Row::new("memory of the largest master meanwhile", "bounded", &largest, Verdict::Shown),
