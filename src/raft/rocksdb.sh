@@ -4,9 +4,9 @@
 # the same headers again and again. It takes a fifth of the time. RocksDB's own
 # project tests such a build ("make unity_test").
 #
-# Usage: rocksdb.sh FILE    where the library goes, .../librocksdb.a
+# Usage: rocksdb.sh FILE [LEVEL]    where the library goes (.../librocksdb.a), and the optimization level (2)
 set -eu
-library=$1
+library=$1 level=${2:-2}
 cargo fetch --locked
 source_of() {
   cargo metadata --locked --offline --format-version 1 |
@@ -21,12 +21,14 @@ work=$(mktemp -d "$library.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 # As librocksdb-sys does; its build_version.cc has the version that is shown.
-flags="-O2 -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-sections
+flags="-O$level -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-sections
   -I$rocksdb/rocksdb/include -I$rocksdb/rocksdb -I$rocksdb -I$lz4/liblz4/lib
   -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
   -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
 [ "$(uname -m)" != aarch64 ] || flags="$flags -march=armv8-a+crc+aes+crypto"
+# RocksDB selects hardware CRC32C at compile time. SSE 4.2 is part of x86-64-v2; PCLMUL is not, and some hypervisors hide it.
+[ "$(uname -m)" != x86_64 ] || flags="$flags -msse4.2"
 
 grep -v util/build_version.cc "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' > "$work/all"
 split -n l/8 -d --additional-suffix .cc "$work/all" "$work/unit"
