@@ -1,20 +1,7 @@
 //! Log output: to standard error, text or JSON.
 
+use barque_config::LogConfig;
 use tracing_subscriber::EnvFilter;
-
-use crate::config::LogConfig;
-
-/// An error with all its causes, on one line.
-#[must_use]
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        text = format!("{text}: {next}");
-        cause = next.source();
-    }
-    text
-}
 
 /// Installs the process's log output.
 ///

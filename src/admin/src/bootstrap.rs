@@ -1,0 +1,103 @@
+//! Requests without a kubeconfig: from a machine that has only a join token, or
+//! from one master to another.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::token::Token;
+
+/// For a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For an answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// The server is not reached.
+    #[error("cannot ask {server}")]
+    Http {
+        /// Whom.
+        server: String,
+        /// Why not.
+        #[source]
+        source: reqwest::Error,
+    },
+    /// It is not the cluster of the token.
+    #[error(
+        "{server} does not belong to the cluster that made the token, or somebody sits in between: nothing was sent"
+    )]
+    Authority {
+        /// Whom we asked.
+        server: String,
+    },
+    /// The cluster refused.
+    #[error("the cluster refused: {0}")]
+    Refused(String),
+    /// It answered with something else.
+    #[error("{server} gave an answer that cannot be read: {problem}")]
+    Answer {
+        /// Who.
+        server: String,
+        /// What is wrong.
+        problem: String,
+    },
+}
+
+/// Fetches the authority's certificates, and gives those that the token names.
+async fn authority(server: &str, token: &Token) -> Result<Vec<reqwest::Certificate>, RequestError> {
+    let http = |source| RequestError::Http { server: server.to_owned(), source };
+    // Who answers is not known yet; what it says is checked by the hash.
+    let unsure = reqwest::Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(ANSWER_TIMEOUT)
+        .no_proxy()
+        .tls_danger_accept_invalid_certs(true)
+        .build()
+        .map_err(http)?;
+    let answer = unsure.get(format!("{server}/barque/v1/ca")).send().await.map_err(http)?;
+    let answer = answer.error_for_status().map_err(http)?;
+    let trusted = token.trusted(&answer.text().await.map_err(http)?);
+    if trusted.is_empty() {
+        return Err(RequestError::Authority { server: server.to_owned() });
+    }
+    trusted.iter().map(|certificate| reqwest::Certificate::from_der(certificate).map_err(http)).collect()
+}
+
+/// A client that talks to the token's cluster and to nobody else.
+pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
+    reqwest::Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(ANSWER_TIMEOUT)
+        .no_proxy()
+        .tls_certs_only(authority(server, token).await?)
+        .build()
+        .map_err(|source| RequestError::Http { server: server.to_owned(), source })
+}
+
+/// Sends a question, and gives the answer if it is no refusal.
+pub async fn post<T: Serialize + Sync>(
+    client: &reqwest::Client,
+    server: &str,
+    path: &str,
+    asked: &T,
+) -> Result<Value, RequestError> {
+    let http = |source| RequestError::Http { server: server.to_owned(), source };
+    let answer = client.post(format!("{server}{path}")).json(asked).send().await.map_err(http)?;
+    let code = answer.status();
+    let text = answer.text().await.map_err(http)?;
+    if !code.is_success() {
+        let status: Value = serde_json::from_str(&text).unwrap_or_default();
+        let message = status["message"].as_str().map_or_else(|| format!("{code}: {text}"), ToOwned::to_owned);
+        return Err(RequestError::Refused(message));
+    }
+    serde_json::from_str(&text).map_err(|error| unreadable(server, &error))
+}
+
+/// The error for a response that cannot be decoded.
+pub fn unreadable(server: &str, error: &serde_json::Error) -> RequestError {
+    RequestError::Answer { server: server.to_owned(), problem: error.to_string() }
+}

@@ -1,0 +1,90 @@
+//! Requests and responses of `/barque/v1/join`.
+
+use barque_raft::MemberRole;
+use serde::{Deserialize, Serialize};
+
+/// What a joining machine asks for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Asked {
+    /// Id of the token.
+    pub token_id: String,
+    /// Its secret.
+    pub token_secret: String,
+    /// Name of the new member.
+    pub name: String,
+    /// `host:port` of its cluster listener.
+    pub address: String,
+    /// Its failure zone.
+    pub zone: String,
+    /// Names and addresses under which it is reached.
+    pub names: Vec<String>,
+    /// A certificate request (PEM): its key counts, what it says does not.
+    pub request: String,
+}
+
+/// What it gets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Admitted {
+    /// Its id.
+    pub id: u64,
+    /// What it is.
+    pub role: MemberRole,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// Its certificate, PEM.
+    pub certificate: String,
+    /// The authority's certificates, PEM.
+    pub authority: String,
+    /// The authority's key; not for witnesses.
+    pub authority_key: Option<String>,
+    /// The key that signs tokens of service accounts; not for witnesses.
+    pub service_account_key: Option<String>,
+    /// Keys of what is stored; not for witnesses, which have their own.
+    pub encryption_keys: Option<String>,
+    /// The front proxy's certificate; not for witnesses.
+    pub front_proxy: Option<FrontProxyFiles>,
+}
+
+/// The front proxy's certificate, PEM.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FrontProxyFiles {
+    /// Its authority.
+    pub ca: String,
+    /// The authority's key, with which each master renews the certificate.
+    pub ca_key: Option<String>,
+    /// The certificate.
+    pub certificate: String,
+    /// Its key.
+    pub key: String,
+}
+
+/// What a joining node asks for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NodeAsked {
+    /// Id of the token.
+    pub token_id: String,
+    /// Its secret.
+    pub token_secret: String,
+    /// Name of the new node.
+    pub name: String,
+    /// Names and addresses under which it is reached.
+    pub names: Vec<String>,
+    /// A certificate request (PEM).
+    pub request: String,
+}
+
+/// What it gets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeAdmitted {
+    /// Its certificate, PEM.
+    pub certificate: String,
+    /// The authority's certificates, PEM.
+    pub authority: String,
+    /// Where masters take sessions (`host:port`).
+    pub masters: Vec<String>,
+}

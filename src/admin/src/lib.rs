@@ -1,0 +1,13 @@
+//! The administrative API (`/barque/v1`): its request and response types, and the
+//! client that commands use.
+
+pub mod authority;
+pub mod bootstrap;
+pub mod clients;
+pub mod join;
+pub mod kubeconfig;
+pub mod masters;
+pub mod remote;
+pub mod status;
+pub mod survival;
+pub mod token;

@@ -1,0 +1,86 @@
+//! The response of `/barque/v1/cluster/survive`.
+
+use serde::{Deserialize, Serialize};
+
+/// What would become of everything.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SurvivalReport {
+    /// Everything survives the loss of any single zone. Never true while a
+    /// member or a node has none.
+    pub survives: bool,
+    /// By zone.
+    pub zones: Vec<ZoneReport>,
+    /// Members without a zone: nobody knows with what they would be lost.
+    pub members_without_zone: Vec<String>,
+    /// Nodes without a zone.
+    pub nodes_without_zone: usize,
+}
+
+/// What the loss of one zone would mean.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneReport {
+    /// The zone.
+    pub zone: String,
+    /// Whether masters could go on.
+    pub quorum: QuorumReport,
+    /// Nodes that would be lost.
+    pub nodes_lost: usize,
+    /// Nodes that would be left.
+    pub nodes_left: usize,
+    /// Workloads with Pods in the zone.
+    pub workloads: Vec<WorkloadReport>,
+}
+
+/// Whether masters could go on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct QuorumReport {
+    /// They could.
+    pub survives: bool,
+    /// Voters that are needed.
+    pub needed: usize,
+    /// Voters that would be left, of those that can be reached now.
+    pub left: usize,
+    /// Somebody else would have to lead.
+    pub leader_lost: bool,
+    /// Why they could not, "" if they could.
+    pub why: String,
+}
+
+/// What would become of a workload.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WorkloadReport {
+    /// Its namespace.
+    pub namespace: String,
+    /// Kind of what keeps its Pods; `Pod` for one that nobody keeps.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// How it would fare.
+    pub fate: Fate,
+    /// Pods outside of the zone.
+    pub kept: usize,
+    /// Pods in the zone.
+    pub lost: usize,
+    /// Of these, Pods that would find another node.
+    pub replaced: usize,
+    /// Why the rest would not, "" if all would.
+    pub why: String,
+}
+
+/// How a workload would fare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Fate {
+    /// It would not run any more.
+    Lost,
+    /// It would run again, on other nodes.
+    Interrupted,
+    /// It would go on with fewer Pods than it wants.
+    Reduced,
+    /// It would go on.
+    Kept,
+}

@@ -1,0 +1,106 @@
+//! `barque agent`: one node's agent, or a process that poses as many nodes.
+
+use std::path::PathBuf;
+
+use barque_agent::options::{RuntimeOptions, SimulatedOptions};
+use barque_agent::{Agent, AgentError};
+use barque_config::overrides::{read_with, shape};
+use barque_config::{AgentConfig, ConfigError};
+use barque_process::pidfile::{PidFile, PidFileError};
+use barque_process::{parent, shutdown};
+use clap::Args;
+use tokio_util::sync::CancellationToken;
+
+/// Options of `barque agent`.
+#[derive(Debug, Args)]
+pub struct AgentArgs {
+    /// Configuration file (sample: cluster-configs/agent.yaml).
+    #[arg(long, env = "BARQUE_CONFIG")]
+    pub config: PathBuf,
+    /// Overrides `runtime`.
+    #[arg(long, env = "BARQUE_RUNTIME")]
+    pub runtime: Option<RuntimeKind>,
+    /// Overrides `simulated.count`.
+    #[arg(long, env = "BARQUE_SIMULATED_COUNT")]
+    pub count: Option<u32>,
+    /// Overrides any other option, as in `simulated.crashRate=0.1`.
+    #[arg(long, env = "BARQUE_SET", value_delimiter = ',')]
+    pub set: Vec<String>,
+}
+
+/// What runs Pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum RuntimeKind {
+    /// The Docker engine of this machine.
+    Docker,
+    /// Nothing runs; Pods only seem to.
+    Simulated,
+}
+
+/// Why an agent ends.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentCommandError {
+    /// Another agent has the data directory.
+    #[error(transparent)]
+    Taken(#[from] PidFileError),
+    /// The agent itself.
+    #[error(transparent)]
+    Agent(#[from] AgentError),
+    /// Signals cannot be received.
+    #[error("cannot wait for signals")]
+    Signals(#[source] std::io::Error),
+}
+
+/// Runs until SIGTERM or SIGINT.
+///
+/// # Errors
+/// When it cannot start, or its runtime is gone for good.
+pub async fn run(config: AgentConfig) -> Result<(), AgentCommandError> {
+    let _held = PidFile::take(&config.options.data_dir)?;
+    let token = CancellationToken::new();
+    shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
+    tokio::spawn(parent::watch(token.clone()));
+    Ok(Agent::run(config.options, token).await?)
+}
+
+/// Reads an agent's configuration with all overrides, and checks it.
+///
+/// # Errors
+/// When file or overrides are not valid.
+pub fn configuration(args: &AgentArgs) -> Result<AgentConfig, ConfigError> {
+    let mut config = AgentConfig::from_document(read_with(&args.config, &args.set)?)
+        .map_err(|source| shape(&args.config, source))?;
+    let runtime = &mut config.options.runtime;
+    match (args.runtime, &*runtime) {
+        (Some(RuntimeKind::Simulated), RuntimeOptions::Docker(_)) => {
+            *runtime = RuntimeOptions::Simulated(SimulatedOptions::default());
+        }
+        (Some(RuntimeKind::Docker), RuntimeOptions::Simulated(_)) => *runtime = RuntimeOptions::default(),
+        _ => {}
+    }
+    if let Some(count) = args.count {
+        match runtime {
+            RuntimeOptions::Simulated(simulated) => simulated.count = count,
+            RuntimeOptions::Docker(_) => {
+                let problem = "only simulated nodes can be several".to_owned();
+                return Err(ConfigError::Option { option: "count", problem });
+            }
+        }
+    }
+    config.options.check()?;
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sample_for_agents_is_valid() {
+        let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs/agent.yaml");
+        let args = AgentArgs { config, runtime: None, count: None, set: Vec::new() };
+        let options = configuration(&args).unwrap().options;
+        assert_eq!((options.node_name.as_str(), options.masters.len()), ("worker-1", 3));
+        assert!(matches!(options.runtime, RuntimeOptions::Docker(_)));
+    }
+}

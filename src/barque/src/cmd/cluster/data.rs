@@ -1,0 +1,512 @@
+//! `barque cluster backup`, `history` and `undelete`: the operator's side.
+
+use std::fmt::Write as _;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_process::files::{self, FileError};
+use barque_raft::backup::{BackupError, Header, Reader, Summary, Writer};
+use barque_raft::{KeyRing, KeyRingError, Vault};
+use bytes::{Buf, Bytes};
+use clap::{Args, Subcommand};
+use futures::StreamExt;
+use reqwest::Method;
+use serde_json::Value;
+
+/// Pieces that wait to be written.
+const PIECES_AHEAD: usize = 4;
+/// Space between columns.
+const GAP: usize = 2;
+
+/// Commands about what the cluster stores.
+#[derive(Debug, Subcommand)]
+pub enum DataAction {
+    /// Copy everything that the cluster stores into a file, while it runs.
+    #[command(args_conflicts_with_subcommands = true)]
+    Backup(BackupArgs),
+    /// Show the versions of an object that are still known.
+    History(HistoryArgs),
+    /// Put a deleted object back, as a new one.
+    Undelete(UndeleteArgs),
+}
+
+/// Options of `barque cluster backup`.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// Something other than making one.
+    #[command(subcommand)]
+    pub action: Option<BackupAction>,
+    /// Where to write it; `-` is the standard output.
+    #[arg(long, required = true)]
+    pub to: Option<String>,
+    /// Bytes a second at most, as in 20MiB.
+    #[arg(long, value_parser = bytes)]
+    pub rate: Option<u64>,
+    /// File of keys to encrypt it with (see `storage.encryptionKeys`), if the
+    /// cluster itself has none.
+    #[arg(long)]
+    pub encryption_keys: Option<PathBuf>,
+}
+
+/// What `barque cluster backup` does besides making one.
+#[derive(Debug, Subcommand)]
+pub enum BackupAction {
+    /// Check that a backup is whole and intact.
+    Verify {
+        /// The file; `-` is the standard input.
+        file: String,
+        /// File with the key to it: also opens and counts what is in it.
+        #[arg(long)]
+        encryption_keys: Option<PathBuf>,
+    },
+}
+
+/// Which object.
+#[derive(Debug, Args)]
+pub struct ObjectArgs {
+    /// Its kind, as in `deployment`, `deploy` or `deployments.apps`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// Its namespace; by default the context's.
+    #[arg(long, short)]
+    pub namespace: Option<String>,
+    /// It lies in no namespace.
+    #[arg(long, conflicts_with = "namespace")]
+    pub cluster_scoped: bool,
+}
+
+/// Options of `barque cluster history`.
+#[derive(Debug, Args)]
+pub struct HistoryArgs {
+    /// Which object.
+    #[command(flatten)]
+    pub object: ObjectArgs,
+    /// Show the object as it was at this revision, instead of the list.
+    #[arg(long)]
+    pub revision: Option<u64>,
+    /// Print JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Options of `barque cluster undelete`.
+#[derive(Debug, Args)]
+pub struct UndeleteArgs {
+    /// Which object.
+    #[command(flatten)]
+    pub object: ObjectArgs,
+    /// As it was at this revision; by default just before it was deleted.
+    #[arg(long)]
+    pub revision: Option<u64>,
+    /// Go through everything, but write nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// A number of bytes: `1048576`, `500K`, `20MiB`, `1G`.
+fn bytes(text: &str) -> Result<u64, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let shift = match unit.trim().to_ascii_lowercase().trim_end_matches("ib").trim_end_matches('b') {
+        "" => 0,
+        "k" => 10,
+        "m" => 20,
+        "g" => 30,
+        _ => return Err(format!("{unit:?} is not one of KiB, MiB, GiB")),
+    };
+    let number: u64 = number.parse().map_err(|_| format!("{text:?} does not begin with a number"))?;
+    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(|| format!("{text:?} makes no sense"))
+}
+
+/// Why a command fails.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The cluster cannot be asked, or refuses.
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    /// A file cannot be read.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A file of keys cannot be used.
+    #[error("encryption keys in {}", path.display())]
+    Keys {
+        /// Which file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: KeyRingError,
+    },
+    /// The backup.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The file to write.
+    #[error("cannot write {name}")]
+    Write {
+        /// Which.
+        name: String,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// The cluster has keys of its own.
+    #[error("the cluster encrypts its backups itself: leave --encryption-keys out, and keep the cluster's keys")]
+    EncryptedTwice,
+    /// It broke.
+    #[error("the command failed: {0}")]
+    Broken(String),
+}
+
+/// Carries a command out.
+///
+/// # Errors
+/// See [`CommandError`].
+pub async fn run(args: RemoteArgs, action: DataAction) -> Result<(), CommandError> {
+    if let DataAction::Backup(BackupArgs { action: Some(BackupAction::Verify { file, encryption_keys }), .. }) = action
+    {
+        return verify(&file, encryption_keys.as_deref());
+    }
+    let remote = Remote::open(&args)?;
+    match action {
+        DataAction::Backup(backup) => self::backup(&remote, backup).await,
+        DataAction::History(history) => self::history(&remote, &history).await,
+        DataAction::Undelete(undelete) => self::undelete(&remote, &undelete).await,
+    }?;
+    remote.learn().await;
+    Ok(())
+}
+
+/// The vault of a file of keys; without one, one that does not encrypt.
+///
+/// # Errors
+/// When the file cannot be read, or is not one of keys.
+pub fn vault(keys: Option<&Path>) -> Result<Vault, CommandError> {
+    let Some(path) = keys else { return Ok(Vault::default()) };
+    let ring = KeyRing::parse(&files::read_text(path)?);
+    Ok(Vault::new(&ring.map_err(|source| CommandError::Keys { path: path.to_owned(), source })?))
+}
+
+/// Opens a backup for reading; `-` is the standard input.
+///
+/// # Errors
+/// When it cannot be opened.
+pub fn open(name: &str) -> Result<Box<dyn Read + Send>, CommandError> {
+    if name == "-" {
+        return Ok(Box::new(io::stdin()));
+    }
+    let failed = |source| FileError { action: "read", path: name.into(), source };
+    Ok(Box::new(BufReader::new(File::open(name).map_err(failed)?)))
+}
+
+fn verify(name: &str, keys: Option<&Path>) -> Result<(), CommandError> {
+    let vault = vault(keys)?;
+    let summary = Reader::open(open(name)?)?.verify(&vault)?;
+    print!("{}", told(&summary));
+    Ok(())
+}
+
+fn told(summary: &Summary) -> String {
+    let Summary { header, objects, remembered, bytes, opened } = summary;
+    let encrypted = match (header.encrypted, opened) {
+        (false, _) => "no",
+        (true, true) => "yes, and the key opens it",
+        (true, false) => "yes; checksums are right, --encryption-keys also opens it",
+    };
+    format!(
+        "the backup is whole and intact\ncluster:    {}\nrevision:   {}\nmade:       {} by {} (barque {})\n\
+         objects:    {objects}\nrequests:   {remembered}\nbytes:      {bytes}\nencrypted:  {encrypted}\n",
+        header.cluster_id, header.revision, header.taken_at, header.master, header.version,
+    )
+}
+
+async fn backup(remote: &Remote, args: BackupArgs) -> Result<(), CommandError> {
+    let to = args.to.unwrap_or_default();
+    let vault = vault(args.encryption_keys.as_deref())?;
+    let response = remote.download(&format!("/barque/v1/backup?rate={}", args.rate.unwrap_or(0))).await?;
+    let (pieces, queue) = sync_channel(PIECES_AHEAD);
+    let name = to.clone();
+    let taking = tokio::task::spawn_blocking(move || take(Pieces { queue, rest: Bytes::new() }, &name, &vault));
+    let mut stream = response.bytes_stream();
+    let mut broken = None;
+    while let Some(piece) = stream.next().await {
+        let piece = match piece {
+            Ok(piece) => piece,
+            Err(source) => {
+                broken = Some(remote.broken(source));
+                break;
+            }
+        };
+        let pieces = pieces.clone();
+        // A failed taker has hung up; its error follows below.
+        let sent = tokio::task::spawn_blocking(move || pieces.send(piece)).await;
+        if !matches!(sent, Ok(Ok(()))) {
+            break;
+        }
+    }
+    drop(pieces);
+    let taken = taking.await.map_err(|error| CommandError::Broken(error.to_string()))?;
+    // That the rest is missing is a consequence.
+    if let Some(error) = broken {
+        return Err(error.into());
+    }
+    let header = taken?;
+    eprintln!(
+        "backup of cluster {} at revision {}, made by {} ({}): {to}",
+        header.cluster_id,
+        header.revision,
+        header.master,
+        remote.server()
+    );
+    Ok(())
+}
+
+/// What arrives, as something to read.
+struct Pieces {
+    queue: Receiver<Bytes>,
+    rest: Bytes,
+}
+
+impl Read for Pieces {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.rest.is_empty() {
+            match self.queue.recv() {
+                Ok(next) => self.rest = next,
+                Err(_) => return Ok(0),
+            }
+        }
+        let length = buffer.len().min(self.rest.len());
+        self.rest.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
+    }
+}
+
+/// Passes on what is read.
+struct Tee<'a, R> {
+    input: R,
+    output: &'a mut dyn Write,
+}
+
+impl<R: Read> Read for Tee<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.input.read(buffer)?;
+        self.output.write_all(&buffer[..length])?;
+        Ok(length)
+    }
+}
+
+/// Writes a backup where it shall be, checked on the way. A file gets its name
+/// only when it is whole.
+fn take(input: impl Read, to: &str, vault: &Vault) -> Result<Header, CommandError> {
+    let failed = |source| CommandError::Write { name: to.to_owned(), source };
+    if to == "-" {
+        let mut output = io::stdout().lock();
+        let header = copy(input, &mut output, vault)?;
+        output.flush().map_err(failed)?;
+        return Ok(header);
+    }
+    let path = Path::new(to);
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".{}.tmp", std::process::id()));
+    let temporary = path.with_file_name(name);
+    // Secrets are in it.
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
+    let mut file = file.map_err(failed)?;
+    let written = copy(input, &mut file, vault).and_then(|header| {
+        file.sync_all().and_then(|()| fs::rename(&temporary, path)).map_err(failed)?;
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
+        Ok(header)
+    });
+    if written.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    written
+}
+
+fn copy(input: impl Read, output: &mut dyn Write, vault: &Vault) -> Result<Header, CommandError> {
+    if !vault.encrypts() {
+        let reader = Reader::open(Tee { input, output })?;
+        return Ok(reader.verify(vault)?.header);
+    }
+    let reader = Reader::open(input)?;
+    let header = reader.header().clone();
+    if header.encrypted {
+        return Err(CommandError::EncryptedTwice);
+    }
+    let (mut writer, first) = Writer::begin(header.clone(), vault.clone());
+    output.write_all(&first).map_err(BackupError::from)?;
+    reader.copy(&Vault::default(), |item| match writer.add(item) {
+        Some(piece) => output.write_all(&piece),
+        None => Ok(()),
+    })?;
+    output.write_all(&writer.finish()).map_err(BackupError::from)?;
+    Ok(header)
+}
+
+/// A path about an object.
+fn path(what: &str, object: &ObjectArgs, remote: &Remote, revision: Option<u64>) -> String {
+    let namespace = match &object.namespace {
+        _ if object.cluster_scoped => "",
+        Some(namespace) => namespace,
+        None => remote.namespace(),
+    };
+    let [kind, name, namespace] = [object.kind.as_str(), &object.name, namespace].map(encoded);
+    let revision = revision.map(|revision| format!("&revision={revision}")).unwrap_or_default();
+    format!("/barque/v1/{what}?kind={kind}&name={name}&namespace={namespace}{revision}")
+}
+
+/// A text as a value in a query.
+fn encoded(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    text.bytes().fold(String::new(), |mut out, byte| {
+        if plain(byte) {
+            out.push(char::from(byte));
+        } else {
+            // Writing to memory cannot fail.
+            let _ = write!(out, "%{byte:02X}");
+        }
+        out
+    })
+}
+
+async fn history(remote: &Remote, args: &HistoryArgs) -> Result<(), CommandError> {
+    let answer = remote.json(Method::GET, &path("history", &args.object, remote, args.revision), None).await?;
+    let text = if args.json {
+        format!("{answer:#}\n")
+    } else if args.revision.is_some() {
+        serde_yaml::to_string(&answer).unwrap_or_else(|_| format!("{answer:#}\n"))
+    } else {
+        table(&answer)
+    };
+    print!("{text}");
+    Ok(())
+}
+
+/// The versions, one a line, oldest first.
+fn table(history: &Value) -> String {
+    let mut rows = vec![["REVISION", "CHANGE", "TIME", "BY"].map(ToOwned::to_owned)];
+    for item in history["items"].as_array().into_iter().flatten() {
+        let text = |field: &str| item[field].as_str().unwrap_or("<unknown>").to_owned();
+        let by: Vec<&str> = item["by"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let by = if by.is_empty() { "<unknown>".to_owned() } else { by.join(", ") };
+        rows.push([text("revision"), text("change"), text("time"), by]);
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0) + GAP;
+    let widths = [width(0), width(1), width(2)];
+    let lines = rows.iter().map(|[a, b, c, d]| format!("{a:<0$}{b:<1$}{c:<2$}{d}\n", widths[0], widths[1], widths[2]));
+    lines.collect()
+}
+
+async fn undelete(remote: &Remote, args: &UndeleteArgs) -> Result<(), CommandError> {
+    let mut path = path("undelete", &args.object, remote, args.revision);
+    if args.dry_run {
+        path.push_str("&dryRun=true");
+    }
+    let answer = remote.json(Method::POST, &path, None).await?;
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        eprintln!("warning: {warning}");
+    }
+    let metadata = &answer["object"]["metadata"];
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    println!(
+        "{} {} put back as it was at revision {}: uid {}, revision {}{}",
+        text(&answer["resource"]),
+        text(&metadata["name"]),
+        text(&answer["revision"]),
+        text(&metadata["uid"]),
+        text(&metadata["resourceVersion"]),
+        if args.dry_run { " (dry run)" } else { "" },
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_raft::backup::Item;
+    use barque_store::{Remembered, RememberedOutcome, RequestId, Revision};
+    use serde_json::json;
+
+    use super::*;
+
+    fn file(vault: &Vault) -> Vec<u8> {
+        let header = json!({"id": "1", "clusterId": "c", "master": "m", "revision": 5, "term": 1,
+                            "takenAt": "t", "version": "v", "encrypted": false});
+        let (mut writer, mut file) = Writer::begin(serde_json::from_value(header).unwrap(), vault.clone());
+        let outcome = RememberedOutcome::Committed { revision: Revision(1), results: Vec::new() };
+        let item = Item::Remembered(Remembered { sequence: 1, request: RequestId(1), outcome });
+        file.extend(writer.add(item).into_iter().flatten());
+        file.extend(writer.finish());
+        file
+    }
+
+    #[test]
+    fn what_arrives_is_kept_only_if_it_is_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("b");
+        let to = path.to_str().unwrap();
+        let plain = Vault::default();
+        let whole = file(&plain);
+        assert_eq!(take(&whole[..], to, &plain).unwrap().revision, 5);
+        assert_eq!(fs::read(&path).unwrap(), whole);
+        fs::remove_file(&path).unwrap();
+        let error = take(&whole[..whole.len() - 1], to, &plain).unwrap_err();
+        assert!(matches!(error, CommandError::Backup(BackupError::CutOff { .. })), "{error}");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "something was left");
+        // With keys of the operator's.
+        let keys = Vault::new(&KeyRing::parse(&KeyRing::new_line()).unwrap());
+        take(&whole[..], to, &keys).unwrap();
+        let summary = Reader::open(&fs::read(&path).unwrap()[..]).unwrap().verify(&keys).unwrap();
+        assert!(summary.header.encrypted && summary.opened && summary.remembered == 1);
+        let error = take(&file(&keys)[..], to, &keys).unwrap_err();
+        assert!(matches!(error, CommandError::EncryptedTwice), "{error}");
+        assert!(told(&summary).contains("yes, and the key opens it"));
+    }
+
+    #[test]
+    fn pieces_are_read_as_one() {
+        let (pieces, queue) = sync_channel(8);
+        for piece in ["ab", "", "cde"] {
+            pieces.send(Bytes::from_static(piece.as_bytes())).unwrap();
+        }
+        drop(pieces);
+        let mut text = String::new();
+        Pieces { queue, rest: Bytes::new() }.read_to_string(&mut text).unwrap();
+        assert_eq!(text, "abcde");
+    }
+
+    #[test]
+    fn names_are_encoded_for_the_query() {
+        assert_eq!(encoded("a-b.c"), "a-b.c");
+        assert_eq!(encoded("x&y=z/\u{e4}"), "x%26y%3Dz%2F%C3%A4");
+    }
+
+    #[test]
+    fn versions_stand_in_columns() {
+        let history = json!({"items": [
+            {"revision": "7", "change": "Earlier", "time": null, "by": []},
+            {"revision": "1200", "change": "Updated", "time": "2026-11-26T10:00:00Z", "by": ["kubectl (Apply)", "x (Update)"]},
+        ]});
+        let expected = "\
+REVISION  CHANGE   TIME                  BY
+7         Earlier  <unknown>             <unknown>
+1200      Updated  2026-11-26T10:00:00Z  kubectl (Apply), x (Update)
+";
+        assert_eq!(table(&history), expected);
+    }
+
+    #[test]
+    fn rates_have_units() {
+        for (text, expected) in
+            [("1", 1), ("500K", 500 << 10), ("20MiB", 20 << 20), ("20mb", 20 << 20), ("2 G", 2 << 30), ("7B", 7)]
+        {
+            assert_eq!(bytes(text), Ok(expected), "{text}");
+        }
+        for text in ["", "x", "MiB", "1T", "0", "99999999999G"] {
+            assert!(bytes(text).is_err(), "{text}");
+        }
+    }
+}

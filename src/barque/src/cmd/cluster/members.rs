@@ -1,0 +1,549 @@
+//! `barque cluster`: the commands of whoever operates a cluster. They ask any
+//! master, as the kubeconfig says.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use barque_admin::masters::url_of;
+use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
+use barque_admin::status::{ClusterStatus, MemberView};
+use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
+use clap::Subcommand;
+use futures::future::join_all;
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::cmd::output::Output;
+
+/// Workloads of one fate that are shown by name.
+const MAX_SHOWN: usize = 50;
+/// Between two steps of a command that has many.
+const STEP_PAUSE: Duration = Duration::from_secs(1);
+/// A step that takes longer needs somebody.
+const STEP_PATIENCE: Duration = Duration::from_mins(30);
+/// How the cluster is.
+const STATUS: &str = "/barque/v1/cluster";
+/// For masters that the first one does not reach.
+const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Commands about members and leadership.
+#[derive(Debug, Subcommand)]
+pub enum MemberAction {
+    /// Show members, who leads, and how each of them is.
+    Status {
+        /// How to show it.
+        #[arg(long, short, value_enum, default_value = "text")]
+        output: Output,
+    },
+    /// Let another master lead.
+    TransferLeader {
+        /// Its name or id; without it the one that is closest to the leader.
+        to: Option<String>,
+    },
+    /// Let the leader hand over, to whoever is closest to it.
+    StepDown,
+    /// Announce a member whose certificate is made by hand (`barque certs
+    /// master`); `barque join` does all of it.
+    Add {
+        /// Its name.
+        name: String,
+        /// `host:port` of its cluster listener.
+        #[arg(long)]
+        address: String,
+        /// Its failure zone.
+        #[arg(long, default_value = "")]
+        zone: String,
+        /// `voter`, `learner` or `witness`.
+        #[arg(long, default_value = "voter")]
+        role: String,
+    },
+    /// Remove a member for good; its id is never used again.
+    Remove {
+        /// Its name or id.
+        member: String,
+        /// Even if the rest cannot go on without it.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Give a learner a vote.
+    Promote {
+        /// Its name or id.
+        member: String,
+    },
+    /// Make, list and delete tokens with which masters join.
+    #[command(subcommand)]
+    Token(TokenAction),
+    /// Replace the key that encrypts what masters store. They restart one after
+    /// another; run again, it goes on where it was.
+    RotateKeys {
+        /// Members that cannot be reached and are left out: the former key stays
+        /// in the files then.
+        #[arg(long, value_delimiter = ',')]
+        without: Vec<String>,
+    },
+    /// Replace the certificate authority, in three runs of this command. Each one
+    /// says what to do before the next.
+    ReplaceAuthority,
+    /// Tell what would survive the loss of each zone, and what would not.
+    Survive {
+        /// How to show it.
+        #[arg(long, short, value_enum, default_value = "text")]
+        output: Output,
+    },
+}
+
+/// What `barque cluster token` does.
+#[derive(Debug, Subcommand)]
+pub enum TokenAction {
+    /// Make a token and print it.
+    Create {
+        /// What joins with it: `voter`, `learner` or `witness` among the
+        /// masters, or a `node`.
+        #[arg(long, default_value = "voter")]
+        role: String,
+        /// Nodes: each one waits until somebody approves it.
+        #[arg(long)]
+        approval: bool,
+        /// For how many minutes it is good.
+        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=10_080))]
+        minutes: u64,
+    },
+    /// List tokens; their secrets are not kept.
+    List,
+    /// Delete a token.
+    Delete {
+        /// Its id: the part between the first two dots.
+        id: String,
+    },
+}
+
+/// Runs `barque cluster`.
+///
+/// # Errors
+/// When the cluster cannot be asked, or refuses.
+pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteError> {
+    let remote = &Remote::open(&args)?;
+    match action {
+        MemberAction::Status { output } => {
+            let answer = status(remote).await?;
+            // Of the majority, which a second question might not reach.
+            remote.remember(&answer);
+            return show(remote, output, answer, status_text);
+        }
+        MemberAction::TransferLeader { to } => transfer(remote, to).await,
+        MemberAction::StepDown => transfer(remote, None).await,
+        MemberAction::Add { name, address, zone, role } => {
+            let body = json!({"name": name, "address": address, "zone": zone, "role": role});
+            let answer = remote.json(Method::POST, "/barque/v1/cluster/members", Some(&body)).await?;
+            let vote = if role == "learner" { "" } else { "; it gets its vote when it has caught up" };
+            println!("{name} is a member with the id {}{vote}", answer["id"]);
+            println!("its certificate: barque certs master --dir DIR --id {} --address HOST", answer["id"]);
+            Ok(())
+        }
+        MemberAction::Remove { member, force } => {
+            let path = format!("/barque/v1/cluster/members/{}?force={force}", encoded(&member));
+            let answer = remote.json(Method::DELETE, &path, None).await?;
+            println!("{} (id {}) is removed; its data may be deleted", text(&answer["name"]), answer["id"]);
+            Ok(())
+        }
+        MemberAction::Promote { member } => {
+            let path = format!("/barque/v1/cluster/members/{}/promote", encoded(&member));
+            let answer = remote.json(Method::POST, &path, None).await?;
+            println!("{} votes", text(&answer["name"]));
+            Ok(())
+        }
+        MemberAction::Token(action) => token(remote, action).await,
+        MemberAction::RotateKeys { without } => {
+            let without = encoded(&without.join(","));
+            let path = |begins: bool| format!("/barque/v1/cluster/keys?begin={begins}&without={without}");
+            steps(remote, path, None).await
+        }
+        MemberAction::ReplaceAuthority => {
+            let path = |begins: bool| format!("/barque/v1/cluster/authority?begin={begins}");
+            steps(remote, path, Some(remote.certificates())).await
+        }
+        MemberAction::Survive { output } => {
+            let answer = remote.json(Method::GET, "/barque/v1/cluster/survive", None).await?;
+            show(remote, output, answer, survival_text)
+        }
+    }?;
+    remote.learn().await;
+    Ok(())
+}
+
+/// How the cluster is, as somebody sees it who reaches a majority. A master that is
+/// cut off answers, too, and only knows that the others are silent.
+async fn status(remote: &Remote) -> Result<Value, RemoteError> {
+    let first = remote.json(Method::GET, STATUS, None).await?;
+    if decides(&first) {
+        return Ok(first);
+    }
+    let silent = first["members"].as_array().into_iter().flatten().filter(|member| member["reachable"] == false);
+    let urls = silent.filter_map(url_of);
+    let asked = urls.filter_map(|url| remote.at(url)).map(|other| async move {
+        match other.attempt(Method::GET, STATUS, None, OTHERS_PATIENCE).await {
+            Attempt::Answered(200, status) => Some(status),
+            _ => None,
+        }
+    });
+    let told = join_all(asked).await;
+    let Some(mut status) = told.into_iter().flatten().find(decides) else { return Ok(first) };
+    if let Some(problems) = status["problems"].as_array_mut() {
+        let name = text(&first["answeredBy"]);
+        problems.push(json!(format!("{name} answers clients and is cut off from the other masters")));
+    }
+    Ok(status)
+}
+
+/// Whether a majority answers the master that says this.
+fn decides(status: &Value) -> bool {
+    let count = |what: &str| status[what].as_u64();
+    count("reachable").is_some() && count("reachable") >= count("needed")
+}
+
+async fn transfer(remote: &Remote, to: Option<String>) -> Result<(), RemoteError> {
+    let answer = remote.json(Method::POST, "/barque/v1/cluster/leader", Some(&json!({"to": to}))).await?;
+    println!("{} leads", text(&answer["leader"]));
+    Ok(())
+}
+
+async fn token(remote: &Remote, action: TokenAction) -> Result<(), RemoteError> {
+    const PATH: &str = "/barque/v1/cluster/tokens";
+    match action {
+        TokenAction::Create { role, approval, minutes } => {
+            let body = json!({"role": role, "approval": approval, "minutes": minutes});
+            let answer = remote.json(Method::POST, PATH, Some(&body)).await?;
+            println!("{}", text(&answer["token"]));
+            eprintln!("A {role} may join with it until {}:", text(&answer["expires"]));
+            let command = if role == "node" { "join-node" } else { "join" };
+            eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.server());
+        }
+        TokenAction::List => {
+            let answer = remote.json(Method::GET, PATH, None).await?;
+            println!("{:<8} {:<8} EXPIRES", "ID", "ROLE");
+            for token in answer["tokens"].as_array().into_iter().flatten() {
+                println!("{:<8} {:<8} {}", text(&token["id"]), text(&token["role"]), text(&token["expires"]));
+            }
+        }
+        TokenAction::Delete { id } => {
+            remote.json(Method::DELETE, &format!("{PATH}/{}", encoded(&id)), None).await?;
+            println!("token {id} is deleted");
+        }
+    }
+    Ok(())
+}
+
+/// Asks for one step after another until there is none left.
+async fn steps(remote: &Remote, path: impl Fn(bool) -> String, body: Option<&Value>) -> Result<(), RemoteError> {
+    let (mut last, mut since) = (String::new(), Instant::now());
+    loop {
+        let begins = last.is_empty();
+        let answer = match remote.json(Method::POST, &path(begins), body).await {
+            Ok(answer) => answer,
+            Err(error) if begins || matches!(error, RemoteError::Refused { code: ..500, .. }) => return Err(error),
+            // A master that restarts, or a change of leader.
+            Err(_) => Value::Null,
+        };
+        if let Some(progress) = answer["progress"].as_str().filter(|progress| *progress != last) {
+            println!("{progress}");
+            progress.clone_into(&mut last);
+            since = Instant::now();
+        }
+        if answer["done"] == true {
+            for left in answer["left"].as_array().into_iter().flatten() {
+                println!("left for you: {}", text(left));
+            }
+            return Ok(());
+        }
+        if since.elapsed() > STEP_PATIENCE {
+            let message = format!("{last}: that takes too long; look at it, then run this again to go on");
+            return Err(RemoteError::Refused { code: 504, message });
+        }
+        sleep(STEP_PAUSE).await;
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or("-")
+}
+
+/// A name as one segment of a path.
+fn encoded(name: &str) -> String {
+    let plain = |c: &u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_');
+    name.bytes().fold(String::new(), |mut out, byte| {
+        if plain(&byte) {
+            out.push(char::from(byte));
+        } else {
+            let _ = write!(out, "%{byte:02X}");
+        }
+        out
+    })
+}
+
+fn show<T: DeserializeOwned>(
+    remote: &Remote,
+    output: Output,
+    answer: Value,
+    as_text: impl Fn(&T) -> String,
+) -> Result<(), RemoteError> {
+    match output {
+        Output::Json => println!("{answer:#}"),
+        Output::Text => {
+            let document = serde_json::from_value(answer).map_err(|error| RemoteError::Answer {
+                server: remote.server().to_owned(),
+                problem: error.to_string(),
+            })?;
+            print!("{}", as_text(&document));
+        }
+    }
+    Ok(())
+}
+
+/// Rows in columns as wide as they need.
+fn table(rows: &[Vec<String>]) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let mut out = String::new();
+    for row in rows {
+        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        let _ = writeln!(out, "{}", cells.join("  ").trim_end());
+    }
+    out
+}
+
+fn bytes(count: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = count as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", UNITS[unit]) }
+}
+
+fn status_text(status: &ClusterStatus) -> String {
+    let mut out = String::new();
+    let leader = status.leader.as_deref().unwrap_or("nobody");
+    let _ = writeln!(
+        out,
+        "Cluster {}, term {}, {leader} leads, feature level {}.",
+        status.cluster_id, status.term, status.feature_level
+    );
+    let _ = writeln!(
+        out,
+        "{} of {} voters answer, {} are needed: {} more may be lost.",
+        status.reachable, status.voters, status.needed, status.tolerates
+    );
+    out.push('\n');
+    let head = "ID,NAME,ROLE,ZONE,APPLIED,LAG,DISK FREE,SYNC,ROUND TRIP,VERSION,LEVEL,ADDRESS";
+    let mut rows = vec![head.split(',').map(ToOwned::to_owned).collect::<Vec<_>>()];
+    rows.extend(status.members.iter().map(|member| row(member, leader)));
+    out.push_str(&table(&rows));
+    for problem in &status.problems {
+        let _ = writeln!(out, "! {problem}");
+    }
+    out
+}
+
+fn row(member: &MemberView, leader: &str) -> Vec<String> {
+    let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
+    let millis = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.1} ms"));
+    let role = if member.reachable { member.role.clone() } else { format!("{} (silent)", member.role) };
+    let disk = match (member.disk_free_bytes, member.disk_total_bytes) {
+        (Some(free), Some(total)) if total > 0 => format!("{} of {}", bytes(free), bytes(total)),
+        _ => "-".to_owned(),
+    };
+    // Seen from a follower the way to the leader matters, from the leader the
+    // slowest of the others.
+    let trip = match member.round_trips.get(leader) {
+        Some(trip) => Some(trip.mean_ms),
+        None => member.round_trips.values().map(|trip| trip.mean_ms).max_by(f64::total_cmp),
+    };
+    vec![
+        member.id.to_string(),
+        member.name.clone(),
+        role,
+        if member.zone.is_empty() { "-".to_owned() } else { member.zone.clone() },
+        number(member.applied),
+        number(member.lag),
+        disk,
+        millis(member.sync.map(|sync| sync.mean_ms)),
+        millis(trip),
+        if member.version.is_empty() { "-".to_owned() } else { member.version.clone() },
+        member.feature_level.map_or_else(|| "-".to_owned(), |level| level.to_string()),
+        member.address.clone(),
+    ]
+}
+
+fn survival_text(report: &SurvivalReport) -> String {
+    let mut out = String::new();
+    if report.zones.is_empty() {
+        out.push_str("Neither masters nor nodes have a zone: there is nothing to simulate.\n");
+    }
+    for zone in &report.zones {
+        zone_text(&mut out, zone);
+    }
+    if !report.members_without_zone.is_empty() {
+        let _ = writeln!(out, "! masters without a zone: {}", report.members_without_zone.join(", "));
+    }
+    if report.nodes_without_zone > 0 {
+        let _ = writeln!(out, "! {} nodes have no zone", report.nodes_without_zone);
+    }
+    let without = !report.members_without_zone.is_empty() || report.nodes_without_zone > 0;
+    if without && !report.zones.is_empty() {
+        out.push_str(
+            "Nobody knows with which zone these would be lost; above they count as left. Give them their zones.\n",
+        );
+    }
+    if report.survives {
+        out.push_str("The loss of any one zone is survived.\n");
+    }
+    out
+}
+
+fn zone_text(out: &mut String, zone: &ZoneReport) {
+    let quorum = &zone.quorum;
+    let _ = writeln!(out, "Without zone {}:", zone.zone);
+    if quorum.survives {
+        let leader = if quorum.leader_lost { "; another one leads" } else { "" };
+        let _ = writeln!(out, "  masters go on: {} voters are left, {} are needed{leader}", quorum.left, quorum.needed);
+    } else {
+        let _ = writeln!(out, "  MASTERS STOP: {}", quorum.why);
+    }
+    let _ = writeln!(out, "  {} nodes are lost, {} are left", zone.nodes_lost, zone.nodes_left);
+    for (fate, title) in [
+        (Fate::Lost, "LOST"),
+        (Fate::Interrupted, "interrupted, then run elsewhere"),
+        (Fate::Reduced, "go on with fewer Pods"),
+    ] {
+        let all: Vec<&WorkloadReport> = zone.workloads.iter().filter(|workload| workload.fate == fate).collect();
+        if all.is_empty() {
+            continue;
+        }
+        let _ = writeln!(out, "  {title} ({}):", all.len());
+        for workload in all.iter().take(MAX_SHOWN) {
+            let why = if workload.why.is_empty() { String::new() } else { format!(": {}", workload.why) };
+            let (namespace, kind, name) = (&workload.namespace, &workload.kind, &workload.name);
+            let of = format!("{} of {} Pods", workload.kept + workload.replaced, workload.kept + workload.lost);
+            let _ = writeln!(out, "    {namespace} {kind}/{name}, {of}{why}");
+        }
+        if all.len() > MAX_SHOWN {
+            let _ = writeln!(out, "    ... and {} more", all.len() - MAX_SHOWN);
+        }
+    }
+    let kept = zone.workloads.iter().filter(|workload| workload.fate == Fate::Kept).count();
+    let _ = writeln!(out, "  {kept} workloads with Pods there go on as before");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use barque_admin::status::ClusterStatus;
+
+    use super::*;
+    use crate::cmd::cluster::mock::{master, way_to};
+
+    #[test]
+    fn names_are_one_segment_of_a_path() {
+        assert_eq!(encoded("m-1"), "m-1");
+        assert_eq!(encoded("a/b?c"), "a%2Fb%3Fc");
+    }
+
+    #[test]
+    fn sizes_are_for_people() {
+        assert_eq!((bytes(12), bytes(2048), bytes(3 << 30)), ("12 B".into(), "2.0 KiB".into(), "3.0 GiB".into()));
+    }
+
+    #[test]
+    fn the_status_fits_on_a_screen_and_names_what_is_wrong() {
+        let leader = MemberView {
+            id: 1,
+            name: "m1".to_owned(),
+            role: "leader".to_owned(),
+            zone: "a".to_owned(),
+            reachable: true,
+            applied: Some(12),
+            lag: Some(0),
+            ..MemberView::default()
+        };
+        let silent = MemberView { id: 2, name: "m2".to_owned(), role: "follower".to_owned(), ..MemberView::default() };
+        let status = ClusterStatus {
+            cluster_id: "c0".to_owned(),
+            answered_by: "m1".to_owned(),
+            term: 3,
+            leader: Some("m1".to_owned()),
+            feature_level: 1,
+            voters: 2,
+            needed: 2,
+            reachable: 1,
+            tolerates: 0,
+            members: vec![leader, silent],
+            problems: vec!["m2 does not answer".to_owned()],
+        };
+        let text = status_text(&status);
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines[0], "Cluster c0, term 3, m1 leads, feature level 1.");
+        assert!(lines[3].starts_with("ID  NAME  ROLE"), "{text}");
+        assert!(lines[4].starts_with("1   m1    leader"), "{text}");
+        assert!(lines[5].contains("follower (silent)"), "{text}");
+        assert_eq!(lines[6], "! m2 does not answer");
+        assert!(lines.iter().all(|line| line.len() < 140), "{text}");
+        let _: BTreeMap<String, Value> = serde_json::from_value(serde_json::to_value(&status).unwrap()).unwrap();
+    }
+
+    /// Keeps out operators who take a cluster for lost because they have asked the
+    /// one master that is.
+    #[tokio::test]
+    async fn the_status_is_that_of_the_majority() {
+        let view = |by: &str, reachable: u64, members: Value| {
+            let mut view = json!({"answeredBy": by, "reachable": reachable, "needed": 2, "problems": []});
+            view["members"] = members;
+            view
+        };
+        let alone = master(200, &view("m3", 1, json!([]))).await;
+        let whole = master(200, &view("m2", 2, json!([]))).await;
+        let member = |url: &str| json!({"url": url, "reachable": false});
+        let others = json!([member(""), member("http://127.0.0.1:1"), member(&alone), member(&whole)]);
+        let cut_off = master(200, &view("m1", 1, others)).await;
+        let told = status(&way_to(&cut_off)).await.unwrap();
+        let problems = json!(["m1 answers clients and is cut off from the other masters"]);
+        assert_eq!((&told["answeredBy"], &told["problems"]), (&json!("m2"), &problems));
+        // Who names a master wants to hear that one.
+        let named = way_to(&whole).at(&cut_off).unwrap();
+        assert_eq!(status(&named).await.unwrap()["answeredBy"], "m1");
+    }
+
+    #[test]
+    fn lost_workloads_are_named_with_their_reason() {
+        let lost = WorkloadReport {
+            namespace: "default".to_owned(),
+            kind: "StatefulSet".to_owned(),
+            name: "db".to_owned(),
+            fate: Fate::Lost,
+            kept: 0,
+            lost: 1,
+            replaced: 0,
+            why: "0/1 nodes are available".to_owned(),
+        };
+        let quorum = serde_json::from_value(
+            json!({"survives": false, "needed": 2, "left": 1, "leaderLost": true, "why": "1 of 3 voters would be left"}),
+        )
+        .unwrap();
+        let zone = ZoneReport { zone: "a".to_owned(), quorum, nodes_lost: 1, nodes_left: 1, workloads: vec![lost] };
+        let report = SurvivalReport {
+            survives: false,
+            zones: vec![zone],
+            members_without_zone: vec!["m9".to_owned()],
+            nodes_without_zone: 0,
+        };
+        let text = survival_text(&report);
+        assert!(text.contains("MASTERS STOP: 1 of 3 voters would be left"), "{text}");
+        assert!(text.contains("default StatefulSet/db, 0 of 1 Pods: 0/1 nodes are available"), "{text}");
+        assert!(text.contains("masters without a zone: m9\nNobody knows with which zone these"), "{text}");
+    }
+}

@@ -1,0 +1,61 @@
+//! `barque cluster`: inspects and operates a running cluster.
+
+mod certs;
+pub mod data;
+mod members;
+#[cfg(test)]
+mod mock;
+mod top;
+
+use std::error::Error;
+
+use barque_admin::remote::RemoteArgs;
+use clap::{Args, Subcommand};
+
+use crate::cmd::cluster::certs::CertsReportArgs;
+use crate::cmd::cluster::data::DataAction;
+use crate::cmd::cluster::members::MemberAction;
+use crate::cmd::cluster::top::TopArgs;
+
+/// Options of `barque cluster`.
+#[derive(Debug, Args)]
+pub struct ClusterArgs {
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+    /// What to do.
+    #[command(subcommand)]
+    pub action: ClusterAction,
+}
+
+/// What `barque cluster` does.
+#[derive(Debug, Subcommand)]
+pub enum ClusterAction {
+    /// Looking at all masters.
+    #[command(flatten)]
+    See(SeeAction),
+    /// What is stored.
+    #[command(flatten)]
+    Data(DataAction),
+    /// Who the masters are.
+    #[command(flatten)]
+    Members(MemberAction),
+}
+
+/// Commands that ask all masters.
+#[derive(Debug, Subcommand)]
+pub enum SeeAction {
+    /// Show what all masters do, live.
+    Top(TopArgs),
+    /// Show which certificates expire when.
+    Certs(CertsReportArgs),
+}
+
+/// Runs a subcommand.
+pub async fn run(ClusterArgs { remote, action }: ClusterArgs) -> Result<(), Box<dyn Error>> {
+    match action {
+        ClusterAction::See(SeeAction::Top(args)) => Ok(top::run(args, remote).await?),
+        ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote).await?),
+        ClusterAction::Data(action) => Ok(data::run(remote, action).await?),
+        ClusterAction::Members(action) => Ok(members::run(remote, action).await?),
+    }
+}

@@ -1,0 +1,307 @@
+//! `barque restore` and `barque recover`: ways into a new epoch, on the data
+//! directory of a master that does not run.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use barque_api::world::World;
+use barque_config::{ConfigError, ServerConfig};
+use barque_process::pidfile::{PidFile, PidFileError};
+use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
+use barque_raft::{Epoch, Superseded};
+use barque_server::{ServerError, replica};
+use barque_store::{EventKind, Revision};
+use clap::Args;
+
+use crate::cmd::cluster::data::{self, CommandError};
+use crate::cmd::server::{self, ServerArgs};
+
+/// Entries that are printed at most.
+const MAX_PRINTED: usize = 100;
+
+/// Options of `barque restore`. The configuration says which master this is,
+/// who the others are, where the data go and how they are encrypted.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// The backup; `-` is the standard input.
+    #[arg(long)]
+    pub from: String,
+    /// File with the key to the backup; by default `storage.encryptionKeys`.
+    #[arg(long)]
+    pub backup_keys: Option<PathBuf>,
+    /// Set data that are in the data directory aside.
+    #[arg(long)]
+    pub set_aside: bool,
+    /// Go on although masters of this cluster run: they will give way.
+    #[arg(long)]
+    pub force: bool,
+    /// The master's configuration.
+    #[command(flatten)]
+    pub server: ServerArgs,
+}
+
+/// Options of `barque recover`.
+#[derive(Debug, Args)]
+pub struct RecoverArgs {
+    /// Only tell what this master has.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Only list what this master had stored after a revision when it found the
+    /// recovered group and set its data aside: what that group may lack. The
+    /// master may run.
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["dry_run", "survivors", "force"])]
+    pub lost_after: Option<u64>,
+    /// List them as events of a watch, with the objects.
+    #[arg(long, requires = "lost_after")]
+    pub json: bool,
+    /// Members that stay in the group, by name; by default all. They vote
+    /// again when they have caught up.
+    #[arg(long, value_delimiter = ',')]
+    pub survivors: Option<Vec<String>>,
+    /// Go on although masters of this cluster run: they will give way.
+    #[arg(long)]
+    pub force: bool,
+    /// The master's configuration.
+    #[command(flatten)]
+    pub server: ServerArgs,
+}
+
+/// Why a command fails.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandFailure {
+    /// Configuration.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The master runs.
+    #[error(transparent)]
+    Taken(#[from] PidFileError),
+    /// What the configuration names cannot be used.
+    #[error(transparent)]
+    Server(#[from] ServerError),
+    /// Keys, or the backup's file.
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    /// The data.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+    /// Others of the cluster are there.
+    #[error(
+        "master {} of this cluster runs, in epoch {}: it and its group would give way; stop it, or say --force",
+        .0.by, .0.epoch
+    )]
+    Alive(Superseded),
+}
+
+/// Looks for other masters of the cluster; gives the highest epoch.
+async fn others(options: &barque_raft::Options, force: bool) -> Result<Epoch, CommandFailure> {
+    match recovery::consult(options).await {
+        Some(found) if !force => Err(CommandFailure::Alive(found)),
+        found => Ok(found.map_or(Epoch::default(), |found| found.epoch)),
+    }
+}
+
+fn plan(config: &ServerConfig, known: Epoch) -> Plan {
+    Plan { members: replica::members(config), known, now: World::system().now() }
+}
+
+/// `barque restore`.
+///
+/// # Errors
+/// See [`CommandFailure`].
+pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
+    let config = server::configuration(&args.server)?;
+    let _held = PidFile::take(&config.data_dir)?;
+    let options = replica::replica_options(&config)?;
+    let key = match &args.backup_keys {
+        Some(path) => data::vault(Some(path))?,
+        None => options.vault.clone(),
+    };
+    let known = others(&options, args.force).await?;
+    let plan = plan(&config, known);
+    let restored = recovery::restore(data::open(&args.from)?, &key, &options, &plan, args.set_aside)?;
+    println!(
+        "restored {} objects of revision {} ({}) into {}",
+        restored.objects,
+        restored.header.revision,
+        restored.header.taken_at,
+        config.data_dir.display()
+    );
+    if let Some(path) = restored.set_aside {
+        println!("the data that were there are in {}", path.display());
+    }
+    println!("epoch {}, revision {}: clients will list anew", restored.epoch, restored.revision);
+    if restored.header.cluster_id != options.cluster_id {
+        println!(
+            "the backup is of cluster {}, this is {}: agents of the old one need new certificates and empty state",
+            restored.header.cluster_id, options.cluster_id
+        );
+    }
+    if !restored.others.is_empty() {
+        let others = restored.others.join(", ");
+        println!("start this master first, then {others}: they join it, whatever data they have");
+    }
+    Ok(())
+}
+
+/// `barque recover`.
+///
+/// # Errors
+/// See [`CommandFailure`].
+pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
+    let config = server::configuration(&args.server)?;
+    if let Some(revision) = args.lost_after {
+        let later = recovery::stored_after(&replica::replica_options(&config)?, Revision(revision))?;
+        print!("{}", if args.json { events(&later) } else { listed(&later, &config.name) });
+        return Ok(());
+    }
+    let _held = PidFile::take(&config.data_dir)?;
+    let options = replica::replica_options(&config)?;
+    if args.dry_run {
+        print!("{}", told(&recovery::inspect(&options)?, &config.name));
+        return Ok(());
+    }
+    let known = others(&options, args.force).await?;
+    let survivors: Option<BTreeSet<String>> = args.survivors.map(|names| names.into_iter().collect());
+    let recovered = recovery::recover(&options, &plan(&config, known), survivors.as_ref())?;
+    print!("{}", told(&recovered.before, &config.name));
+    println!();
+    println!("{} is now the only voter of epoch {}, at revision {}", config.name, recovered.epoch, recovered.revision);
+    if !recovered.rejoining.is_empty() {
+        println!("start it; {} vote again once they are started and have caught up", recovered.rejoining.join(", "));
+        let since = recovered.before.committed_revision;
+        println!("what only they had is listed there then: barque recover --lost-after {since}");
+    }
+    if let Some(path) = recovered.set_aside {
+        println!("the data as they were are in {}", path.display());
+    }
+    Ok(())
+}
+
+/// As a watch would have shown them, one a line.
+fn events(later: &Later) -> String {
+    later.events.iter().map(|event| String::from_utf8_lossy(event.frame())).collect()
+}
+
+fn listed(later: &Later, name: &str) -> String {
+    let mut text = format!("stored by {name}, and set aside in {}:\n", later.path.display());
+    for event in &later.events {
+        let change = match event.kind {
+            EventKind::Added => "created",
+            EventKind::Modified => "changed",
+            EventKind::Deleted => "deleted",
+        };
+        text.push_str(&format!("{:<12} {change} {}\n", event.revision(), event.record.key()));
+    }
+    if later.events.is_empty() {
+        text.push_str("nothing after that revision\n");
+    }
+    for (resource, since) in &later.incomplete {
+        text.push_str(&format!("! of {resource} only what came after revision {since} is known\n"));
+    }
+    text
+}
+
+fn told(found: &Inspection, name: &str) -> String {
+    use std::fmt::Write as _;
+    let mut text = String::new();
+    let mut line = |content: String| {
+        // Writing to memory cannot fail.
+        let _ = writeln!(text, "{content}");
+    };
+    let members: Vec<_> = found
+        .members
+        .iter()
+        .map(|(member, votes)| format!("{}{}", member.name, if *votes { "" } else { " (no vote)" }))
+        .collect();
+    let (term, index) = found.last;
+    line(format!("{name} (master {}) of cluster {}, epoch {}", found.master, found.cluster_id, found.epoch));
+    line(format!("members:            {}", members.join(", ")));
+    line(format!("its log ends at:    index {index} of term {term}, revision {}", found.revision));
+    line(format!("known as committed: up to index {}, revision {}", found.committed, found.committed_revision));
+    if found.unconfirmed_count > 0 {
+        line(format!(
+            "{} entries after that are on this disk and are kept; whether they were acknowledged is not known:",
+            found.unconfirmed_count
+        ));
+        for entry in found.unconfirmed.iter().take(MAX_PRINTED) {
+            line(format!("  {} (term {}): {}", entry.index, entry.term, entry.changes.join(", ")));
+        }
+        let more = found.unconfirmed_count.saturating_sub(MAX_PRINTED as u64);
+        if more > 0 {
+            line(format!("  and {more} more"));
+        }
+    }
+    line(format!(
+        "may be lost:        writes acknowledged with a resourceVersion above {}, unless they are on this disk",
+        found.committed_revision
+    ));
+    line(format!("there are such writes only if another master's log goes beyond index {index} of term {term}:"));
+    line("`barque recover --dry-run` tells on each; recover the one with the highest term, then index".to_owned());
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use barque_api::Object;
+    use barque_raft::recovery::Unconfirmed;
+    use barque_store::{Draft, Event, Key, MasterId, Record};
+
+    use super::*;
+
+    #[test]
+    fn what_only_others_had_is_listed() {
+        let key = Key::new("configmaps", "default", "a");
+        let object = Object::from_value(serde_json::json!({"metadata": {"name": "a"}})).unwrap();
+        let record = Arc::new(Record::seal(key, &Draft::encode(&object), Revision(61)));
+        let later = Later {
+            path: "/d/before-epoch-7".into(),
+            events: vec![Arc::new(Event::new(EventKind::Added, record, None))],
+            incomplete: vec![("pods".into(), Revision(70))],
+        };
+        let text = listed(&later, "m2");
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines[0], "stored by m2, and set aside in /d/before-epoch-7:");
+        assert_eq!(lines[1], "61           created configmaps default/a");
+        assert_eq!(lines[2], "! of pods only what came after revision 70 is known");
+        assert!(events(&later).starts_with("{\"type\":\"ADDED\",\"object\":{"), "{}", events(&later));
+    }
+
+    #[test]
+    fn what_may_be_lost_is_told() {
+        let member = |id: u64| barque_raft::Member {
+            id: MasterId(id),
+            name: format!("m{id}"),
+            address: "a:1".into(),
+            ..Default::default()
+        };
+        let entry = |index| Unconfirmed { index, term: 4, changes: vec!["put configmaps default/a".to_owned()] };
+        let found = Inspection {
+            cluster_id: "c".to_owned(),
+            master: MasterId(1),
+            epoch: Epoch(0),
+            members: vec![(member(1), true), (member(2), false)],
+            last: (4, 310),
+            committed: 9,
+            committed_revision: Revision(60),
+            revision: Revision(77),
+            unconfirmed: (10..=310).map(entry).collect(),
+            unconfirmed_count: 301,
+        };
+        let text = told(&found, "m1");
+        for expected in [
+            "m1 (master 1) of cluster c, epoch 0\n",
+            "members:            m1, m2 (no vote)\n",
+            "its log ends at:    index 310 of term 4, revision 77\n",
+            "known as committed: up to index 9, revision 60\n",
+            "may be lost:        writes acknowledged with a resourceVersion above 60, unless",
+            "301 entries after that are on this disk and are kept",
+            "  10 (term 4): put configmaps default/a\n",
+            "  and 201 more\n",
+            "beyond index 310 of term 4",
+        ] {
+            assert!(text.contains(expected), "{expected:?} is missing in:\n{text}");
+        }
+    }
+}

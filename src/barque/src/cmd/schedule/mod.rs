@@ -1,0 +1,380 @@
+//! `barque schedule`: why Pods go where they go, what became of them if things
+//! were different, and better places for those that run.
+//!
+//! The decisions are made here, by the scheduler's own code, over objects that
+//! any client may read, or that a file has kept.
+
+mod text;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_api::k8s_openapi::api::core::v1::Pod;
+use barque_api::typed;
+use barque_config::ConfigError;
+use barque_process::files::{self, FileError};
+use barque_runtime::ObjectName;
+use barque_scheduler::explain::{Explanation, explain};
+use barque_scheduler::load::{LoadError, PATHS, load, objects};
+use barque_scheduler::pod::PodInfo;
+use barque_scheduler::profile::Profiles;
+use barque_scheduler::rebalance::{Limits, Move, rebalance};
+use barque_scheduler::{ClusterState, PlanOptions, plan};
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::cmd::output::Output;
+
+/// Options of `barque schedule`.
+#[derive(Debug, Args)]
+pub struct ScheduleArgs {
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+    /// The KubeSchedulerConfiguration of the masters, if they have one.
+    #[arg(long, global = true)]
+    pub scheduler_config: Option<PathBuf>,
+    /// How to show it.
+    #[arg(long, short, value_enum, default_value = "text", global = true)]
+    pub output: Output,
+    /// What to do.
+    #[command(subcommand)]
+    pub action: ScheduleAction,
+}
+
+/// What `barque schedule` does.
+#[derive(Debug, Subcommand)]
+pub enum ScheduleAction {
+    /// Tell what every filter and score says about every node for a Pod.
+    Explain {
+        /// Its name; it may run already.
+        #[arg(required_unless_present = "file")]
+        pod: Option<String>,
+        /// A file with a Pod that does not exist yet, or with something that
+        /// makes Pods.
+        #[arg(long, short, conflicts_with = "pod")]
+        file: Option<PathBuf>,
+        /// Its namespace; by default the context's.
+        #[arg(long, short)]
+        namespace: Option<String>,
+        /// Look at a recorded cluster instead of a running one.
+        #[arg(long)]
+        snapshot: Option<PathBuf>,
+    },
+    /// Write everything that matters for scheduling into a file.
+    Record {
+        /// Where to; `-` is the standard output.
+        #[arg(long, default_value = "-")]
+        to: PathBuf,
+    },
+    /// Plan the waiting Pods of a recorded cluster, offline.
+    Replay {
+        /// The file: of `record`, or of `kubectl get -o json`.
+        snapshot: PathBuf,
+        /// Plan those that have a node anew as well, as if all came at once.
+        #[arg(long)]
+        anew: bool,
+    },
+    /// Evict Pods that would be better off elsewhere, as disruption budgets
+    /// allow.
+    Rebalance {
+        /// Only tell which.
+        #[arg(long)]
+        dry_run: bool,
+        /// So many at most.
+        #[arg(long, default_value_t = Limits::default().moves)]
+        moves: usize,
+        /// What a new node must have more in points, in percent.
+        #[arg(long, default_value_t = Limits::default().gain_percent)]
+        gain: f64,
+    },
+}
+
+/// Why it cannot be done.
+#[derive(Debug, thiserror::Error)]
+pub enum ScheduleError {
+    /// The cluster cannot be asked, or refuses.
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The scheduler's configuration makes no sense.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// An object is not what it says.
+    #[error(transparent)]
+    Object(#[from] LoadError),
+    /// A file is not YAML.
+    #[error("{} is not YAML", path.display())]
+    Syntax {
+        /// Which.
+        path: PathBuf,
+        /// Where it is not.
+        #[source]
+        source: serde_yaml::Error,
+    },
+    /// A Pod cannot be read.
+    #[error("the Pod cannot be read")]
+    Pod(#[source] serde_json::Error),
+    /// There is nothing to look at.
+    #[error("{0}")]
+    Nothing(String),
+    /// The standard output is gone.
+    #[error("cannot write")]
+    Output(#[source] std::io::Error),
+}
+
+/// What became of the Pods of a recorded cluster.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Replayed {
+    /// Pods that get a node, in order.
+    pub bound: Vec<Placement>,
+    /// Pods that have to wait, and for what.
+    pub waiting: Vec<Placement>,
+}
+
+/// A Pod and what is decided about it.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Placement {
+    /// Namespace and name.
+    pub pod: String,
+    /// Its node, "" for none.
+    pub node: String,
+    /// Why it waits, "" if it does not.
+    pub reason: String,
+}
+
+/// Runs `barque schedule`.
+///
+/// # Errors
+/// When the cluster or a file cannot be read, or makes no sense.
+pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
+    let profiles = match &args.scheduler_config {
+        Some(path) => Arc::new(barque_config::scheduler::read(path)?.profiles),
+        None => Arc::default(),
+    };
+    match args.action {
+        ScheduleAction::Explain { pod, file, namespace, snapshot } => {
+            let explained = explained(&args.remote, profiles, pod, file.as_deref(), namespace, snapshot.as_deref());
+            show(args.output, &explained.await?, text::explanation)
+        }
+        ScheduleAction::Record { to } => {
+            let items = fetch(&Remote::open(&args.remote)?).await?;
+            let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+            if to == Path::new("-") {
+                return print(&list.to_string());
+            }
+            Ok(files::write(&to, list.to_string().as_bytes())?)
+        }
+        ScheduleAction::Replay { snapshot, anew } => {
+            let state = load(read_objects(&snapshot)?, profiles)?;
+            show(args.output, &replay(state, anew), text::replayed)
+        }
+        ScheduleAction::Rebalance { dry_run, moves, gain } => {
+            let remote = Remote::open(&args.remote)?;
+            let mut state = load(fetch(&remote).await?, profiles)?;
+            let moves = rebalance(&mut state, Limits { moves, gain_percent: gain, ..Limits::default() });
+            let done = if dry_run {
+                moves.into_iter().map(|proposed| Done { proposed, result: "would be evicted".to_owned() }).collect()
+            } else {
+                evict(&remote, moves).await
+            };
+            show(args.output, &done, |done| text::moves(done))
+        }
+    }
+}
+
+fn print(text: &str) -> Result<(), ScheduleError> {
+    writeln!(std::io::stdout(), "{}", text.trim_end()).map_err(ScheduleError::Output)
+}
+
+fn show<T: Serialize>(output: Output, value: &T, text: impl Fn(&T) -> String) -> Result<(), ScheduleError> {
+    match output {
+        Output::Text => print(&text(value)),
+        Output::Json => print(&serde_json::to_string_pretty(value).map_err(ScheduleError::Pod)?),
+    }
+}
+
+/// Everything that matters for scheduling, as one list of objects.
+async fn fetch(remote: &Remote) -> Result<Vec<Value>, ScheduleError> {
+    let mut all = Vec::new();
+    for path in PATHS {
+        let list = match remote.json(Method::GET, path, None).await {
+            Ok(list) => list,
+            // An older cluster may not know the newest kinds.
+            Err(RemoteError::Refused { code: 404, .. }) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        // Items of a list do not say what they are.
+        let kind = list["kind"].as_str().unwrap_or_default().trim_end_matches("List").to_owned();
+        let version = list["apiVersion"].clone();
+        for mut item in objects(list) {
+            item["kind"] = json!(kind);
+            item["apiVersion"] = version.clone();
+            // Who wrote which field is of no use here, and long.
+            if let Some(meta) = item["metadata"].as_object_mut() {
+                meta.remove("managedFields");
+            }
+            all.push(item);
+        }
+    }
+    Ok(all)
+}
+
+/// The objects of a file with one or more documents.
+fn read_objects(path: &Path) -> Result<Vec<Value>, ScheduleError> {
+    let text = files::read_text(path)?;
+    let mut all = Vec::new();
+    for document in serde_yaml::Deserializer::from_str(&text) {
+        let document = Value::deserialize(document);
+        all.extend(objects(document.map_err(|source| ScheduleError::Syntax { path: path.into(), source })?));
+    }
+    Ok(all)
+}
+
+/// A Pod as whoever makes Pods of a template would make it.
+fn pod_of(object: Value) -> Option<Value> {
+    if object["kind"] == "Pod" {
+        return Some(object);
+    }
+    let spec = &object["spec"];
+    let template = [&spec["template"], &spec["jobTemplate"]["spec"]["template"], &object["template"]];
+    let template = template.into_iter().find(|template| template.is_object())?;
+    let mut pod = template.clone();
+    pod["apiVersion"] = json!("v1");
+    pod["kind"] = json!("Pod");
+    let name = object["metadata"]["name"].as_str().unwrap_or("pod");
+    pod["metadata"]["name"] = json!(format!("{name}-0"));
+    if let Some(namespace) = object["metadata"].get("namespace") {
+        pod["metadata"]["namespace"] = namespace.clone();
+    }
+    Some(pod)
+}
+
+async fn explained(
+    args: &RemoteArgs,
+    profiles: Arc<Profiles>,
+    name: Option<String>,
+    file: Option<&Path>,
+    namespace: Option<String>,
+    snapshot: Option<&Path>,
+) -> Result<Explanation, ScheduleError> {
+    let remote = if snapshot.is_none() { Some(Remote::open(args)?) } else { None };
+    let usual = remote.as_ref().map_or("default", |remote| remote.namespace()).to_owned();
+    let all = match (snapshot, &remote) {
+        (Some(path), _) => read_objects(path)?,
+        (None, Some(remote)) => fetch(remote).await?,
+        (None, None) => Vec::new(),
+    };
+    let pod = if let Some(path) = file {
+        let mut pod = read_objects(path)?.into_iter().find_map(pod_of).ok_or_else(|| {
+            ScheduleError::Nothing(format!("{} has neither a Pod nor a template of one", path.display()))
+        })?;
+        let own = pod["metadata"]["namespace"].as_str().map(ToOwned::to_owned);
+        let namespace = namespace.or(own).unwrap_or(usual);
+        pod["metadata"]["namespace"] = json!(namespace);
+        match &remote {
+            // With defaults, priority and whatever admission changes.
+            Some(remote) => {
+                let path = format!("/api/v1/namespaces/{namespace}/pods?dryRun=All");
+                // One of its name may exist.
+                let name = pod["metadata"].as_object_mut().and_then(|metadata| metadata.remove("name"));
+                let prefix = name.as_ref().and_then(Value::as_str).unwrap_or("pod");
+                pod["metadata"]["generateName"] = json!(format!("{prefix}-"));
+                let mut admitted = remote.json(Method::POST, &path, Some(&pod)).await?;
+                if let Some(name) = name {
+                    admitted["metadata"]["name"] = name;
+                }
+                admitted
+            }
+            None => pod,
+        }
+    } else {
+        let (namespace, name) = (namespace.unwrap_or(usual), name.unwrap_or_default());
+        let is_it = |object: &&Value| {
+            object["kind"] == "Pod"
+                && object["metadata"]["name"] == json!(name)
+                && object["metadata"]["namespace"] == json!(namespace)
+        };
+        let found = all.iter().find(is_it).cloned();
+        found.ok_or_else(|| ScheduleError::Nothing(format!("there is no Pod {namespace}/{name}")))?
+    };
+    let mut state = load(all, profiles)?;
+    let pod: Pod = typed::from_value(pod).map_err(ScheduleError::Pod)?;
+    Ok(explain_anew(&mut state, &PodInfo::of(&pod)))
+}
+
+/// As if the Pod had no node yet.
+fn explain_anew(state: &mut ClusterState, pod: &PodInfo) -> Explanation {
+    state.remove_pod(&pod.name);
+    let fresh = PodInfo { node: None, gated: false, terminal: false, terminating: false, ..pod.clone() };
+    state.set_pod(fresh.clone());
+    let known = state.pending(&pod.name).cloned();
+    explain(state, &known.unwrap_or_else(|| Arc::new(fresh)))
+}
+
+fn replay(mut state: ClusterState, anew: bool) -> Replayed {
+    if anew {
+        let placed: Vec<PodInfo> = state.placed().map(|(pod, _)| PodInfo::clone(pod)).collect();
+        for pod in placed.into_iter().filter(|pod| pod.ours && !pod.terminating) {
+            state.remove_pod(&pod.name);
+            state.set_pod(PodInfo { node: None, ..pod });
+        }
+    }
+    let queue = state.queue();
+    let plan = plan(&state, &queue, &PlanOptions { preempt: true, ..PlanOptions::default() });
+    let placement = |pod: &ObjectName, node: &str, reason: String| Placement {
+        pod: pod.to_string(),
+        node: node.to_owned(),
+        reason,
+    };
+    let bound = plan.binds.iter().map(|bind| placement(&bind.pod.name, &bind.node, String::new()));
+    let preempting = plan.preemptions.iter().map(|preemption| {
+        let victims: Vec<String> = preemption.victims.iter().map(|victim| victim.name.to_string()).collect();
+        placement(&preemption.pod.name, &preemption.node, format!("preempts {}", victims.join(", ")))
+    });
+    let preparing = plan.preparations.iter().map(|preparation| {
+        placement(&preparation.pod.name, &preparation.node, "waits for its volumes, or for its group".to_owned())
+    });
+    let failed = plan.failures.iter().map(|(pod, failure)| placement(&pod.name, "", failure.message()));
+    Replayed { bound: bound.collect(), waiting: preempting.chain(preparing).chain(failed).collect() }
+}
+
+/// A proposed move, and what came of it.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Done {
+    /// The move.
+    #[serde(flatten)]
+    pub proposed: Move,
+    /// What came of it.
+    pub result: String,
+}
+
+/// Evicts one after the other; what a budget forbids stays where it is.
+async fn evict(remote: &Remote, moves: Vec<Move>) -> Vec<Done> {
+    let mut done = Vec::new();
+    for proposed in moves {
+        let (namespace, pod) = (&proposed.namespace, &proposed.pod);
+        let body = json!({
+            "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": namespace},
+        });
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
+        let result = match remote.json(Method::POST, &path, Some(&body)).await {
+            Ok(_) => "evicted".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        done.push(Done { proposed, result });
+    }
+    done
+}
+
+#[cfg(test)]
+#[path = "tests.rs"]
+mod tests;

@@ -1,0 +1,150 @@
+//! `barque server`: runs one master.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+
+use barque_config::overrides::{read_with, shape};
+use barque_config::{ConfigError, ServerConfig};
+use barque_server::ServerError;
+use clap::Args;
+
+use crate::logging;
+
+/// Options of `barque server`.
+#[derive(Debug, Args)]
+pub struct ServerArgs {
+    /// Configuration file (samples: cluster-configs/).
+    #[arg(long, env = "BARQUE_CONFIG")]
+    pub config: PathBuf,
+    /// Only check the configuration.
+    #[arg(long)]
+    pub check: bool,
+    /// Overrides `id` and `name`: which of the members this one is.
+    #[arg(long, env = "BARQUE_MEMBER")]
+    pub member: Option<String>,
+    /// Overrides `dataDir`.
+    #[arg(long, env = "BARQUE_DATA_DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Overrides `zone`.
+    #[arg(long, env = "BARQUE_ZONE")]
+    pub zone: Option<String>,
+    /// Overrides `api.listen`.
+    #[arg(long, env = "BARQUE_API_LISTEN")]
+    pub api_listen: Option<SocketAddr>,
+    /// Overrides `cluster.listen`.
+    #[arg(long, env = "BARQUE_CLUSTER_LISTEN")]
+    pub cluster_listen: Option<SocketAddr>,
+    /// Overrides `cluster.advertise`.
+    #[arg(long, env = "BARQUE_CLUSTER_ADVERTISE")]
+    pub cluster_advertise: Option<String>,
+    /// Overrides the address of a member, as in `m1=10.0.0.1:6444`.
+    #[arg(long, env = "BARQUE_MEMBER_ADDRESSES", value_delimiter = ',')]
+    pub member_address: Vec<String>,
+    /// Overrides `tls.ca`.
+    #[arg(long, env = "BARQUE_TLS_CA")]
+    pub tls_ca: Option<PathBuf>,
+    /// Overrides `tls.certificate`.
+    #[arg(long, env = "BARQUE_TLS_CERTIFICATE")]
+    pub tls_certificate: Option<PathBuf>,
+    /// Overrides `tls.key`.
+    #[arg(long, env = "BARQUE_TLS_KEY")]
+    pub tls_key: Option<PathBuf>,
+    /// Overrides `auth.tokenFile`.
+    #[arg(long, env = "BARQUE_TOKEN_FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Overrides `duties`.
+    #[arg(long, env = "BARQUE_DUTIES", value_delimiter = ',', allow_hyphen_values = true)]
+    pub duties: Option<Vec<String>>,
+    /// Overrides `log.level`.
+    #[arg(long, env = "BARQUE_LOG")]
+    pub log_level: Option<String>,
+    /// Overrides `log.json`.
+    #[arg(long, env = "BARQUE_LOG_JSON")]
+    pub log_json: Option<bool>,
+    /// Overrides any other option, as in `timings.nodeGraceMs=5000`.
+    #[arg(long, env = "BARQUE_SET", value_delimiter = ',')]
+    pub set: Vec<String>,
+}
+
+/// Reads a master's configuration with all overrides, and checks it.
+///
+/// # Errors
+/// When file or overrides are not valid.
+pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
+    let mut config: ServerConfig =
+        serde_json::from_value(read_with(&args.config, &args.set)?).map_err(|source| shape(&args.config, source))?;
+    if let Some(name) = &args.member {
+        let member = config
+            .members
+            .iter()
+            .find(|m| m.name == *name)
+            .ok_or_else(|| ConfigError::Option { option: "member", problem: format!("no member is named {name:?}") })?;
+        (config.id, config.name) = (member.id, member.name.clone());
+        // The file may be another member's.
+        if !member.zone.is_empty() {
+            config.zone.clone_from(&member.zone);
+        }
+        config.role = None;
+        config.cluster.advertise = None;
+    }
+    for entry in &args.member_address {
+        let unknown = || ConfigError::Option {
+            option: "member-address",
+            problem: format!("{entry:?} is not NAME=HOST:PORT of a member"),
+        };
+        let (name, address) = entry.split_once('=').ok_or_else(unknown)?;
+        let member = config.members.iter_mut().find(|m| m.name == name).ok_or_else(unknown)?;
+        address.clone_into(&mut member.address);
+    }
+    if args.cluster_advertise.is_some() {
+        config.cluster.advertise.clone_from(&args.cluster_advertise);
+    }
+    set(&mut config.data_dir, args.data_dir.as_ref());
+    set(&mut config.zone, args.zone.as_ref());
+    set(&mut config.api.listen, args.api_listen.as_ref());
+    set(&mut config.cluster.listen, args.cluster_listen.as_ref());
+    set(&mut config.tls.ca, args.tls_ca.as_ref());
+    set(&mut config.tls.certificate, args.tls_certificate.as_ref());
+    set(&mut config.tls.key, args.tls_key.as_ref());
+    set(&mut config.duties, args.duties.as_ref());
+    set(&mut config.log.level, args.log_level.as_ref());
+    set(&mut config.log.json, args.log_json.as_ref());
+    if args.token_file.is_some() {
+        config.auth.token_file.clone_from(&args.token_file);
+    }
+    config.settle();
+    config.check()?;
+    Ok(config)
+}
+
+fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
+    if let Some(value) = value {
+        slot.clone_from(value);
+    }
+}
+
+/// Runs until the master is told to stop.
+pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
+    let config = configuration(args)?;
+    if args.check {
+        println!("ok");
+        return Ok(());
+    }
+    logging::install(&config.log)?;
+    match barque_server::runtime()?.block_on(barque_server::run(config)) {
+        // Begin again; if there is a later epoch, as part of it.
+        Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
+        ended => Ok(ended?),
+    }
+}
+
+/// Puts a new process in the place of this one, with the same arguments. Only
+/// returns when that fails.
+fn restart() -> std::io::Error {
+    match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}

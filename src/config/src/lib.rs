@@ -1,0 +1,60 @@
+//! Configuration of a master and of an agent: one documented file each, with
+//! defaults that work; every option can also be set by flag or environment.
+//! Each section of the file has a module.
+
+mod admission;
+mod agent;
+mod api;
+mod audit;
+mod auth;
+mod autoscaling;
+mod backup;
+mod cluster;
+mod connections;
+pub mod duties;
+mod error;
+mod file;
+mod leadership;
+mod overlay;
+pub mod overrides;
+mod pod_networks;
+pub mod scheduler;
+mod server;
+mod services;
+mod storage;
+mod telemetry;
+mod timings;
+mod tls;
+pub mod webhook;
+
+pub use admission::{
+    AdmissionConfig, EventLimitConfig, EventRateLimitConfig, ImagePolicyConfig, PodSecurityConfig, Toleration,
+    TolerationsConfig,
+};
+pub use agent::AgentConfig;
+pub use api::ApiConfig;
+pub use audit::AuditConfig;
+pub use auth::{
+    AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig, OidcConfig, RequestHeaderConfig, ReviewVersion,
+    ServiceAccountsConfig, TokenWebhookConfig,
+};
+pub use autoscaling::AutoscalingConfig;
+pub use backup::BackupConfig;
+pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
+pub use connections::ConnectionsConfig;
+pub use duties::switched_off;
+pub use error::ConfigError;
+pub use file::document;
+pub use leadership::LeadershipConfig;
+pub use overlay::Overlay;
+pub use pod_networks::PodNetworksConfig;
+pub use scheduler::SchedulerConfig;
+pub use server::ServerConfig;
+pub use services::ServicesConfig;
+pub use storage::StorageConfig;
+pub use telemetry::{LogConfig, TracingConfig};
+pub use timings::TimingsConfig;
+pub use tls::{FrontProxyConfig, TlsConfig};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,126 @@
+//! Settings that `barque dev --config` applies to every master.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::admission::AdmissionConfig;
+use crate::audit::AuditConfig;
+use crate::auth::AuthConfig;
+use crate::autoscaling::AutoscalingConfig;
+use crate::backup::BackupConfig;
+use crate::connections::ConnectionsConfig;
+use crate::error::ConfigError;
+use crate::file::parse;
+use crate::leadership::LeadershipConfig;
+use crate::pod_networks::PodNetworksConfig;
+use crate::scheduler::SchedulerConfig;
+use crate::server::ServerConfig;
+use crate::services::ServicesConfig;
+use crate::storage::StorageConfig;
+use crate::telemetry::{LogConfig, TracingConfig};
+use crate::timings::TimingsConfig;
+
+/// Settings that `barque dev --config FILE` lays over each master's own.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Overlay {
+    /// See [`ServerConfig::connections`].
+    pub connections: Option<ConnectionsConfig>,
+    /// See [`ServerConfig::auth`].
+    pub auth: Option<AuthConfig>,
+    /// See [`ServerConfig::admission`].
+    pub admission: Option<AdmissionConfig>,
+    /// See [`ServerConfig::duties`].
+    pub duties: Option<Vec<String>>,
+    /// See [`ServerConfig::scheduler`].
+    pub scheduler: Option<SchedulerConfig>,
+    /// See [`ServerConfig::log`].
+    pub log: Option<LogConfig>,
+    /// See [`ServerConfig::tracing`].
+    pub tracing: Option<TracingConfig>,
+    /// See [`ServerConfig::timings`].
+    pub timings: Option<TimingsConfig>,
+    /// See [`ServerConfig::leadership`].
+    pub leadership: Option<LeadershipConfig>,
+    /// See [`ServerConfig::services`].
+    pub services: Option<ServicesConfig>,
+    /// See [`ServerConfig::pod_networks`].
+    pub pod_networks: Option<PodNetworksConfig>,
+    /// See [`ServerConfig::autoscaling`].
+    pub autoscaling: Option<AutoscalingConfig>,
+    /// See [`ServerConfig::storage`].
+    pub storage: Option<StorageConfig>,
+    /// See [`ServerConfig::audit`]; each master logs into its own directory
+    /// when the path is relative.
+    pub audit: Option<AuditConfig>,
+    /// See [`ServerConfig::backup`]; a relative directory lies in each
+    /// master's own.
+    pub backup: Option<BackupConfig>,
+}
+
+impl Overlay {
+    /// Reads a file; relative paths in it are relative to its directory.
+    ///
+    /// # Errors
+    /// When it cannot be read or has another shape.
+    pub fn read(path: &Path) -> Result<Self, ConfigError> {
+        let mut overlay: Self = parse(path)?;
+        let mut named: Vec<&mut PathBuf> = Vec::new();
+        if let Some(auth) = overlay.auth.as_mut() {
+            let accounts = &mut auth.service_accounts;
+            named.extend(
+                auth.token_file
+                    .iter_mut()
+                    .chain(&mut accounts.signing_key)
+                    .chain(&mut accounts.verification_keys)
+                    .chain(auth.oidc.iter_mut().flat_map(|oidc| &mut oidc.ca_file))
+                    .chain(&mut auth.authentication_config)
+                    .chain(&mut auth.authorization.config_file)
+                    .chain(auth.request_header.iter_mut().map(|headers| &mut headers.ca))
+                    .chain(auth.token_webhook.iter_mut().map(|webhook| &mut webhook.kubeconfig))
+                    .chain(auth.authorization.webhook.iter_mut().map(|webhook| &mut webhook.kubeconfig)),
+            );
+        }
+        let policy = overlay.admission.as_mut().and_then(|admission| admission.image_policy.as_mut());
+        named.extend(policy.map(|policy| &mut policy.kubeconfig));
+        named.extend(overlay.storage.as_mut().and_then(|storage| storage.encryption_keys.as_mut()));
+        named.extend(overlay.scheduler.as_mut().and_then(|scheduler| scheduler.config_file.as_mut()));
+        named.extend(overlay.audit.as_mut().map(|audit| &mut audit.policy_file));
+        for file in named {
+            let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
+            *file = std::path::absolute(&base).unwrap_or(base);
+        }
+        Ok(overlay)
+    }
+
+    /// Lays the settings over a configuration.
+    pub fn apply(&self, config: &mut ServerConfig) {
+        fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
+            if let Some(value) = value {
+                slot.clone_from(value);
+            }
+        }
+        set(&mut config.connections, self.connections.as_ref());
+        set(&mut config.auth, self.auth.as_ref());
+        set(&mut config.admission, self.admission.as_ref());
+        set(&mut config.duties, self.duties.as_ref());
+        set(&mut config.scheduler, self.scheduler.as_ref());
+        set(&mut config.log, self.log.as_ref());
+        set(&mut config.tracing, self.tracing.as_ref());
+        set(&mut config.timings, self.timings.as_ref());
+        set(&mut config.leadership, self.leadership.as_ref());
+        set(&mut config.services, self.services.as_ref());
+        set(&mut config.pod_networks, self.pod_networks.as_ref());
+        set(&mut config.autoscaling, self.autoscaling.as_ref());
+        set(&mut config.storage, self.storage.as_ref());
+        if let Some(audit) = &self.audit {
+            let log_file = config.data_dir.join(&audit.log_file);
+            config.audit = Some(AuditConfig { log_file, ..audit.clone() });
+        }
+        if let Some(backup) = &self.backup {
+            let directory = config.data_dir.join(&backup.directory);
+            config.backup = Some(BackupConfig { directory, ..backup.clone() });
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Options given by flag or environment, laid over a configuration file.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::error::ConfigError;
+use crate::server::ServerConfig;
+
+/// What a master runs with, by the names that `--set` takes. Secrets are not
+/// among it: a configuration only names their files.
+#[must_use]
+pub fn in_force(config: &ServerConfig) -> BTreeMap<String, String> {
+    fn add(path: &str, value: &Value, into: &mut BTreeMap<String, String>) {
+        match value {
+            Value::Null => {}
+            Value::Object(options) => {
+                for (name, value) in options {
+                    let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                    add(&path, value, into);
+                }
+            }
+            Value::String(text) => {
+                into.insert(path.to_owned(), text.clone());
+            }
+            other => {
+                into.insert(path.to_owned(), other.to_string());
+            }
+        }
+    }
+    let mut all = BTreeMap::new();
+    // Only a path that is no text cannot be shown.
+    add("", &serde_json::to_value(config).unwrap_or_default(), &mut all);
+    all
+}
+
+/// The error for a file with unknown options or values of the wrong type.
+pub fn shape(path: &Path, source: serde_json::Error) -> ConfigError {
+    ConfigError::Shape { path: path.into(), source }
+}
+
+/// Reads a file and applies `OPTION=VALUE` overrides to it.
+pub fn read_with(path: &Path, sets: &[String]) -> Result<Value, ConfigError> {
+    let mut document = crate::file::document(path)?;
+    for entry in sets {
+        let problem = |problem: String| ConfigError::Option { option: "set", problem };
+        let (option, value) = entry.split_once('=').ok_or_else(|| problem(format!("{entry:?} is not OPTION=VALUE")))?;
+        let value: Value = serde_yaml::from_str(value).map_err(|e| problem(format!("{entry:?}: {e}")))?;
+        let mut slot = &mut document;
+        for key in option.split('.') {
+            if !slot.is_object() {
+                *slot = json!({});
+            }
+            slot =
+                slot.as_object_mut().expect("made an object just above").entry(key.to_owned()).or_insert(Value::Null);
+        }
+        *slot = value;
+    }
+    Ok(document)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    fn sample(name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs").join(name)
+    }
+
+    #[test]
+    fn the_sample_overlay_leaves_a_master_valid() {
+        let mut master: ServerConfig =
+            serde_json::from_value(crate::file::document(&sample("single-node.yaml")).unwrap()).unwrap();
+        master.settle();
+        crate::overlay::Overlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
+        master.check().unwrap();
+        assert_eq!(master.log.level, "info,openraft=error,h2=warn");
+    }
+
+    #[test]
+    fn what_is_in_force_has_the_names_of_options() {
+        let yaml = "{id: 2, name: m2, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
+                    tls: {ca: a, certificate: b, key: c}}";
+        let all = in_force(&serde_yaml::from_str(yaml).unwrap());
+        for (option, value) in [("id", "2"), ("api.listen", "0.0.0.0:1"), ("auth.anonymous", "false")] {
+            assert_eq!(all.get(option).map(String::as_str), Some(value), "{option}");
+        }
+        assert!(!all.contains_key("audit"), "nothing is said of what is not set");
+    }
+}

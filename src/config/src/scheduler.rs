@@ -1,0 +1,47 @@
+//! The scheduler's own configuration file, as a master and the command line
+//! read it.
+
+use std::path::{Path, PathBuf};
+
+use barque_scheduler::SchedulerOptions;
+use barque_scheduler::config::Configuration;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::error::ConfigError;
+
+/// `scheduler` in a master's configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct SchedulerConfig {
+    /// A file with a `KubeSchedulerConfiguration`: profiles, plugins, weights.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config_file: Option<PathBuf>,
+}
+
+impl SchedulerConfig {
+    /// What follows for the scheduler.
+    ///
+    /// # Errors
+    /// When the file cannot be read or makes no sense.
+    pub fn options(&self) -> Result<SchedulerOptions, ConfigError> {
+        let Some(path) = &self.config_file else { return Ok(SchedulerOptions::default()) };
+        let read = read(path)?;
+        for field in &read.without_effect {
+            warn!(file = %path.display(), %field, "has no effect here");
+        }
+        let (profiles, backoff) = (read.profiles.into(), read.backoff);
+        Ok(SchedulerOptions { profiles, backoff, ..SchedulerOptions::default() })
+    }
+}
+
+/// Reads a `KubeSchedulerConfiguration`.
+///
+/// # Errors
+/// When the file cannot be read or makes no sense.
+pub fn read(path: &Path) -> Result<Configuration, ConfigError> {
+    Configuration::parse(crate::file::document(path)?).map_err(|source| ConfigError::Option {
+        option: "scheduler.configFile",
+        problem: format!("{}: {source}", path.display()),
+    })
+}

@@ -1,0 +1,307 @@
+//! A master's configuration file, and the checks across its sections.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+use barque_raft::{FEATURE_LEVEL, MemberRole};
+use serde::{Deserialize, Serialize};
+
+use crate::admission::AdmissionConfig;
+use crate::api::ApiConfig;
+use crate::audit::AuditConfig;
+use crate::auth::{AuthConfig, AuthorizationConfig};
+use crate::autoscaling::AutoscalingConfig;
+use crate::backup::BackupConfig;
+use crate::cluster::{ClusterConfig, MemberConfig};
+use crate::connections::ConnectionsConfig;
+use crate::duties::{all_duties, switched_off};
+use crate::error::ConfigError;
+use crate::leadership::LeadershipConfig;
+use crate::pod_networks::PodNetworksConfig;
+use crate::scheduler::SchedulerConfig;
+use crate::services::ServicesConfig;
+use crate::storage::StorageConfig;
+use crate::telemetry::{LogConfig, TracingConfig};
+use crate::timings::TimingsConfig;
+use crate::tls::{FrontProxyConfig, TlsConfig};
+
+/// More often than this connections cost more than they are worth; upstream's
+/// limit of `--goaway-chance`.
+const MAX_GOAWAY_CHANCE: f64 = 0.02;
+/// Longest time that a client's connection may be given: a week.
+const MAX_CONNECTION_MINUTES: u64 = 7 * 24 * 60;
+
+/// A master's configuration (`barque server --config FILE`).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ServerConfig {
+    /// This master's id in the group; never reused for another one.
+    pub id: u64,
+    /// This master's name, shown to people.
+    pub name: String,
+    /// Where it keeps its data.
+    pub data_dir: PathBuf,
+    /// Failure zone it stands in; "" for the one that `members` says, or none.
+    #[serde(default)]
+    pub zone: String,
+    /// What it is in the group: `voter`, `learner` or `witness`; by default
+    /// what `members` says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<MemberRole>,
+    /// Towards clients.
+    pub api: ApiConfig,
+    /// How long clients' connections last, and how much of what they ask is worked on.
+    #[serde(default)]
+    pub connections: ConnectionsConfig,
+    /// Towards other masters and agents.
+    pub cluster: ClusterConfig,
+    /// All masters of a new cluster, this one included: read when the cluster
+    /// is founded, and for addresses. Empty on one that joined later.
+    #[serde(default)]
+    pub members: Vec<MemberConfig>,
+    /// Where leadership shall be.
+    #[serde(default)]
+    pub leadership: LeadershipConfig,
+    /// Certificates.
+    pub tls: TlsConfig,
+    /// The certificate with which this master vouches for its users towards
+    /// extension API servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub front_proxy: Option<FrontProxyConfig>,
+    /// Other ways for clients to say who they are.
+    #[serde(default)]
+    pub auth: AuthConfig,
+    /// Admission plugins.
+    #[serde(default)]
+    pub admission: AdmissionConfig,
+    /// Duties that this master does when it leads: `*` for all, `-name`
+    /// switches one off.
+    #[serde(default = "all_duties")]
+    pub duties: Vec<String>,
+    /// How Pods are placed.
+    #[serde(default)]
+    pub scheduler: SchedulerConfig,
+    /// Log output.
+    #[serde(default)]
+    pub log: LogConfig,
+    /// Traces of requests.
+    #[serde(default)]
+    pub tracing: TracingConfig,
+    /// Time limits of Raft and of failure detection.
+    #[serde(default)]
+    pub timings: TimingsConfig,
+    /// Addresses that Services get.
+    #[serde(default)]
+    pub services: ServicesConfig,
+    /// Addresses that nodes get for their Pods.
+    #[serde(default)]
+    pub pod_networks: PodNetworksConfig,
+    /// How horizontal autoscalers judge.
+    #[serde(default)]
+    pub autoscaling: AutoscalingConfig,
+    /// Disk use.
+    #[serde(default)]
+    pub storage: StorageConfig,
+    /// The audit log; without it there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<AuditConfig>,
+    /// Backups by the clock; without it there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupConfig>,
+}
+
+impl ServerConfig {
+    /// A configuration with defaults for everything that has one.
+    #[must_use]
+    pub fn minimal(
+        id: u64,
+        name: &str,
+        data_dir: PathBuf,
+        api: ApiConfig,
+        cluster: ClusterConfig,
+        tls: TlsConfig,
+    ) -> Self {
+        Self {
+            id,
+            name: name.to_owned(),
+            data_dir,
+            zone: String::new(),
+            role: None,
+            api,
+            connections: ConnectionsConfig::default(),
+            cluster,
+            members: Vec::new(),
+            leadership: LeadershipConfig::default(),
+            tls,
+            front_proxy: None,
+            auth: AuthConfig::default(),
+            admission: AdmissionConfig::default(),
+            duties: all_duties(),
+            scheduler: SchedulerConfig::default(),
+            log: LogConfig::default(),
+            tracing: TracingConfig::default(),
+            timings: TimingsConfig::default(),
+            services: ServicesConfig::default(),
+            pod_networks: PodNetworksConfig::default(),
+            autoscaling: AutoscalingConfig::default(),
+            storage: StorageConfig::default(),
+            audit: None,
+            backup: None,
+        }
+    }
+
+    /// What it is in the group.
+    #[must_use]
+    pub fn role(&self) -> MemberRole {
+        self.role.unwrap_or_default()
+    }
+
+    /// The file with the authority's key, if this master has it.
+    #[must_use]
+    pub fn authority_key(&self) -> Option<PathBuf> {
+        let beside = self.tls.ca.with_file_name("ca.key");
+        self.tls.ca_key.clone().or_else(|| beside.exists().then_some(beside))
+    }
+
+    /// Fills in what the list of members says of this master.
+    pub fn settle(&mut self) {
+        let Some(own) = self.members.iter().find(|member| member.id == self.id) else { return };
+        if self.zone.is_empty() {
+            self.zone.clone_from(&own.zone);
+        }
+        self.role.get_or_insert(own.role);
+        self.cluster.advertise.get_or_insert_with(|| own.address.clone());
+    }
+
+    /// Checks what the types do not.
+    ///
+    /// # Errors
+    /// Names the first option that makes no sense.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let fail = |option, problem: String| Err(ConfigError::Option { option, problem });
+        let ids: HashSet<_> = self.members.iter().map(|m| m.id).collect();
+        if let Some((option, problem)) = self.autoscaling.problem() {
+            return fail(option, problem);
+        }
+        if self.id == 0 || ids.contains(&0) {
+            return fail("id", "must be at least 1".into());
+        }
+        if ids.len() != self.members.len() {
+            return fail("members", "two members have the same id".into());
+        }
+        if self.members.is_empty() && self.cluster.advertise.is_none() {
+            return fail("cluster.advertise", "must be set where `members` is empty".into());
+        }
+        let own = self.members.iter().find(|member| member.id == self.id);
+        match own {
+            None if !self.members.is_empty() => {
+                return fail("members", format!("this master (id {}) is not among them", self.id));
+            }
+            Some(own) if self.role.is_some_and(|role| role != own.role) => {
+                return fail("role", format!("{} contradicts {} in members", self.role(), own.role));
+            }
+            Some(own) if !own.zone.is_empty() && !self.zone.is_empty() && own.zone != self.zone => {
+                return fail("zone", format!("{:?} contradicts {:?} in members", self.zone, own.zone));
+            }
+            _ => {}
+        }
+        let names: HashSet<_> = self.members.iter().map(|m| &m.name).collect();
+        if names.len() != self.members.len() {
+            return fail("members", "two members have the same name".into());
+        }
+        if !self.members.is_empty() && self.members.iter().all(|m| m.role != MemberRole::Voter) {
+            return fail("members", "at least one must have the role voter".into());
+        }
+        let is_address = |text: &str| {
+            text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+        };
+        for member in &self.members {
+            if !is_address(&member.address) {
+                return fail("members", format!("address {:?} of {} is not host:port", member.address, member.name));
+            }
+        }
+        if let Some(advertise) = self.cluster.advertise.as_ref().filter(|text| !is_address(text)) {
+            return fail("cluster.advertise", format!("{advertise:?} is not host:port"));
+        }
+        if self.leadership.slow_disk_ms == 0 || self.leadership.slow_peers_ms == 0 {
+            return fail("leadership", "slowDiskMs and slowPeersMs must be above 0".into());
+        }
+        let t = &self.timings;
+        if t.heartbeat_ms == 0 || t.election_min_ms <= t.heartbeat_ms || t.election_max_ms <= t.election_min_ms {
+            return fail("timings", "must hold: 0 < heartbeatMs < electionMinMs < electionMaxMs".into());
+        }
+        if self.storage.max_feature_level.is_some_and(|level| !(1..=FEATURE_LEVEL).contains(&level)) {
+            return fail("storage.maxFeatureLevel", format!("must be between 1 and {FEATURE_LEVEL}"));
+        }
+        let chance = self.connections.goaway_chance;
+        if !(0.0..=MAX_GOAWAY_CHANCE).contains(&chance) {
+            return fail(
+                "connections.goawayChance",
+                format!("must be between 0 and {MAX_GOAWAY_CHANCE}, not {chance}"),
+            );
+        }
+        if self.connections.max_age_minutes > MAX_CONNECTION_MINUTES {
+            return fail("connections.maxAgeMinutes", format!("must be at most {MAX_CONNECTION_MINUTES}"));
+        }
+        if self.connections.max_requests_in_flight == 0 {
+            return fail("connections.maxRequestsInFlight", "must be at least 1".into());
+        }
+        if self.tracing.endpoint.as_ref().is_some_and(|url| !url.starts_with("http://") && !url.starts_with("https://"))
+        {
+            return fail("tracing.endpoint", "must begin with http:// or https://".into());
+        }
+        if !(0.0..=1.0).contains(&self.tracing.sample_ratio) {
+            return fail("tracing.sampleRatio", "must be between 0 and 1".into());
+        }
+        let accounts = &self.auth.service_accounts;
+        if accounts.issuer.is_empty() {
+            return fail("auth.serviceAccounts.issuer", "must not be empty".into());
+        }
+        if accounts.max_expiration_seconds.is_some_and(|most| most < 3_600) {
+            return fail("auth.serviceAccounts.maxExpirationSeconds", "must be at least 3600".into());
+        }
+        let authorization = &self.auth.authorization;
+        for (index, mode) in authorization.modes.iter().enumerate() {
+            if !matches!(mode.as_str(), "Node" | "RBAC" | "Webhook") {
+                return fail("auth.authorization.modes", format!("{mode:?} is not one of Node, RBAC, Webhook"));
+            }
+            if authorization.modes[..index].contains(mode) {
+                return fail("auth.authorization.modes", format!("{mode:?} is named twice"));
+            }
+        }
+        if authorization.modes.iter().any(|mode| mode == "Webhook") != authorization.webhook.is_some() {
+            return fail("auth.authorization.webhook", "goes together with the mode Webhook".into());
+        }
+        let alone =
+            AuthorizationConfig { config_file: None, ..authorization.clone() } == AuthorizationConfig::default();
+        if authorization.config_file.is_some() && !alone {
+            return fail("auth.authorization.configFile", "stands in place of modes and webhook".into());
+        }
+        if self.auth.authentication_config.is_some() && (self.auth.oidc.is_some() || self.auth.anonymous) {
+            return fail("auth.authenticationConfig", "stands in place of auth.oidc and auth.anonymous".into());
+        }
+        if let Some(headers) = &self.auth.request_header {
+            headers.check().map_err(|problem| ConfigError::Option { option: "auth.requestHeader", problem })?;
+        }
+        if self.auth.oidc.as_ref().is_some_and(|oidc| !oidc.issuer_url.starts_with("https://")) {
+            return fail("auth.oidc.issuerUrl", "must begin with https://".into());
+        }
+        if let Some(backup) = &self.backup {
+            if !(1..=60 * 24 * 366).contains(&backup.every_minutes) {
+                return fail("backup.everyMinutes", "must be between 1 and a year".into());
+            }
+            if backup.keep == 0 {
+                return fail("backup.keep", "must be at least 1".into());
+            }
+            if backup.mib_per_second > 1 << 20 {
+                return fail("backup.mibPerSecond", "must be at most 1048576".into());
+            }
+        }
+        switched_off(&self.duties)?;
+        self.scheduler.options()?;
+        self.services.blocks()?;
+        self.pod_networks.options(&self.services)?;
+        self.admission.options(false)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! `barque dev --isolated`: a network of its own for each master, so that its
+//! cable can be pulled. Addresses stay the same when the cluster is started
+//! again, as certificates name them.
+
+use std::path::Path;
+
+use barque_netns::Network;
+use barque_process::files;
+use serde::{Deserialize, Serialize};
+
+use super::DevError;
+
+/// What is remembered, in a file of this name.
+const FILE: &str = "network.json";
+
+#[derive(Serialize, Deserialize)]
+struct Remembered {
+    tag: String,
+    subnet: u8,
+}
+
+/// Builds the network, or the earlier one again.
+///
+/// # Errors
+/// Without root or `ip`, or when the cluster in the directory had none.
+pub fn build(dir: &Path, masters: &[String]) -> Result<Network, DevError> {
+    let path = dir.join(FILE);
+    if path.exists() {
+        let text = files::read_text(&path)?;
+        let refused = |error: serde_json::Error| DevError::Refused(format!("{}: {error}", path.display()));
+        let known: Remembered = serde_json::from_str(&text).map_err(refused)?;
+        return Ok(Network::build_again((&known.tag, known.subnet), masters)?);
+    }
+    if masters.iter().any(|name| dir.join(name).join("pki").exists()) {
+        let text =
+            format!("the cluster in {} was not isolated before: use another directory, or --fresh", dir.display());
+        return Err(DevError::Refused(text));
+    }
+    let network = Network::build(masters)?;
+    let (tag, subnet) = network.identity();
+    let text = serde_json::to_vec(&Remembered { tag: tag.to_owned(), subnet }).expect("plain data");
+    files::write(&path, &text)?;
+    Ok(network)
+}

@@ -1,0 +1,16 @@
+//! The cluster's PKI: its CA, the certificates it issues and renews, and the TLS
+//! settings made from them.
+
+mod asked;
+mod authority;
+pub mod certificates;
+pub mod inspect;
+pub mod tls;
+pub mod trust;
+
+pub use asked::{Purpose, Wish};
+pub use authority::{
+    Authority, CertificatePaths, FRONT_PROXY, MASTER_SERVER_NAME, PkiError, SERVICE_ACCOUNT_KEY, Subject, asks_for,
+    check_request, cluster_id, forget_former, new_request, next_authority, prepare_next, request_for, signs,
+    switch_to_next, take_next,
+};

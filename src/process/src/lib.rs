@@ -1,0 +1,8 @@
+//! What a Barque process needs from the operating system: atomic file writes, pid
+//! files and shutdown signals.
+
+pub mod errors;
+pub mod files;
+pub mod parent;
+pub mod pidfile;
+pub mod shutdown;

@@ -1,0 +1,311 @@
+//! Who may come in: the authenticators and the keys of a master, put together
+//! from its configuration.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_apiserver::auth::node::NodeAuthorizer;
+use barque_apiserver::auth::remote::Server;
+use barque_apiserver::auth::structured::{
+    Anonymous, AuthenticationConfiguration, AuthorizationConfiguration, AuthorizerConfiguration, Issuer,
+    StructuredError,
+};
+use barque_apiserver::auth::token::bootstrap::BootstrapTokens;
+use barque_apiserver::auth::token::jwt::{Algorithm, KeyError, PublicKey, SigningKey};
+use barque_apiserver::auth::token::oidc::{OidcAuthenticator, OidcOptions};
+use barque_apiserver::auth::token::service_account::{
+    ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens,
+};
+use barque_apiserver::auth::token::{Issuers, TokenAuthenticator};
+use barque_apiserver::auth::webhook::{WebhookAuthorizer, WebhookOptions, WebhookTokens};
+use barque_apiserver::auth::{AlwaysAllow, Authorizer, Privileged, TokenFile};
+use barque_apiserver::{Authenticator, Pipeline};
+use barque_config::webhook::{WebhookError, kubeconfig};
+use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig};
+use barque_pki::SERVICE_ACCOUNT_KEY;
+use barque_process::files::{self, FileError};
+use tracing::warn;
+
+use crate::cluster::FormerMembers;
+
+/// Why the configuration of access cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// A file cannot be read.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A file holds no key that can be used.
+    #[error("{} cannot be used as a key of service accounts", path.display())]
+    Key {
+        /// Which file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: KeyError,
+    },
+    /// A kubeconfig file names no server that can be asked.
+    #[error(transparent)]
+    Kubeconfig(#[from] WebhookError),
+    /// A file is no YAML.
+    #[error(transparent)]
+    Document(Box<barque_config::ConfigError>),
+    /// A file that describes authentication or authorization cannot be used.
+    #[error("{} cannot be used", path.display())]
+    Structured {
+        /// Which file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: StructuredError,
+    },
+    /// No such algorithm.
+    #[error("auth.oidc.signingAlgs: there is no algorithm {name:?}")]
+    Algorithm {
+        /// Its name.
+        name: String,
+    },
+    /// The token file cannot be used.
+    #[error("token file")]
+    Tokens(#[from] barque_apiserver::auth::TokenFileError),
+}
+
+/// What the API server needs to know who asks and what they may.
+pub struct Access {
+    /// Decide what may be done, in order.
+    pub authorizers: Vec<Arc<dyn Authorizer>>,
+    /// Finds out who asks.
+    pub identity: Arc<Authenticator>,
+    /// Issues tokens of service accounts.
+    pub tokens: Arc<ServiceAccountTokens>,
+    /// The issuers that a file describes; it may change.
+    pub issuers: Arc<Issuers>,
+}
+
+/// Reads keys and token files.
+///
+/// # Errors
+/// When one of them cannot be used.
+pub fn build(config: &ServerConfig, pipeline: &Arc<Pipeline>) -> Result<Access, AccessError> {
+    let (store, world) = (pipeline.store(), pipeline.world());
+    let tokens = Arc::new(service_accounts(&config.auth.service_accounts, &config.tls.ca)?);
+    let audiences = tokens.audiences().to_vec();
+    let accounts = ServiceAccountAuthenticator::new(Arc::clone(&tokens), Arc::clone(store), world.clone())
+        .noting_uses(Arc::clone(pipeline));
+    let mut identity =
+        Authenticator::new(token_file(config)?).with_audiences(audiences.clone()).with_tokens(Arc::new(accounts));
+    identity.set_anonymous(Anonymous { enabled: config.auth.anonymous, paths: Vec::new() });
+    if config.auth.bootstrap_tokens {
+        let bootstrap = BootstrapTokens::new(Arc::clone(store), world.clone(), audiences.clone());
+        identity = identity.with_tokens(Arc::new(bootstrap));
+    }
+    if let Some(oidc) = &config.auth.oidc {
+        identity = identity.with_tokens(Arc::new(provider(oidc, pipeline, audiences.clone())?));
+    }
+    let issuers = Arc::new(Issuers::default());
+    if let Some(path) = &config.auth.authentication_config {
+        let structured = authentication(config, path)?;
+        if let Some(anonymous) = structured.anonymous.clone() {
+            identity.set_anonymous(anonymous);
+        }
+        issuers.set(authenticators(&structured, pipeline, &audiences));
+        identity = identity.with_tokens(Arc::clone(&issuers) as _);
+    }
+    if let Some(webhook) = &config.auth.token_webhook {
+        let remote = Arc::new(server_of(&webhook.kubeconfig, pipeline)?);
+        let lifetime = Duration::from_secs(webhook.cache_seconds);
+        let older = webhook.version == ReviewVersion::V1beta1;
+        let tokens = WebhookTokens::new(remote, audiences, lifetime).asking_older(older);
+        identity = identity.with_tokens(Arc::new(tokens));
+    }
+    let authorizers = authorizers(&config.auth.authorization, pipeline)?;
+    Ok(Access { authorizers, identity: Arc::new(identity), tokens, issuers })
+}
+
+/// Reads the file that describes authentication.
+///
+/// # Errors
+/// When it cannot be read, or something is wrong with it.
+pub fn authentication(config: &ServerConfig, path: &Path) -> Result<AuthenticationConfiguration, AccessError> {
+    let accounts = &config.auth.service_accounts;
+    let own = [std::slice::from_ref(&accounts.issuer), &accounts.accepted_issuers[..]].concat();
+    let document = document(path)?;
+    AuthenticationConfiguration::parse(&document, &own)
+        .map_err(|source| AccessError::Structured { path: path.to_owned(), source })
+}
+
+/// Knows the tokens of all issuers that a file describes.
+pub fn authenticators(
+    config: &AuthenticationConfiguration,
+    pipeline: &Pipeline,
+    audiences: &[String],
+) -> Vec<Arc<dyn TokenAuthenticator>> {
+    let authenticator = |issuer: &Issuer| {
+        let outbound = Arc::clone(pipeline.outbound());
+        let remote = Server::at(outbound, &issuer.provider.discovery_url, issuer.authority.as_deref());
+        let (claims, world) = (Arc::clone(&issuer.claims) as _, pipeline.world().clone());
+        let known =
+            OidcAuthenticator::new(issuer.provider.clone(), claims, Arc::new(remote), world, audiences.to_vec());
+        Arc::new(known) as Arc<dyn TokenAuthenticator>
+    };
+    config.issuers.iter().map(authenticator).collect()
+}
+
+fn document(path: &Path) -> Result<serde_json::Value, AccessError> {
+    barque_config::document(path).map_err(|source| AccessError::Document(Box::new(source)))
+}
+
+/// Who decides what may be done, in order.
+///
+/// # Errors
+/// When a file that is named cannot be used.
+pub fn authorizers(config: &AuthorizationConfig, pipeline: &Pipeline) -> Result<Vec<Arc<dyn Authorizer>>, AccessError> {
+    // Former masters first: their certificates say that they may everything.
+    let mut list: Vec<Arc<dyn Authorizer>> = vec![Arc::new(FormerMembers), Arc::new(Privileged)];
+    if let Some(path) = &config.config_file {
+        let structured = AuthorizationConfiguration::parse(&document(path)?)
+            .map_err(|source| AccessError::Structured { path: path.clone(), source })?;
+        for authorizer in &structured.authorizers {
+            list.push(match authorizer {
+                AuthorizerConfiguration::AlwaysAllow => Arc::new(AlwaysAllow),
+                // Who has no opinion refuses what nobody else allows.
+                AuthorizerConfiguration::AlwaysDeny => continue,
+                AuthorizerConfiguration::Node => Arc::new(NodeAuthorizer),
+                AuthorizerConfiguration::Rbac => Arc::clone(pipeline.rbac()) as _,
+                AuthorizerConfiguration::Webhook(webhook) => {
+                    let remote = server_of(&webhook.kubeconfig, pipeline)?.with_timeout(webhook.timeout);
+                    let options = WebhookOptions {
+                        name: webhook.name.clone(),
+                        older: webhook.older,
+                        deny_on_failure: webhook.deny_on_failure,
+                        conditions: Arc::clone(&webhook.conditions),
+                        ..WebhookOptions::remembered(webhook.authorized_ttl, webhook.unauthorized_ttl)
+                    };
+                    Arc::new(WebhookAuthorizer::new(Arc::new(remote), options))
+                }
+            });
+        }
+        return Ok(list);
+    }
+    for mode in &config.modes {
+        match (mode.as_str(), &config.webhook) {
+            ("Node", _) => list.push(Arc::new(NodeAuthorizer)),
+            ("RBAC", _) => list.push(Arc::clone(pipeline.rbac()) as _),
+            ("Webhook", Some(webhook)) => {
+                let remote = Arc::new(server_of(&webhook.kubeconfig, pipeline)?);
+                let seconds = Duration::from_secs;
+                let (allowed, refused) = (seconds(webhook.authorized_seconds), seconds(webhook.unauthorized_seconds));
+                let older = webhook.version == ReviewVersion::V1beta1;
+                let options = WebhookOptions { older, ..WebhookOptions::remembered(allowed, refused) };
+                list.push(Arc::new(WebhookAuthorizer::new(remote, options)));
+            }
+            // The check of the configuration lets no other through.
+            _ => {}
+        }
+    }
+    Ok(list)
+}
+
+fn server_of(path: &Path, pipeline: &Pipeline) -> Result<Server, AccessError> {
+    let (client, url) = kubeconfig(path)?;
+    Ok(Server::of_client(Arc::clone(pipeline.outbound()), client, url))
+}
+
+fn provider(
+    config: &OidcConfig,
+    pipeline: &Pipeline,
+    audiences: Vec<String>,
+) -> Result<OidcAuthenticator, AccessError> {
+    let algorithm = |name: &String| Algorithm::parse(name).ok_or_else(|| AccessError::Algorithm { name: name.clone() });
+    let options = OidcOptions {
+        issuer: config.issuer_url.clone(),
+        client_id: config.client_id.clone(),
+        username_claim: config.username_claim.clone(),
+        username_prefix: config.username_prefix.clone(),
+        groups_claim: config.groups_claim.clone(),
+        groups_prefix: config.groups_prefix.clone(),
+        required_claims: config.required_claims.clone(),
+        algorithms: config.signing_algs.iter().map(algorithm).collect::<Result<_, _>>()?,
+    };
+    let authority = config.ca_file.as_deref().map(files::read_text).transpose()?;
+    let remote = Server::at(Arc::clone(pipeline.outbound()), &config.issuer_url, authority.as_deref());
+    let (provider, world) = (options.provider(), pipeline.world().clone());
+    Ok(OidcAuthenticator::new(provider, Arc::new(options), Arc::new(remote), world, audiences))
+}
+
+/// The tokens of the file that the configuration names.
+///
+/// # Errors
+/// When it cannot be read, or a line is broken.
+pub fn token_file(config: &ServerConfig) -> Result<TokenFile, AccessError> {
+    match &config.auth.token_file {
+        Some(path) => Ok(TokenFile::parse(&files::read_text(path)?)?),
+        None => Ok(TokenFile::default()),
+    }
+}
+
+/// The file with the key that signs tokens of service accounts, if there is
+/// one.
+pub fn signing_key(config: &ServerConfig) -> Option<PathBuf> {
+    key_file(&config.auth.service_accounts, &config.tls.ca)
+}
+
+fn key_file(config: &ServiceAccountsConfig, authority: &Path) -> Option<PathBuf> {
+    // `barque certs` puts the key next to the authority's certificate.
+    let found = authority.with_file_name(SERVICE_ACCOUNT_KEY);
+    config.signing_key.clone().or_else(|| found.exists().then_some(found))
+}
+
+fn service_accounts(config: &ServiceAccountsConfig, authority: &Path) -> Result<ServiceAccountTokens, AccessError> {
+    let wrong = |path: &Path| {
+        let path = path.to_owned();
+        move |source| AccessError::Key { path, source }
+    };
+    let signing = match key_file(config, authority) {
+        Some(path) => Some(SigningKey::from_pem(&files::read_text(&path)?).map_err(wrong(&path))?),
+        None => {
+            warn!("no key signs tokens of service accounts: set auth.serviceAccounts.signingKey, or run barque certs");
+            None
+        }
+    };
+    let mut others = Vec::new();
+    for path in &config.verification_keys {
+        others.extend(PublicKey::from_pem(&files::read_text(path)?).map_err(wrong(path))?);
+    }
+    let options = ServiceAccountOptions {
+        issuer: config.issuer.clone(),
+        accepted_issuers: config.accepted_issuers.clone(),
+        audiences: config.audiences.clone(),
+        jwks_uri: config.jwks_uri.clone(),
+        max_expiration_seconds: config.max_expiration_seconds,
+        extend_expiration: config.extend_expiration,
+    };
+    Ok(ServiceAccountTokens::new(options, signing, others))
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::world::World;
+    use barque_pki::Authority;
+
+    use super::*;
+
+    #[test]
+    fn the_key_next_to_the_authority_signs_unless_another_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let authority = directory.path().join("ca.crt");
+        let config = ServiceAccountsConfig::default();
+        let keys = |config: &ServiceAccountsConfig| {
+            service_accounts(config, &authority).map(|tokens| tokens.key_set()["keys"].as_array().unwrap().len())
+        };
+        assert_eq!(keys(&config).unwrap(), 0);
+        Authority::open_or_create(directory.path(), World::system().now()).unwrap();
+        assert_eq!(keys(&config).unwrap(), 1);
+        let other = directory.path().join("old.key");
+        std::fs::write(&other, rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        let rotated = ServiceAccountsConfig { verification_keys: vec![other.clone()], ..config.clone() };
+        assert_eq!(keys(&rotated).unwrap(), 2);
+        std::fs::write(&other, "no key").unwrap();
+        assert!(matches!(keys(&rotated), Err(AccessError::Key { .. })));
+    }
+}

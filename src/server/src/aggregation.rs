@@ -1,0 +1,69 @@
+//! Extension API servers: the duty that looks after the `APIService`s.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use barque_apiserver::outbound::SharedIdentity;
+use barque_apiserver::{Authentication, Keeper, Pipeline};
+use barque_config::ServerConfig;
+use barque_pki::FRONT_PROXY;
+use barque_pki::certificates::Certificates;
+use barque_process::files::{self, FileError};
+use barque_runtime::{Duty, DutyContext};
+
+/// Pause between looks at whether the cluster's authority was replaced.
+const LOOK_PERIOD: Duration = Duration::from_secs(10);
+
+/// The duty.
+pub struct Aggregation {
+    pipeline: Arc<Pipeline>,
+    certificates: Certificates,
+    identity: SharedIdentity,
+    /// The front proxy's authority (PEM) and the names on its certificates.
+    proxy: Option<(String, Vec<String>)>,
+}
+
+impl Aggregation {
+    /// Tells extensions the cluster's authority as it is in these certificates.
+    ///
+    /// # Errors
+    /// When a file of the front proxy cannot be read.
+    pub fn new(
+        config: &ServerConfig,
+        pipeline: &Arc<Pipeline>,
+        certificates: &Certificates,
+        identity: SharedIdentity,
+    ) -> Result<Self, FileError> {
+        let proxy = match &config.front_proxy {
+            Some(front) => Some((files::read_text(&front.ca)?, vec![FRONT_PROXY.to_owned()])),
+            None => None,
+        };
+        Ok(Self { pipeline: Arc::clone(pipeline), certificates: certificates.clone(), identity, proxy })
+    }
+}
+
+#[async_trait]
+impl Duty for Aggregation {
+    fn name(&self) -> &'static str {
+        "apiservice"
+    }
+
+    async fn run(&self, context: DutyContext) {
+        loop {
+            let told = self.certificates.current();
+            let authentication = Authentication { client_ca: told.authority.clone(), proxy: self.proxy.clone() };
+            let keeper =
+                Keeper { pipeline: Arc::clone(&self.pipeline), identity: self.identity.clone(), authentication };
+            let replaced = async {
+                while self.certificates.current().authority == told.authority {
+                    tokio::time::sleep(LOOK_PERIOD).await;
+                }
+            };
+            tokio::select! {
+                () = keeper.run(Some(context.token.term())) => return,
+                () = replaced => {}
+            }
+        }
+    }
+}

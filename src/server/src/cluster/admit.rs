@@ -1,0 +1,115 @@
+//! The server's side of `barque join`: a token and a certificate request in,
+//! an id, a certificate and what all masters share out.
+
+use std::path::Path;
+
+use barque_admin::join::{Admitted, Asked, FrontProxyFiles};
+use barque_api::{Reason, StatusError};
+use barque_apiserver::OwnAnswer;
+use barque_pki::certificates::authority_key;
+use barque_pki::{Authority, Subject};
+use barque_process::files;
+use barque_raft::{Member, MemberRole};
+use barque_store::Store;
+use reqwest::StatusCode;
+use tracing::{info, warn};
+
+use super::{CHANGE_WAIT, ClusterPaths, MAX_NAMES, check_address, check_name, membership_error, token};
+use crate::access;
+
+fn read(path: &Path) -> Result<String, StatusError> {
+    files::read_text(path).map_err(|error| StatusError::internal(format!("{error}: {}", error.source)))
+}
+
+impl ClusterPaths {
+    /// The authority, if this master has its key.
+    pub(super) fn signing_authority(&self) -> Result<Authority, StatusError> {
+        let key = self.config.authority_key().ok_or_else(|| {
+            let text = format!(
+                "{} does not have the authority's key (tls.caKey), so nobody can join through it: ask another master",
+                self.config.name
+            );
+            StatusError::new(Reason::ServiceUnavailable, text)
+        })?;
+        Authority::open(&self.config.tls.ca, &key)
+            .map_err(|error| StatusError::internal(format!("the authority cannot be used: {error}")))
+    }
+
+    pub(super) async fn admit(&self, asked: Asked) -> Result<OwnAnswer, StatusError> {
+        self.barrier().await?;
+        let snapshot = self.store.view().snapshot();
+        let now = self.world.now();
+        let token = token::check(&snapshot, &asked.token_id, &asked.token_secret, now)?;
+        let role = token
+            .role
+            .member()
+            .ok_or_else(|| StatusError::new(Reason::Forbidden, "the token is for a node: use `barque join-node`"))?;
+        check_name(&asked.name)?;
+        check_address(&asked.address)?;
+        if asked.names.len() > MAX_NAMES {
+            return Err(StatusError::bad_request(format!("more than {MAX_NAMES} names for one certificate")));
+        }
+        let authority = self.signing_authority()?;
+        // A first look, before an id is spent on it.
+        barque_pki::check_request(&asked.request)
+            .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
+        let id = self.take_id(&asked.name, &asked.address).await?;
+        let certificate = authority
+            .sign(&asked.request, &Subject::master(id.0, &asked.names), now)
+            .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
+        let shared = if role == MemberRole::Witness { None } else { Some(self.shared()?) };
+        let member =
+            Member { id, name: asked.name, address: asked.address, zone: asked.zone, url: String::new(), role };
+        if let Err(error) = self.store.admit(&member, CHANGE_WAIT).await {
+            warn!(%id, name = member.name, %error, "a member was not admitted");
+            return Err(membership_error(&error));
+        }
+        info!(%id, name = member.name, role = %member.role, token = token.id, "a member joins");
+        let admitted = Admitted {
+            id: id.0,
+            role,
+            cluster_id: self.store.cluster_id().to_owned(),
+            certificate,
+            authority: self.authority(),
+            ..shared.unwrap_or_else(nothing)
+        };
+        let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
+        Ok(OwnAnswer::Json(StatusCode::CREATED, document))
+    }
+
+    /// What all masters have in common.
+    fn shared(&self) -> Result<Admitted, StatusError> {
+        let config = &self.config;
+        let optional = |path: Option<&Path>| path.map(read).transpose();
+        let front_proxy = match &config.front_proxy {
+            Some(front) => Some(FrontProxyFiles {
+                ca: read(&front.ca)?,
+                ca_key: optional(authority_key(&front.ca).as_deref())?,
+                certificate: read(&front.certificate)?,
+                key: read(&front.key)?,
+            }),
+            None => None,
+        };
+        Ok(Admitted {
+            authority_key: optional(config.authority_key().as_deref())?,
+            service_account_key: optional(access::signing_key(config).as_deref())?,
+            encryption_keys: optional(config.storage.encryption_keys.as_deref())?,
+            front_proxy,
+            ..nothing()
+        })
+    }
+}
+
+fn nothing() -> Admitted {
+    Admitted {
+        id: 0,
+        role: MemberRole::Witness,
+        cluster_id: String::new(),
+        certificate: String::new(),
+        authority: String::new(),
+        authority_key: None,
+        service_account_key: None,
+        encryption_keys: None,
+        front_proxy: None,
+    }
+}

@@ -1,0 +1,316 @@
+//! What masters offer to whoever operates the cluster, below
+//! `/barque/v1/cluster`: status, members, who leads, tokens, what would survive,
+//! another authority, and other keys for what is stored. Any master answers;
+//! changes are made by the leader.
+
+mod admit;
+mod authority;
+mod keys;
+mod node;
+mod orders;
+mod status;
+mod survive;
+mod token;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::world::World;
+use barque_api::{Reason, StatusError};
+use barque_apiserver::auth::{Attributes, Authorizer, Decision};
+use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest, Pipeline, User};
+use barque_config::{ConfigError, ServerConfig};
+use barque_pki::certificates::Certificates;
+use barque_process::files;
+use barque_raft::{Member, MemberRole, MemberStatus, MembershipError, RaftStore, is_removed};
+use barque_scheduler::profile::Profiles;
+use barque_sessions::SessionServer;
+use barque_store::{MasterId, Snapshot, Store, StoreError};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use reqwest::{Method, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+/// Longest time for one change.
+const CHANGE_WAIT: Duration = Duration::from_secs(30);
+/// Longest time for a read or a small write.
+const WAIT: Duration = Duration::from_secs(10);
+/// Names and addresses in one certificate.
+const MAX_NAMES: usize = 32;
+/// Longest name of a member.
+const MAX_NAME: usize = 63;
+
+/// See the module's documentation.
+pub struct ClusterPaths {
+    store: RaftStore,
+    pipeline: Arc<Pipeline>,
+    world: World,
+    config: ServerConfig,
+    certificates: Certificates,
+    /// Knows what agents and witnesses have told of their certificates.
+    agents: SessionServer,
+    /// Those of the scheduler that runs when this master leads.
+    profiles: Arc<Profiles>,
+    /// The keys of what is stored that this master knows; the first one encrypts.
+    keys: Vec<String>,
+    /// Lets this master end in order and begin again.
+    restart: CancellationToken,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct TransferBody {
+    #[serde(default)]
+    to: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct AddBody {
+    name: String,
+    address: String,
+    #[serde(default)]
+    zone: String,
+    #[serde(default)]
+    role: MemberRole,
+}
+
+impl ClusterPaths {
+    /// Over this master's replica, which has just been opened.
+    ///
+    /// # Errors
+    /// When the scheduler's configuration or the file of keys cannot be read.
+    pub fn new(
+        store: RaftStore,
+        pipeline: Arc<Pipeline>,
+        world: World,
+        config: ServerConfig,
+        certificates: Certificates,
+        agents: SessionServer,
+        restart: CancellationToken,
+    ) -> Result<Self, ConfigError> {
+        let profiles = config.scheduler.options()?.profiles;
+        let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
+        let keys = keys::lines(&keys.unwrap_or_default());
+        Ok(Self { store, pipeline, world, config, certificates, agents, profiles, keys, restart })
+    }
+
+    /// The authority's certificates as they are trusted now, PEM.
+    fn authority(&self) -> String {
+        self.certificates.current().authority.clone()
+    }
+
+    async fn route(&self, request: OwnRequest) -> Result<OwnAnswer, StatusError> {
+        let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+        let get = matches!(request.method, Method::GET | Method::HEAD);
+        let post = request.method == Method::POST;
+        let delete = request.method == Method::DELETE;
+        match path.as_slice() {
+            ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
+            ["v1", "join"] if post => self.admit(body(&request)?).await,
+            ["v1", "join", "node"] if post => self.admit_node(body(&request)?).await,
+            ["v1", "cluster"] if get => self.status().await,
+            ["v1", "cluster", "leader"] if post => self.transfer(body(&request)?).await,
+            ["v1", "cluster", "members"] if post => self.add(body(&request)?).await,
+            ["v1", "cluster", "members", member] if delete => self.remove(member, request.flag("force")?).await,
+            ["v1", "cluster", "members", member, "promote"] if post => self.promote(member).await,
+            ["v1", "cluster", "tokens"] if get => self.list_tokens().await,
+            ["v1", "cluster", "tokens"] if post => self.create_token(body(&request)?).await,
+            ["v1", "cluster", "tokens", id] if delete => self.delete_token(id).await,
+            ["v1", "cluster", "survive"] if get => self.survive().await,
+            ["v1", "cluster", "keys"] if post => {
+                let without = request.parameter("without").unwrap_or_default().split(',');
+                let without: Vec<&str> = without.filter(|name| !name.is_empty()).collect();
+                self.rotate_keys(request.flag("begin")?, &without).await
+            }
+            ["v1", "cluster", "keys", "own"] if post => self.own_keys(&request).await,
+            ["v1", "cluster", "authority"] if post => {
+                self.replace_authority(request.flag("begin")?, &body(&request)?).await
+            }
+            ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
+            ["v1", "ca" | "join" | "cluster"]
+            | ["v1", "join", "node"]
+            | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "keys" | "authority"]
+            | ["v1", "cluster", "members" | "tokens", _]
+            | ["v1", "cluster", "keys" | "authority", "own"]
+            | ["v1", "cluster", "members", _, "promote"] => Ok(OwnAnswer::WrongMethod),
+            _ => Ok(OwnAnswer::NotFound),
+        }
+    }
+
+    /// Waits until this master knows what was decided before. If it cannot, nothing
+    /// was changed, and whoever asks may ask another one.
+    async fn barrier(&self) -> Result<(), StatusError> {
+        self.store.read_barrier(WAIT).await.map(drop).map_err(|error| match error {
+            StoreError::ReadTimeout => StatusError::new(Reason::ServiceUnavailable, error.to_string()),
+            other => store_error(other),
+        })
+    }
+
+    /// A member by its name or id.
+    fn find(&self, named: &str) -> Result<MemberStatus, StatusError> {
+        let members = self.store.status().members;
+        let found = members.iter().find(|m| m.member.name == named);
+        let found = found.or_else(|| members.iter().find(|m| m.member.id.to_string() == named));
+        found.cloned().ok_or_else(|| {
+            let known: Vec<_> = members.iter().map(|m| m.member.name.as_str()).collect();
+            let text = format!("there is no member {named:?}; there are: {}", known.join(", "));
+            StatusError::new(Reason::NotFound, text)
+        })
+    }
+
+    async fn transfer(&self, body: TransferBody) -> Result<OwnAnswer, StatusError> {
+        let to = body.to.map(|name| self.find(&name)).transpose()?.map(|member| member.member.id);
+        let mut leadership = self.store.leadership();
+        let before = leadership.borrow().leader;
+        self.store.hand_over(to, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        // Others may have heard of it sooner than this master.
+        let known = leadership.wait_for(|now| match to {
+            Some(to) => now.leader == Some(to),
+            None => now.leader.is_some() && now.leader != before,
+        });
+        let leads = match tokio::time::timeout(WAIT, known).await {
+            Ok(Ok(now)) => now.leader,
+            _ => None,
+        };
+        let members = self.store.status().members;
+        let name = members.into_iter().find(|m| Some(m.member.id) == leads).map(|m| m.member.name);
+        Ok(OwnAnswer::Json(StatusCode::OK, json!({"leader": name})))
+    }
+
+    async fn add(&self, body: AddBody) -> Result<OwnAnswer, StatusError> {
+        check_name(&body.name)?;
+        check_address(&body.address)?;
+        let id = self.take_id(&body.name, &body.address).await?;
+        let member =
+            Member { id, name: body.name, address: body.address, zone: body.zone, url: String::new(), role: body.role };
+        self.store.admit(&member, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        Ok(OwnAnswer::Json(StatusCode::CREATED, json!({"id": id.0, "name": member.name, "role": member.role})))
+    }
+
+    /// An id for a new member, unless there is such a member.
+    async fn take_id(&self, name: &str, address: &str) -> Result<MasterId, StatusError> {
+        self.barrier().await?;
+        if let Some(known) =
+            self.store.status().members.iter().find(|m| m.member.name == name || m.member.address == address)
+        {
+            let text = format!(
+                "there is a member {} at {} already: remove it first, or take another name and address",
+                known.member.name, known.member.address
+            );
+            return Err(StatusError::new(Reason::Conflict, text));
+        }
+        self.store.take_id(name, WAIT).await.map_err(store_error)
+    }
+
+    async fn remove(&self, named: &str, force: bool) -> Result<OwnAnswer, StatusError> {
+        self.barrier().await?;
+        let member = self.find(named)?;
+        self.store.remove(member.member.id, force, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": member.member.id.0, "name": member.member.name})))
+    }
+
+    async fn promote(&self, named: &str) -> Result<OwnAnswer, StatusError> {
+        let member = self.find(named)?;
+        self.store.promote(member.member.id, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": member.member.id.0, "name": member.member.name})))
+    }
+}
+
+impl OwnPaths for ClusterPaths {
+    fn serves(&self, path: &[String]) -> bool {
+        let path: Vec<&str> = path.iter().map(String::as_str).collect();
+        matches!(
+            path.as_slice(),
+            ["v1", "ca" | "join" | "cluster"]
+                | ["v1", "join", "node"]
+                | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "keys" | "authority", ..]
+        )
+    }
+
+    fn is_open(&self, method: &Method, path: &[String]) -> bool {
+        let path: Vec<&str> = path.iter().map(String::as_str).collect();
+        match path.as_slice() {
+            ["v1", "ca"] => matches!(*method, Method::GET | Method::HEAD),
+            ["v1", "join"] | ["v1", "join", "node"] => *method == Method::POST,
+            _ => false,
+        }
+    }
+
+    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
+        self.route(request).boxed()
+    }
+}
+
+/// A request's body; nothing at all counts as an empty object.
+fn body<T: DeserializeOwned>(request: &OwnRequest) -> Result<T, StatusError> {
+    let bytes: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
+    serde_json::from_slice(bytes).map_err(|error| StatusError::bad_request(format!("the body is not valid: {error}")))
+}
+
+/// Names are shown to people, and part of file names.
+fn check_name(name: &str) -> Result<(), StatusError> {
+    let valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    let edges = name.starts_with('-') || name.ends_with('-');
+    let number = name.chars().all(|c| c.is_ascii_digit());
+    if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(valid) || edges || number {
+        let text = format!(
+            "{name:?} is no name for a member: up to {MAX_NAME} lower-case letters, digits and '-', not only digits"
+        );
+        return Err(StatusError::bad_request(text));
+    }
+    Ok(())
+}
+
+fn check_address(address: &str) -> Result<(), StatusError> {
+    let valid = address
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0));
+    if valid { Ok(()) } else { Err(StatusError::bad_request(format!("{address:?} is not host:port"))) }
+}
+
+/// What clients are told of a change that was not made.
+fn membership_error(error: &MembershipError) -> StatusError {
+    let reason = match error {
+        MembershipError::NotLeader { .. } | MembershipError::Stopped(_) | MembershipError::Hindered(_) => {
+            Reason::ServiceUnavailable
+        }
+        MembershipError::Refused(_) | MembershipError::Unsafe(_) => Reason::Conflict,
+        MembershipError::NotFound(_) => Reason::NotFound,
+        MembershipError::OutcomeUnknown => Reason::Timeout,
+    };
+    let hint = if let MembershipError::Unsafe(_) = error { " (it can be forced)" } else { "" };
+    StatusError::new(reason, format!("{error}{hint}"))
+}
+
+/// What clients are told of a store that does not answer.
+fn store_error(error: StoreError) -> StatusError {
+    let reason = match error {
+        StoreError::OutcomeUnknown | StoreError::ReadTimeout => Reason::Timeout,
+        StoreError::Overloaded => Reason::TooManyRequests,
+        StoreError::Internal(_) | StoreError::TooLarge { .. } => Reason::InternalError,
+        _ => Reason::ServiceUnavailable,
+    };
+    StatusError::new(reason, error.to_string())
+}
+
+/// Keeps former members out: their certificates outlive their membership.
+pub struct FormerMembers;
+
+impl Authorizer for FormerMembers {
+    fn authorize(&self, user: &User, _: &Attributes, snapshot: &Snapshot) -> Decision {
+        let id = user.name.strip_prefix(barque_raft::MASTER_PREFIX).and_then(|id| id.parse().ok());
+        match id {
+            Some(id) if is_removed(snapshot, MasterId(id)) => {
+                Decision::Deny(format!("master {id} was removed from the cluster"))
+            }
+            _ => Decision::NoOpinion(String::new()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! The server's side of `barque join-node`: a token and a certificate request
+//! in, a certificate out; at once, or when somebody has approved it.
+
+use barque_admin::join::{NodeAdmitted, NodeAsked};
+use barque_api::{Object, Reason, StatusError, hex};
+use barque_apiserver::{OwnAnswer, RequestContext};
+use barque_pki::Subject;
+use barque_store::Store;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::StatusCode;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tracing::info;
+
+use super::token::{self, Entrant};
+use super::{ClusterPaths, MAX_NAMES};
+use crate::sessions;
+
+const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
+/// In whose name agents are approved. No controller signs for it: the master
+/// that the approved node asks again does.
+const SIGNER: &str = "agents.barque/node";
+/// Digits by which requests for the same node are told apart.
+const DIGITS: usize = 10;
+
+fn forbidden(text: impl Into<String>) -> StatusError {
+    StatusError::new(Reason::Forbidden, text)
+}
+
+/// Name of the request by which an operator sees a joining node.
+fn request_name(node: &str, request: &str) -> String {
+    let digits = hex::encode(&Sha256::digest(request.as_bytes()));
+    format!("node-{node}-{}", &digits[..DIGITS])
+}
+
+/// What an operator said of a node.
+#[derive(Debug, PartialEq, Eq)]
+enum Fate {
+    Waits,
+    Approved,
+    Refused(String),
+}
+
+fn fate(request: &Object) -> Fate {
+    let conditions = request.get(&["status", "conditions"]).and_then(Value::as_array);
+    let find = |kind: &str| conditions.into_iter().flatten().find(|condition| condition["type"] == kind);
+    if let Some(refusal) = find("Denied") {
+        let why = refusal["message"].as_str().filter(|why| !why.is_empty()).unwrap_or("no reason was given");
+        return Fate::Refused(why.to_owned());
+    }
+    if find("Approved").is_some() { Fate::Approved } else { Fate::Waits }
+}
+
+impl ClusterPaths {
+    pub(super) async fn admit_node(&self, asked: NodeAsked) -> Result<OwnAnswer, StatusError> {
+        self.barrier().await?;
+        let now = self.world.now();
+        let token = token::check(&self.store.view().snapshot(), &asked.token_id, &asked.token_secret, now)?;
+        if token.role != Entrant::Node {
+            return Err(forbidden(format!("the token is for a {}: use `barque join`", token.role.as_str())));
+        }
+        // Nodes are called as their hosts are.
+        if let Some(problem) = barque_api::names::dns_subdomain(&asked.name).first() {
+            return Err(StatusError::bad_request(format!("{:?} is no name for a node: {problem}", asked.name)));
+        }
+        if asked.names.len() > MAX_NAMES {
+            return Err(StatusError::bad_request(format!("more than {MAX_NAMES} names for one certificate")));
+        }
+        let subject = Subject::node(&asked.name, &asked.names);
+        barque_pki::check_request(&asked.request)
+            .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
+        if token.approval {
+            if !barque_pki::asks_for(&asked.request, &subject) {
+                return Err(StatusError::bad_request("the certificate request is for somebody else"));
+            }
+            match self.approved(&asked).await? {
+                Fate::Approved => {}
+                Fate::Refused(why) => return Err(forbidden(format!("{} was not approved: {why}", asked.name))),
+                Fate::Waits => {
+                    let waits = json!({"waitsFor": request_name(&asked.name, &asked.request)});
+                    return Ok(OwnAnswer::Json(StatusCode::ACCEPTED, waits));
+                }
+            }
+        }
+        let certificate = self
+            .signing_authority()?
+            .sign(&asked.request, &subject, now)
+            .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
+        info!(node = asked.name, token = token.id, "a node joins");
+        let masters = sessions::serving(&self.store);
+        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters };
+        let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
+        Ok(OwnAnswer::Json(StatusCode::CREATED, document))
+    }
+
+    /// What an operator said of the node's request, which is made if there is
+    /// none yet.
+    async fn approved(&self, asked: &NodeAsked) -> Result<Fate, StatusError> {
+        let name = request_name(&asked.name, &asked.request);
+        if let Some(record) = self.store.view().snapshot().find(REQUESTS, "", &name) {
+            return Ok(fate(record.object()));
+        }
+        let object = json!({
+            "apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": {"name": name},
+            "spec": {
+                "request": STANDARD.encode(&asked.request), "signerName": SIGNER,
+                "usages": ["digital signature", "client auth", "server auth"],
+            },
+        });
+        let object = Object::from_value(object).map_err(|error| StatusError::internal(error.to_string()))?;
+        let context = RequestContext::internal("node-join", None);
+        let target = self.pipeline.target(REQUESTS, "", &name)?;
+        match self.pipeline.create(&context, &target, object).await {
+            Ok(_) => Ok(Fate::Waits),
+            // Asked twice at the same time.
+            Err(error) if error.reason == Reason::AlreadyExists => Ok(Fate::Waits),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_tells_what_became_of_it() {
+        let of = |status: Value| fate(&Object::from_value(json!({"status": status})).unwrap());
+        assert_eq!(of(json!({})), Fate::Waits);
+        assert_eq!(of(json!({"conditions": [{"type": "Approved", "status": "True"}]})), Fate::Approved);
+        let denied = of(json!({"conditions": [{"type": "Denied", "message": "who is that?"}]}));
+        assert_eq!(denied, Fate::Refused("who is that?".to_owned()));
+    }
+
+    #[test]
+    fn each_key_has_its_own_request() {
+        let name = request_name("n1", "one");
+        assert!(name.starts_with("node-n1-") && name.len() == "node-n1-".len() + DIGITS, "{name}");
+        assert_ne!(name, request_name("n1", "two"));
+    }
+}

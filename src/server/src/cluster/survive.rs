@@ -1,0 +1,238 @@
+//! What would survive the loss of a zone: the quorum's own rule for the
+//! masters, and the scheduler itself, over the nodes that would be left, for
+//! the workloads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use barque_admin::survival::{Fate, QuorumReport, SurvivalReport, WorkloadReport, ZoneReport};
+use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
+use barque_api::{Object, StatusError};
+use barque_apiserver::OwnAnswer;
+use barque_raft::{MemberRole, MemberStatus, majority};
+use barque_scheduler::node::NodeInfo;
+use barque_scheduler::pod::PodInfo;
+use barque_scheduler::profile::Profiles;
+use barque_scheduler::{ClusterState, PlanOptions, plan};
+use barque_store::{Event, EventKind, Snapshot, Store};
+use serde_json::Value;
+
+use super::ClusterPaths;
+
+/// Who keeps Pods alive.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Workload {
+    namespace: String,
+    kind: String,
+    name: String,
+}
+
+struct PodOf {
+    workload: Workload,
+    info: PodInfo,
+}
+
+fn controller(object: &Object) -> Option<(String, String)> {
+    let owners = object.get(&["metadata", "ownerReferences"])?.as_array()?;
+    let owner = owners.iter().find(|owner| owner["controller"] == Value::Bool(true))?;
+    Some((owner["kind"].as_str()?.to_owned(), owner["name"].as_str()?.to_owned()))
+}
+
+/// Who keeps a Pod; a ReplicaSet's Deployment stands for it.
+fn workload(snapshot: &Snapshot, pod: &Object) -> Workload {
+    let namespace = pod.namespace().to_owned();
+    let Some((kind, name)) = controller(pod) else {
+        return Workload { namespace, kind: "Pod".to_owned(), name: pod.name().to_owned() };
+    };
+    let above = if kind == "ReplicaSet" {
+        snapshot.find("replicasets.apps", &namespace, &name).and_then(|record| controller(record.object()))
+    } else {
+        None
+    };
+    let (kind, name) = above.unwrap_or((kind, name));
+    Workload { namespace, kind, name }
+}
+
+/// Pods that run or shall run, with who keeps them.
+fn pods(snapshot: &Snapshot) -> Vec<PodOf> {
+    let records = snapshot.list("pods", None);
+    records
+        .filter_map(|record| {
+            let info = PodInfo::of(record.typed::<Pod>().ok()?.as_ref());
+            (!info.terminal && !info.terminating).then(|| PodOf { workload: workload(snapshot, record.object()), info })
+        })
+        .collect()
+}
+
+fn nodes(snapshot: &Snapshot) -> Vec<NodeInfo> {
+    snapshot
+        .list("nodes", None)
+        .filter_map(|record| Some(NodeInfo::of(record.typed::<Node>().ok()?.as_ref())))
+        .collect()
+}
+
+/// Puts the report together, for a scheduler with these profiles.
+pub(crate) fn report(
+    snapshot: &Snapshot,
+    members: &[MemberStatus],
+    leader: Option<&str>,
+    profiles: &Arc<Profiles>,
+) -> SurvivalReport {
+    let (nodes, pods) = (nodes(snapshot), pods(snapshot));
+    let mut zones: BTreeSet<&str> = members.iter().map(|m| m.member.zone.as_str()).collect();
+    zones.extend(nodes.iter().filter_map(NodeInfo::zone));
+    zones.remove("");
+    let zones: Vec<ZoneReport> = zones
+        .into_iter()
+        .map(|zone| {
+            let lost: BTreeSet<&str> = nodes.iter().filter(|n| n.zone() == Some(zone)).map(|n| &*n.name).collect();
+            ZoneReport {
+                zone: zone.to_owned(),
+                quorum: quorum(members, zone, leader),
+                nodes_lost: lost.len(),
+                nodes_left: nodes.len() - lost.len(),
+                workloads: workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles)),
+            }
+        })
+        .collect();
+    let fine = |zone: &ZoneReport| zone.quorum.survives && zone.workloads.iter().all(|w| w.fate > Fate::Lost);
+    let members_without_zone: Vec<String> =
+        members.iter().filter(|m| m.member.zone.is_empty()).map(|m| m.member.name.clone()).collect();
+    let nodes_without_zone = nodes.iter().filter(|node| node.zone().is_none_or(str::is_empty)).count();
+    // They count as left above, but may be lost with any zone.
+    let all_known = members_without_zone.is_empty() && nodes_without_zone == 0;
+    SurvivalReport {
+        survives: all_known && !zones.is_empty() && zones.iter().all(fine),
+        zones,
+        members_without_zone,
+        nodes_without_zone,
+    }
+}
+
+fn quorum(members: &[MemberStatus], zone: &str, leader: Option<&str>) -> QuorumReport {
+    let voters: Vec<_> = members.iter().filter(|m| m.voter).collect();
+    let needed = majority(voters.len());
+    let left: Vec<_> = voters.iter().filter(|m| m.member.zone != zone && m.connected).collect();
+    let leader_lost = members.iter().any(|m| m.member.zone == zone && Some(m.member.name.as_str()) == leader);
+    let why = if left.len() < needed {
+        format!("{} of {} voters would be left, {needed} are needed", left.len(), voters.len())
+    } else if left.iter().all(|m| m.member.role == MemberRole::Witness) {
+        "only witnesses would be left, which keep no objects".to_owned()
+    } else {
+        String::new()
+    };
+    QuorumReport { survives: why.is_empty(), needed, left: left.len(), leader_lost, why }
+}
+
+#[derive(Default)]
+struct Count {
+    kept: usize,
+    lost: usize,
+    replaced: usize,
+    why: String,
+}
+
+fn workloads(
+    snapshot: &Snapshot,
+    nodes: &[NodeInfo],
+    pods: &[PodOf],
+    lost: &BTreeSet<&str>,
+    profiles: Arc<Profiles>,
+) -> Vec<WorkloadReport> {
+    let mut state = ClusterState::new(profiles);
+    let others = ClusterState::RESOURCES.into_iter().filter(|resource| !matches!(*resource, "nodes" | "pods"));
+    for record in others.flat_map(|resource| snapshot.list(resource, None)) {
+        state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
+    }
+    for node in nodes.iter().filter(|node| !lost.contains(&*node.name)) {
+        state.set_node(node.clone());
+    }
+    let mut counts: BTreeMap<&Workload, Count> = BTreeMap::new();
+    let mut replaces: BTreeMap<String, &Workload> = BTreeMap::new();
+    for pod in pods {
+        let Some(node) = pod.info.node.as_deref() else { continue };
+        let count = counts.entry(&pod.workload).or_default();
+        if !lost.contains(node) {
+            count.kept += 1;
+            state.set_pod(pod.info.clone());
+            continue;
+        }
+        count.lost += 1;
+        match pod.workload.kind.as_str() {
+            "Pod" => "nobody would make it anew".clone_into(&mut count.why),
+            // It goes with its node, and is not missed elsewhere.
+            "DaemonSet" | "Node" => {}
+            _ => {
+                let uid = format!("instead of {}", pod.info.uid);
+                let fresh = PodInfo { uid: uid.clone(), node: None, nominated: None, gated: false, ..pod.info.clone() };
+                state.set_pod(fresh);
+                if state.pending(&pod.info.name).is_some() {
+                    replaces.insert(uid, &pod.workload);
+                } else {
+                    "another scheduler would have to place it".clone_into(&mut count.why);
+                }
+            }
+        }
+    }
+    let plan = plan(&state, &state.queue(), &PlanOptions::default());
+    for bind in &plan.binds {
+        if let Some(count) = replaces.get(&bind.pod.uid).and_then(|workload| counts.get_mut(*workload)) {
+            count.replaced += 1;
+        }
+    }
+    for (pod, failure) in &plan.failures {
+        if let Some(count) = replaces.get(&pod.uid).and_then(|workload| counts.get_mut(*workload)) {
+            count.why = failure.message();
+        }
+    }
+    let concerned = counts.into_iter().filter(|(_, count)| count.lost > 0);
+    let mut reports: Vec<_> = concerned.filter(|(workload, _)| !goes_with_node(workload)).map(row).collect();
+    reports.sort_by(|a: &WorkloadReport, b| {
+        (a.fate, &a.namespace, &a.kind, &a.name).cmp(&(b.fate, &b.namespace, &b.kind, &b.name))
+    });
+    reports
+}
+
+/// Pods that belong to their node alone.
+fn goes_with_node(workload: &Workload) -> bool {
+    matches!(workload.kind.as_str(), "DaemonSet" | "Node")
+}
+
+fn row((workload, count): (&Workload, Count)) -> WorkloadReport {
+    let fate = if count.kept > 0 {
+        if count.replaced == count.lost { Fate::Kept } else { Fate::Reduced }
+    } else if count.replaced > 0 {
+        Fate::Interrupted
+    } else {
+        Fate::Lost
+    };
+    WorkloadReport {
+        namespace: workload.namespace.clone(),
+        kind: workload.kind.clone(),
+        name: workload.name.clone(),
+        fate,
+        kept: count.kept,
+        lost: count.lost,
+        replaced: count.replaced,
+        why: count.why,
+    }
+}
+
+impl ClusterPaths {
+    pub(super) async fn survive(&self) -> Result<OwnAnswer, StatusError> {
+        self.barrier().await?;
+        let status = self.store.status();
+        let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
+        let leader = leader.map(|m| m.member.name.clone());
+        let snapshot = self.store.view().snapshot();
+        let (members, profiles) = (status.members, Arc::clone(&self.profiles));
+        let report = move || report(&snapshot, &members, leader.as_deref(), &profiles);
+        let report = tokio::task::spawn_blocking(report).await;
+        let report = report.map_err(|error| StatusError::internal(error.to_string()))?;
+        super::orders::report(&report)
+    }
+}
+
+#[cfg(test)]
+#[path = "survive_tests.rs"]
+mod tests;

@@ -1,0 +1,202 @@
+//! Tokens with which masters and nodes join: short-lived, good for one role, and with
+//! the hash of the authority's key in them, so that a machine that knows
+//! nothing else recognizes the cluster.
+
+use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::World;
+use barque_api::{Object, Reason, StatusError, hex};
+use barque_apiserver::OwnAnswer;
+use barque_raft::MemberRole;
+use barque_store::{Draft, Key, Op, Precondition, RequestId, Snapshot, Store, Txn, TxnOutcome};
+use reqwest::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::{ClusterPaths, WAIT, store_error};
+
+/// Where tokens are kept; no kind of the API is stored under it.
+const TOKENS: &str = "jointokens.barque";
+/// Tokens that may exist at once.
+const MAX_TOKENS: usize = 100;
+/// Longest life, in minutes.
+const MAX_MINUTES: u64 = 10_080;
+
+/// What joins with a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Entrant {
+    /// A master that votes.
+    #[default]
+    Voter,
+    /// A master without a vote.
+    Learner,
+    /// A master without objects.
+    Witness,
+    /// A node.
+    Node,
+}
+
+impl Entrant {
+    /// In lower case.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        self.member().map_or("node", MemberRole::as_str)
+    }
+
+    /// What it is in the group of masters, if it belongs there.
+    #[must_use]
+    pub fn member(self) -> Option<MemberRole> {
+        match self {
+            Self::Voter => Some(MemberRole::Voter),
+            Self::Learner => Some(MemberRole::Learner),
+            Self::Witness => Some(MemberRole::Witness),
+            Self::Node => None,
+        }
+    }
+}
+
+/// What is kept of a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Row {
+    pub id: String,
+    secret_hash: String,
+    pub role: Entrant,
+    /// Whether somebody must approve each machine that comes with it.
+    pub approval: bool,
+    pub expires: Timestamp,
+}
+
+fn key(id: &str) -> Key {
+    Key::new(TOKENS, "", id)
+}
+
+impl Row {
+    fn draft(&self) -> Draft {
+        let object = json!({
+            "metadata": {"name": self.id, "uid": format!("token-{}", self.id)},
+            "secretHash": self.secret_hash, "role": self.role, "approval": self.approval,
+            "expires": self.expires.as_second(),
+        });
+        Draft::encode(&Object::from_value(object).unwrap_or_default())
+    }
+
+    fn of(object: &Object) -> Option<Self> {
+        let text = |field: &str| object.get(&[field]).and_then(Value::as_str);
+        let expires = object.get(&["expires"]).and_then(Value::as_i64)?;
+        Some(Self {
+            id: object.name().to_owned(),
+            secret_hash: text("secretHash")?.to_owned(),
+            role: serde_json::from_value(object.get(&["role"])?.clone()).ok()?,
+            approval: object.get(&["approval"]).and_then(Value::as_bool).unwrap_or(false),
+            expires: Timestamp::from_second(expires).ok()?,
+        })
+    }
+
+    fn view(&self) -> Value {
+        json!({"id": self.id, "role": self.role, "approval": self.approval, "expires": barque_api::world::format_time(self.expires)})
+    }
+}
+
+fn rows(snapshot: &Snapshot) -> Vec<Row> {
+    snapshot.list(TOKENS, None).filter_map(|record| Row::of(record.object())).collect()
+}
+
+/// What a token is good for now; which part of it is wrong is nobody's
+/// business.
+pub(super) fn check(snapshot: &Snapshot, id: &str, secret: &str, now: Timestamp) -> Result<Row, StatusError> {
+    let refused = || StatusError::new(Reason::Unauthorized, "the token is not valid, or has expired");
+    let row = rows(snapshot).into_iter().find(|row| row.id == id).ok_or_else(refused)?;
+    let given = hex::encode(&Sha256::digest(secret.as_bytes()));
+    // Both are hashes: how they differ tells nothing about the secret.
+    if given != row.secret_hash || row.expires <= now {
+        return Err(refused());
+    }
+    Ok(row)
+}
+
+fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: String) -> (Token, Row) {
+    let mut secret = [0; SECRET_BYTES];
+    world.entropy.fill(&mut secret);
+    let token = Token { id: world.random_suffix(ID_LENGTH), secret: hex::encode(&secret), authority };
+    let now = world.now();
+    let seconds = i64::try_from(minutes.saturating_mul(60)).unwrap_or(i64::MAX);
+    let expires = Timestamp::from_second(now.as_second().saturating_add(seconds)).unwrap_or(now);
+    let secret_hash = hex::encode(&Sha256::digest(token.secret.as_bytes()));
+    let row = Row { id: token.id.clone(), secret_hash, role, approval, expires };
+    (token, row)
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct CreateBody {
+    #[serde(default)]
+    role: Entrant,
+    #[serde(default)]
+    approval: bool,
+    #[serde(default = "an_hour")]
+    minutes: u64,
+}
+
+fn an_hour() -> u64 {
+    60
+}
+
+impl ClusterPaths {
+    pub(super) async fn write(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<bool, StatusError> {
+        let request_id = RequestId(self.world.new_request_id());
+        let txn = Txn { request_id, actor_term: None, preconditions, ops };
+        let outcome = self.store.propose(txn, WAIT).await.map_err(store_error)?;
+        Ok(matches!(outcome, TxnOutcome::Committed { .. }))
+    }
+
+    pub(super) async fn create_token(&self, body: CreateBody) -> Result<OwnAnswer, StatusError> {
+        if body.minutes == 0 || body.minutes > MAX_MINUTES {
+            return Err(StatusError::bad_request(format!("minutes must be between 1 and {MAX_MINUTES}")));
+        }
+        if body.approval && body.role != Entrant::Node {
+            return Err(StatusError::bad_request("only nodes can be approved one by one"));
+        }
+        self.signing_authority()?;
+        let authority = authority_hash(&self.authority())
+            .ok_or_else(|| StatusError::internal("the authority's certificate cannot be read"))?;
+        self.barrier().await?;
+        let now = self.world.now();
+        let (old, good): (Vec<Row>, Vec<Row>) =
+            rows(&self.store.view().snapshot()).into_iter().partition(|row| row.expires <= now);
+        if good.len() >= MAX_TOKENS {
+            let text = format!("there are {MAX_TOKENS} tokens already: delete some, or wait until they expire");
+            return Err(StatusError::new(Reason::Conflict, text));
+        }
+        let (token, row) = make(&self.world, body.role, body.approval, body.minutes, authority);
+        let mut ops: Vec<Op> = old.iter().map(|row| Op::Delete(key(&row.id))).collect();
+        ops.push(Op::Put(key(&row.id), row.draft()));
+        if !self.write(vec![Precondition::Absent(key(&row.id))], ops).await? {
+            return Err(StatusError::new(Reason::Conflict, "another token has the same id: try again"));
+        }
+        let mut answer = row.view();
+        answer["token"] = json!(token.to_string());
+        Ok(OwnAnswer::Json(StatusCode::CREATED, answer))
+    }
+
+    pub(super) async fn list_tokens(&self) -> Result<OwnAnswer, StatusError> {
+        self.barrier().await?;
+        let now = self.world.now();
+        let rows = rows(&self.store.view().snapshot());
+        let good: Vec<Value> = rows.iter().filter(|row| row.expires > now).map(Row::view).collect();
+        Ok(OwnAnswer::Json(StatusCode::OK, json!({"tokens": good})))
+    }
+
+    pub(super) async fn delete_token(&self, id: &str) -> Result<OwnAnswer, StatusError> {
+        if self.write(vec![Precondition::Exists(key(id))], vec![Op::Delete(key(id))]).await? {
+            Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": id})))
+        } else {
+            Err(StatusError::new(Reason::NotFound, format!("there is no token {id:?}")))
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "token_tests.rs"]
+mod tests;

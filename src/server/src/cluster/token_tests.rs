@@ -1,0 +1,57 @@
+//! Tokens as people handle them.
+
+use barque_admin::token::key_hash;
+use barque_pki::Authority;
+use barque_store::{Limits, MemoryStore};
+
+use super::*;
+
+#[test]
+fn a_token_survives_being_copied_and_nothing_else_is_one() {
+    let (token, _) = make(&World::system(), Entrant::Voter, false, 5, "0a".repeat(32));
+    let text = token.to_string();
+    assert_eq!(Token::parse(&format!(" {text}\n")), Some(token));
+    for bad in
+        ["", "abc", &text[1..], &text[..text.len() - 1], &text.replace("barque1", "barque2"), &format!("{text}.x")]
+    {
+        assert_eq!(Token::parse(bad), None, "{bad}");
+    }
+}
+
+#[test]
+fn only_the_authority_that_the_token_names_is_trusted() {
+    let (ours, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let now = World::system().now();
+    let ours = Authority::open_or_create(ours.path(), now).unwrap().certificate_pem;
+    let other = Authority::open_or_create(other.path(), now).unwrap().certificate_pem;
+    let (token, _) = make(&World::system(), Entrant::Voter, false, 5, authority_hash(&ours).unwrap());
+    assert_eq!(token.trusted(&ours).len(), 1);
+    assert!(token.trusted(&other).is_empty());
+    // Somebody in between may add what he likes.
+    let mixed = token.trusted(&format!("{other}\n{ours}"));
+    assert_eq!(mixed.len(), 1);
+    assert_eq!(key_hash(&mixed[0]), authority_hash(&ours));
+}
+
+#[tokio::test]
+async fn a_token_is_good_until_it_expires_and_only_with_its_secret() {
+    let (world, store) = (World::system(), MemoryStore::new(Limits::default()));
+    let (token, row) = make(&world, Entrant::Node, true, 1, "00".repeat(32));
+    let txn = Txn {
+        request_id: RequestId(1),
+        actor_term: None,
+        preconditions: vec![],
+        ops: vec![Op::Put(key(&row.id), row.draft())],
+    };
+    store.propose(txn, WAIT).await.unwrap();
+    let snapshot = store.view().snapshot();
+    let stored = String::from_utf8_lossy(snapshot.find(TOKENS, "", &row.id).unwrap().bytes()).into_owned();
+    assert!(!stored.contains(&token.secret), "the secret is stored");
+    let now = world.now();
+    let found = check(&snapshot, &token.id, &token.secret, now).unwrap();
+    assert_eq!((found.role, found.approval, found.id.as_str()), (Entrant::Node, true, token.id.as_str()));
+    let refused = |id: &str, secret: &str, at: Timestamp| check(&snapshot, id, secret, at).unwrap_err().code();
+    assert_eq!(refused(&token.id, "wrong", now), 401);
+    assert_eq!(refused("other", &token.secret, now), 401);
+    assert_eq!(refused(&token.id, &token.secret, Timestamp::from_second(now.as_second() + 61).unwrap()), 401);
+}

@@ -1,0 +1,101 @@
+//! All leader duties, by the names under which they can be switched off.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
+use barque_apiserver::outbound::SharedIdentity;
+use barque_apiserver::{ApiService, Pipeline, RequestContext};
+use barque_config::{ConfigError, ServerConfig};
+use barque_controllers::LiveMasters;
+use barque_pki::certificates::Certificates;
+use barque_runtime::{Duty, DutyContext, Liveness, Usage};
+use barque_sessions::SessionOptions;
+use tracing::warn;
+
+use crate::outside::{AskedMetrics, AskedNamespaces, AskedOwners};
+use crate::signers::Signers;
+
+/// Pause before another attempt at what every cluster starts with.
+const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(500);
+
+/// What a master hears from others, and no log keeps.
+pub struct Heard {
+    /// Signs of life of nodes.
+    pub liveness: Arc<dyn Liveness>,
+    /// What nodes use.
+    pub usage: Arc<dyn Usage>,
+    /// Which masters are connected.
+    pub live_masters: LiveMasters,
+}
+
+/// All duties except the session server.
+///
+/// # Errors
+/// When the scheduler's configuration makes no sense.
+pub fn all(
+    config: &ServerConfig,
+    pipeline: &Arc<Pipeline>,
+    heard: Heard,
+    certificates: &Certificates,
+    tokens: &Arc<ServiceAccountTokens>,
+    front_proxy: SharedIdentity,
+) -> Result<Vec<Arc<dyn Duty>>, ConfigError> {
+    let certificates = certificates.clone();
+    let mut options = barque_controllers::Options::new(certificates.current().authority.clone(), heard.liveness);
+    options.ca_pem = Arc::new(move || certificates.current().authority.clone());
+    let kinds = Arc::clone(pipeline);
+    options.registry = Arc::new(move || kinds.registry());
+    options.live_masters = heard.live_masters;
+    options.usage = Some(heard.usage);
+    options.outside_metrics = Arc::new(AskedMetrics::new(Arc::clone(pipeline), front_proxy.clone()));
+    options.outside_namespaces = Arc::new(AskedNamespaces::new(Arc::clone(pipeline), front_proxy.clone()));
+    options.outside_owners = Arc::new(AskedOwners::new(Arc::clone(pipeline), front_proxy));
+    options.autoscaler = config.autoscaling.options();
+    options.nodeipam = config.pod_networks.options(&config.services)?;
+    options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
+    options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);
+    // An agent misses a silent leader after one and a half periods, and has to find the next one.
+    options.nodes.takeover_nodes_per_second = SessionOptions::default().heartbeats_per_second as usize / 2;
+    let tokens = Arc::clone(tokens);
+    options.sign_token = Some(Arc::new(move |namespace: &str, account: &str, uid: &str, secret: &str| {
+        tokens.legacy(namespace, account, uid, secret)
+    }));
+    let mut duties = barque_controllers::duties(options);
+    // They begin in this order, each with a look at all that concerns it, and
+    // Pods wait for this one.
+    duties.insert(0, barque_scheduler::duty(config.scheduler.options()?));
+    duties.push(Arc::new(Bootstrap {
+        pipeline: Arc::clone(pipeline),
+        service: ApiService { target_port: config.api.listen.port() },
+    }));
+    Ok(duties)
+}
+
+/// What every cluster has from its first moment: namespaces, the API's
+/// Service.
+struct Bootstrap {
+    pipeline: Arc<Pipeline>,
+    service: ApiService,
+}
+
+#[async_trait]
+impl Duty for Bootstrap {
+    fn name(&self) -> &'static str {
+        "bootstrap"
+    }
+
+    async fn run(&self, context: DutyContext) {
+        let request = RequestContext::internal("bootstrap", Some(context.token.term()));
+        while let Err(error) = self.pipeline.bootstrap(&request, Some(self.service.clone())).await {
+            warn!(%error, "the system's namespaces could not be made, will retry");
+            tokio::time::sleep(BOOTSTRAP_PAUSE).await;
+        }
+        while let Err(error) = barque_apiserver::reconcile_rbac(&self.pipeline, &request).await {
+            warn!(%error, "the default roles and bindings could not be made, will retry");
+            tokio::time::sleep(BOOTSTRAP_PAUSE).await;
+        }
+        context.token.revoked().await;
+    }
+}

@@ -1,0 +1,30 @@
+//! A master, assembled from the other crates: start-up, authentication, controllers,
+//! administrative routes, streams to nodes and telemetry. Start reading at [`run`].
+
+mod access;
+mod aggregation;
+pub mod announce;
+mod backup;
+mod cluster;
+mod cluster_port;
+mod duties;
+mod error;
+mod leadership;
+mod metrics;
+mod nodes;
+mod otlp;
+mod outside;
+mod readiness;
+mod reload;
+mod renewals;
+pub mod replica;
+mod server;
+mod sessions;
+mod signers;
+mod threads;
+mod tokens;
+mod usage;
+mod witness;
+
+pub use error::ServerError;
+pub use server::{run, runtime};

@@ -1,0 +1,92 @@
+//! Files that say who may come in, taken anew when they change. A broken one
+//! changes nothing.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_apiserver::auth::TokenFile;
+use barque_apiserver::auth::token::Issuers;
+use barque_apiserver::{Authenticator, Pipeline};
+use barque_config::ServerConfig;
+use barque_process::{errors, files};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::access::{self, AccessError};
+
+/// Pause between looks at a file.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// Calls a function with the content of a file whenever it has changed.
+async fn watch(path: &Path, token: &CancellationToken, mut take: impl FnMut(&str) -> Result<(), String>) {
+    let mut last = files::read_text(path).ok();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(PERIOD) => {}
+            () = token.cancelled() => return,
+        }
+        let Ok(text) = files::read_text(path) else { continue };
+        if last.as_ref() == Some(&text) {
+            continue;
+        }
+        match take(&text) {
+            Ok(()) => info!(path = %path.display(), "reloaded"),
+            Err(error) => warn!(path = %path.display(), error, "the file is broken, what was read before stays"),
+        }
+        last = Some(text);
+    }
+}
+
+/// Takes changes of the token file.
+pub async fn tokens(config: ServerConfig, identity: Arc<Authenticator>, token: CancellationToken) {
+    let Some(path) = &config.auth.token_file else { return };
+    let take = |text: &str| {
+        identity.set_tokens(TokenFile::parse(text).map_err(|error| error.to_string())?);
+        Ok(())
+    };
+    watch(path, &token, take).await;
+}
+
+/// Takes changes of the files that describe authentication and authorization.
+pub struct Structured {
+    /// Names the files.
+    pub config: ServerConfig,
+    /// Gets the authorizers.
+    pub pipeline: Arc<Pipeline>,
+    /// Gets where anonymous requests are let through.
+    pub identity: Arc<Authenticator>,
+    /// Gets the issuers.
+    pub issuers: Arc<Issuers>,
+    /// The server's own audiences.
+    pub audiences: Vec<String>,
+}
+
+impl Structured {
+    /// Until the token is cancelled.
+    pub async fn watch(self, token: CancellationToken) {
+        let authentication = async {
+            if let Some(path) = &self.config.auth.authentication_config {
+                watch(path, &token, |_| self.authentication(path).map_err(|error| errors::chain(&error))).await;
+            }
+        };
+        let authorization = async {
+            if let Some(path) = &self.config.auth.authorization.config_file {
+                watch(path, &token, |_| self.authorization().map_err(|error| errors::chain(&error))).await;
+            }
+        };
+        tokio::join!(authentication, authorization);
+    }
+
+    fn authentication(&self, path: &Path) -> Result<(), AccessError> {
+        let structured = access::authentication(&self.config, path)?;
+        self.issuers.set(access::authenticators(&structured, &self.pipeline, &self.audiences));
+        self.identity.set_anonymous(structured.anonymous.unwrap_or_default());
+        Ok(())
+    }
+
+    fn authorization(&self) -> Result<(), AccessError> {
+        self.pipeline.set_authorizers(access::authorizers(&self.config.auth.authorization, &self.pipeline)?);
+        Ok(())
+    }
+}

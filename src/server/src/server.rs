@@ -1,0 +1,337 @@
+//! `barque server`: one master, put together.
+
+use std::net::SocketAddr;
+use std::num::NonZero;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::world::World;
+use barque_apiserver::audit::{Audit, FileOptions, FileSink, Policy};
+use barque_apiserver::http::SharedRegistry;
+use barque_apiserver::outbound::SharedIdentity;
+use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, ServerOptions, serve};
+use barque_config::{ConfigError, ServerConfig, overrides, switched_off};
+use barque_pki::certificates::{self, Certificates};
+use barque_pki::tls;
+use barque_process::pidfile::PidFile;
+use barque_process::{files, parent, shutdown};
+use barque_raft::{MemberRole, RaftStore};
+use barque_runtime::{Client, run_duties};
+use barque_store::Store;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tracing::{info, warn};
+
+use crate::aggregation::Aggregation;
+use crate::backup::{self, BackupPaths};
+use crate::cluster::ClusterPaths;
+use crate::error::ServerError;
+use crate::leadership::{LeaderEvents, LeadershipPage};
+use crate::nodes::NodeStreams;
+use crate::readiness::{self, Readiness};
+use crate::renewals::{CertificatesPage, Issuer};
+use crate::replica::{check_certificate, form, open, replica_options_with};
+use crate::threads::Threads;
+use crate::tokens::PodTokenIssuer;
+use crate::usage::UsageMetrics;
+use crate::{access, announce, cluster_port, duties, metrics, otlp, reload, sessions, witness};
+
+/// Threads for Raft and the connections of other masters: no long list and no slow
+/// admission may delay a heartbeat. A second one applies while the first talks, but
+/// they wake each other for every message. That pays only with processors to spare:
+/// on two, one thread answers a quarter more gets.
+fn raft_threads() -> usize {
+    if processors() > 4 { 2 } else { 1 }
+}
+
+/// Threads for clients. Each has connections of its own, and none wakes another
+/// one to share work, so there are as many as can run at once.
+fn client_threads() -> usize {
+    processors()
+}
+
+/// Threads for the connections of agents and their heartbeats: no burst of duties
+/// makes a node look dead, or a master silent.
+fn agent_threads() -> usize {
+    processors().div_ceil(4)
+}
+
+/// Threads for all the rest, which is the leader's duties and what agents are told
+/// and report for the most part: clients do not wait for a burst of these.
+fn duty_threads() -> usize {
+    processors()
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+/// How long leadership may take to be handed over at a graceful stop.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Connections that wait to be accepted. Whoever finds no room tries again only after
+/// a second; with much more of it, callers would give up before their turn.
+const BACKLOG: u32 = 1_024;
+
+/// The runtime for [`run`].
+///
+/// # Errors
+/// When the system gives no threads.
+pub fn runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(duty_threads()).thread_name("duties").enable_all().build()
+}
+
+/// Runs until SIGTERM or SIGINT, or until the replica cannot go on.
+///
+/// # Errors
+/// See [`ServerError`].
+pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
+    let _held = PidFile::take(&config.data_dir)?;
+    // Whoever wants a restart ends this master as a signal does.
+    let restart = CancellationToken::new();
+    let token = restart.child_token();
+    shutdown::on_signal(&token).map_err(ServerError::Signals)?;
+    tokio::spawn(parent::watch(token.clone()));
+
+    let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
+    check_certificate(&config, &certificates.current().certificate)?;
+    let authority = certificates.current().authority.clone();
+    let peer_tls = certificates.peers();
+    let for_agents = Threads::start("agents", agent_threads()).map_err(ServerError::Threads)?;
+    let cluster = {
+        let _inside = for_agents.handle().enter();
+        listen(config.cluster.listen)?
+    };
+    let api_listener = listen(config.api.listen)?;
+    let raft = Threads::start("raft", raft_threads()).map_err(ServerError::Threads)?;
+    let options = replica_options_with(&config, &authority, peer_tls.clone())?;
+    let opened = raft.spawn(open(options)).await;
+    let store = opened.map_err(|error| ServerError::Stopped(error.to_string()))??;
+    if config.role() == MemberRole::Witness {
+        drop(api_listener);
+        return witness::run(&config, store, cluster, certificates, token).await;
+    }
+
+    // The write pipeline, and the door of the leader duties into it.
+    let world = World::system();
+    otlp::start(&config, &world, token.clone());
+    let replicated: Arc<dyn Store> = Arc::new(store.clone());
+    let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
+    let pipeline =
+        Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
+    let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
+
+    let node_grace = Duration::from_millis(config.timings.node_grace_ms);
+    let agents = sessions::start(&store, &client, node_grace, &world, &token);
+    let routes = Routes::new(store.peer_service()).add_service(agents.service());
+    let cluster_token = CancellationToken::new();
+    let port = cluster_port::serve(cluster, peer_tls, routes, raft.handle().clone(), node_grace, cluster_token.clone());
+    let mut cluster_port = for_agents.spawn(port);
+    let usage = UsageMetrics::new(store.clone(), agents.usage(), certificates.clone());
+    pipeline.take_measurements_from(Arc::new(usage));
+    form(&store, &config).await?;
+
+    let access = access::build(&config, &pipeline)?;
+    pipeline.set_authorizers(access.authorizers);
+
+    // Duties, whenever this master leads.
+    let duty_token = CancellationToken::new();
+    let group = store.clone();
+    let live = Arc::new(move || {
+        let members = group.status().members.into_iter();
+        members.filter(|member| member.connected).map(|member| member.member.name).collect()
+    });
+    let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
+    let heard = duties::Heard { liveness: agents.liveness(), usage: agents.usage(), live_masters: live };
+    let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
+    all.push(agents.duty());
+    all.push(Arc::new(LeaderEvents::new(store.clone())));
+    all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
+    let off = switched_off(&config.duties)?;
+    let bootstraps = !off.contains("bootstrap");
+    let duties = tokio::spawn(run_duties(Arc::clone(&replicated), client, world, all, off, duty_token.clone()));
+
+    tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
+    if let Some(scheduled) = config.backup.clone() {
+        let (name, world) = (config.name.clone(), World::system());
+        tokio::spawn(backup::run(store.clone(), scheduled, name, world, token.clone()));
+    }
+
+    // Clients.
+    let (identity, tokens) = (access.identity, access.tokens);
+    let structured = reload::Structured {
+        config: config.clone(),
+        pipeline: Arc::clone(&pipeline),
+        identity: Arc::clone(&identity),
+        issuers: access.issuers,
+        audiences: tokens.audiences().to_vec(),
+    };
+    tokio::spawn(structured.watch(token.clone()));
+    let issuer = PodTokenIssuer::new(Arc::clone(&pipeline), Arc::clone(&tokens));
+    agents.take_tokens_from(Arc::new(issuer));
+    let group = store.clone();
+    let is_member = Box::new(move |id| group.status().members.iter().any(|member| member.member.id == id));
+    agents.renew_certificates_by(Arc::new(Issuer::new(
+        certificates.clone(),
+        config.clone(),
+        is_member,
+        World::system(),
+    )));
+    tokio::spawn(reload::tokens(config.clone(), Arc::clone(&identity), token.clone()));
+    let metrics = SharedRegistry::default();
+    metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
+    let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
+    tokio::spawn(Arc::clone(&readiness).follow(token.clone()));
+    let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
+    let api = Api::builder(pipeline)
+        .metrics(Arc::clone(&metrics))
+        .identity(identity)
+        .service_accounts(tokens)
+        .check(readiness)
+        .own_paths(Arc::new(ClusterPaths::new(
+            store.clone(),
+            joined,
+            World::system(),
+            config.clone(),
+            certificates.clone(),
+            agents.clone(),
+            restart.clone(),
+        )?))
+        .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
+        .own_paths(Arc::new(LeadershipPage::new(store.clone())))
+        .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))
+        .proxy(Arc::new(NodeStreams::new(replicated, certificates.clone())));
+    let mut api = api.proxy_identity(front_proxy.clone());
+    if let Some(proxy) = certificates.front_proxy() {
+        api = api.front_proxy(proxy);
+    }
+    if let Some(audit) = audit(&config, &metrics)? {
+        api = api.audit(audit);
+    }
+    let api = api.options(api_options(&config)).build();
+    let api_token = CancellationToken::new();
+    let threads = (0..client_threads()).map(|_| Threads::start("api", 1)).collect::<Result<Vec<_>, _>>();
+    let threads = threads.map_err(ServerError::Threads)?;
+    let runtimes = threads.iter().map(|thread| thread.handle().clone()).collect();
+    let (clients_tls, until) = (certificates.clients(), api_token.clone());
+    let mut serving = threads[0].spawn(serve(api_listener, clients_tls, Arc::clone(&api), runtimes, until));
+    tokio::spawn(certificates::keep(certificates, front_proxy, config.clone(), World::system(), token.clone()));
+    info!(name = config.name, id = config.id, api = %config.api.listen, cluster = %config.cluster.listen, "master runs");
+
+    let result = tokio::select! {
+        biased;
+        () = token.cancelled() => Ok(()),
+        superseded = store.superseded() => Err(ServerError::Superseded(superseded)),
+        reason = store.stopped() => Err(match store.is_superseded() {
+            Some(superseded) => ServerError::Superseded(superseded),
+            None => ServerError::Stopped(reason.unwrap_or_else(|| "no reason given".into())),
+        }),
+        ended = &mut serving => match ended {
+            Ok(Err(error)) => Err(ServerError::Serve(error)),
+            _ => Err(ServerError::Stopped("the API listener ended".into())),
+        },
+        ended = &mut cluster_port => match ended {
+            Ok(Err(error)) => Err(ServerError::ClusterPort(error)),
+            _ => Err(ServerError::Stopped("the cluster port ended".into())),
+        },
+    };
+
+    if let Err(ServerError::Superseded(superseded)) = &result {
+        // Nothing here counts any more: clients and agents look elsewhere.
+        warn!(epoch = %superseded.epoch, by = %superseded.by, "this master begins anew, in a later epoch");
+        duty_token.cancel();
+        api_token.cancel();
+        store.halt().await;
+        return result;
+    }
+
+    // Leadership goes first, and load balancers look elsewhere, while this
+    // master still serves; then clients are drained; the replica and the
+    // cluster port go last.
+    api.begin_drain();
+    let delay = Duration::from_millis(if result.is_ok() { config.connections.drain_delay_ms } else { 0 });
+    tokio::join!(hand_over(&store), tokio::time::sleep(delay));
+    duty_token.cancel();
+    api_token.cancel();
+    if !serving.is_finished() {
+        let _ = serving.await;
+    }
+    let _ = duties.await;
+    store.shutdown().await;
+    cluster_token.cancel();
+    cluster_port.abort();
+    info!("master stopped");
+    result?;
+    if restart.is_cancelled() { Err(ServerError::Restart) } else { Ok(()) }
+}
+
+/// The runtime in which this is called watches the socket.
+fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
+    let listening = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.and_then(|socket| {
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    });
+    listening.map_err(|source| ServerError::Listen { address, source })
+}
+
+fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerError> {
+    let problem = |option, problem: String| ServerError::Config(ConfigError::Option { option, problem });
+    let range = &config.services.node_port_range;
+    let ports = range
+        .split_once('-')
+        .and_then(|(from, to)| Some(from.trim().parse().ok()?..=to.trim().parse().ok()?))
+        .filter(|ports: &std::ops::RangeInclusive<u16>| !ports.is_empty() && *ports.start() > 0)
+        .ok_or_else(|| problem("services.nodePortRange", format!("{range:?} is not a range such as 30000-32767")))?;
+    let (service_cidr, second_service_cidr) = config.services.blocks()?;
+    Ok(PipelineOptions {
+        write_timeout: Duration::from_millis(config.timings.request_timeout_ms),
+        read_timeout: Duration::from_millis(config.timings.request_timeout_ms),
+        service_cidr,
+        second_service_cidr,
+        node_ports: ports,
+        admission: config.admission.options(access::signing_key(config).is_some())?,
+        ..PipelineOptions::default()
+    })
+}
+
+fn api_options(config: &ServerConfig) -> ServerOptions {
+    ServerOptions {
+        drain_timeout: Duration::from_millis(config.connections.drain_timeout_ms),
+        goaway_chance: config.connections.goaway_chance,
+        connection_age: Some(config.connections.max_age_minutes).filter(|most| *most > 0).map(Duration::from_mins),
+        max_in_flight: config.connections.max_requests_in_flight,
+        flags: overrides::in_force(config),
+        ..ServerOptions::default()
+    }
+}
+
+fn audit(config: &ServerConfig, registry: &SharedRegistry) -> Result<Option<Audit>, ServerError> {
+    let Some(audit) = &config.audit else { return Ok(None) };
+    let policy = Policy::parse(&files::read_text(&audit.policy_file)?)?;
+    let options = FileOptions {
+        path: audit.log_file.clone(),
+        max_bytes: audit.max_size_mib.max(1) << 20,
+        max_backups: audit.max_backups,
+        max_age: Duration::from_hours(24 * u64::from(audit.max_age_days)),
+    };
+    let sink =
+        FileSink::open(options).map_err(|source| ServerError::AuditLog { path: audit.log_file.clone(), source })?;
+    let name = "apiserver_audit_error";
+    registry.lock().register(name, "Audit entries that could not be written", sink.failures().clone());
+    Ok(Some(Audit::new(policy, Arc::new(sink))))
+}
+
+async fn hand_over(store: &RaftStore) {
+    let status = store.status();
+    if status.leader != Some(store.id()) {
+        return;
+    }
+    if status.members.iter().filter(|m| m.voter).count() < 2 {
+        return;
+    }
+    if let Err(error) = store.hand_over(None, HAND_OVER_TIMEOUT).await {
+        warn!(%error, "leadership was not handed over");
+    }
+}

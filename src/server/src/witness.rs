@@ -1,0 +1,92 @@
+//! A witness: it votes and keeps the log, so that two data zones survive the
+//! loss of either. It keeps no objects, so it serves neither clients nor
+//! agents, and does no duties.
+
+use std::time::Duration;
+
+use barque_agent::options::Tls;
+use barque_agent::renewal;
+use barque_agent::session::masters::Masters;
+use barque_config::ServerConfig;
+use barque_pki::certificates::{self, Certificates};
+use barque_process::errors;
+use barque_raft::RaftStore;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::error::ServerError;
+use crate::{cluster_port, replica, sessions};
+
+/// Between two questions to masters whether the certificate is due.
+const ASK_PERIOD: Duration = Duration::from_mins(1);
+/// The same when none has answered.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// Runs until it is told to stop, or the replica cannot go on.
+///
+/// # Errors
+/// See [`ServerError`].
+pub async fn run(
+    config: &ServerConfig,
+    store: RaftStore,
+    cluster: TcpListener,
+    certificates: Certificates,
+    token: CancellationToken,
+) -> Result<(), ServerError> {
+    let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
+    let ending = CancellationToken::new();
+    let until = ending.clone();
+    let incoming = barque_raft::incoming(cluster, certificates.peers());
+    let mut port = tokio::spawn(router.serve_with_incoming_shutdown(incoming, async move {
+        until.cancelled().await;
+    }));
+    replica::form(&store, config).await?;
+    tokio::spawn(keep_certificate(config.clone(), certificates, store.clone(), ending.clone()));
+    info!(name = config.name, id = config.id, cluster = %config.cluster.listen, "witness runs");
+    let result = tokio::select! {
+        () = token.cancelled() => Ok(()),
+        reason = store.stopped() => Err(match store.is_superseded() {
+            Some(superseded) => ServerError::Superseded(superseded),
+            None => ServerError::Stopped(reason.unwrap_or_else(|| "no reason given".into())),
+        }),
+        ended = &mut port => match ended {
+            Ok(Err(error)) => Err(ServerError::ClusterPort(error)),
+            _ => Err(ServerError::Stopped("the cluster port ended".into())),
+        },
+    };
+    store.shutdown().await;
+    ending.cancel();
+    port.abort();
+    info!("witness stopped");
+    result
+}
+
+/// The authority's key does not lie here: masters are asked for a new
+/// certificate, and told whom to trust, as agents do.
+async fn keep_certificate(
+    config: ServerConfig,
+    certificates: Certificates,
+    store: RaftStore,
+    shutdown: CancellationToken,
+) {
+    let own = config.tls.clone();
+    let tls = Tls { ca: own.ca, cert: own.certificate, key: own.key, ..Tls::default() };
+    let masters = Masters::new(tls.clone(), Vec::new(), 1);
+    loop {
+        masters.learn(None, &sessions::serving(&store));
+        let looked = renewal::look(&masters, &tls).await;
+        if let Err(error) = &looked {
+            warn!(error = errors::chain(error), "the certificate was not looked after");
+        }
+        match certificates::take_changes(&certificates, &config) {
+            Ok(false) => {}
+            Ok(true) => info!("certificates were replaced, new connections use them"),
+            Err(error) => warn!(error = errors::chain(&error), "changed certificate files cannot be used"),
+        }
+        tokio::select! {
+            () = tokio::time::sleep(if looked.is_ok() { ASK_PERIOD } else { ASK_AGAIN }) => {}
+            () = shutdown.cancelled() => return,
+        }
+    }
+}
