@@ -10,8 +10,12 @@ use barque_tests::{process, skip_unless};
 /// same: whoever looks for others lets `make jepsen` draw them.
 #[test]
 fn a_short_run_finds_nothing() {
-    skip_unless!(nix::unistd::geteuid().is_root(), "root, for network namespaces and disks,");
-    skip_unless!(process::on_path("ip") && process::on_path("nft"), "iproute2 or nftables");
+    skip_unless!(nix::unistd::geteuid().is_root(), "root, for network namespaces and disks");
+    skip_unless!(process::on_path("ip") && process::on_path("nft"), "iproute2 and nftables");
+    // The run leaves out what the machine cannot do.
+    barque_prerequisites::check(std::path::Path::new("/dev/fuse").exists(), "/dev/fuse, for disk faults");
+    barque_prerequisites::check(process::on_path("faketime"), "faketime, for clock faults");
+    barque_prerequisites::check(process::installed("haproxy").is_some(), "haproxy, for load-balanced clients");
     let store = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_barque-jepsen"))
         .env("BARQUE_BIN", process::barque())

@@ -16,7 +16,12 @@ const CALL_DEADLINE: Duration = Duration::from_mins(10);
 /// Whether there is a `kubectl`.
 #[must_use]
 pub fn available() -> bool {
-    process::on_path("kubectl")
+    process::on_path("kubectl") || default_program().is_file()
+}
+
+/// The `kubectl` on the path, or else the one that `make clients` fetches.
+fn default_program() -> PathBuf {
+    if process::on_path("kubectl") { PathBuf::from("kubectl") } else { fetched().join("kubectl") }
 }
 
 /// Where `make clients` puts what it fetches.
@@ -83,7 +88,7 @@ impl Kubectl {
             ("HOME".to_owned(), text(&home)),
             ("KUBECACHEDIR".to_owned(), text(&home.join("cache"))),
         ];
-        Self { program: PathBuf::from("kubectl"), environment, context: None, namespace: None, directory: None }
+        Self { program: default_program(), environment, context: None, namespace: None, directory: None }
     }
 
     /// Another binary than the one on the path.

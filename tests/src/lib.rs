@@ -25,6 +25,7 @@ pub mod suite;
 pub mod wait;
 pub mod watch;
 
+pub use barque_prerequisites::missing;
 pub use client::{Client, ClientError, Response};
 pub use cluster::{Cluster, Member, Options};
 pub use suite::Suite;
@@ -60,13 +61,13 @@ pub fn data(name: &str) -> std::path::PathBuf {
     workspace_root().join("tests/data").join(name)
 }
 
-/// Ends a test early, and says so, when something it needs is not on this
-/// machine.
+/// Ends a test early when something it needs is not on this machine, and reports
+/// that with [`missing`], which fails in CI.
 #[macro_export]
 macro_rules! skip_unless {
     ($condition:expr, $what:expr) => {
         if !$condition {
-            println!("SKIPPED: {} is not available on this machine", $what);
+            $crate::missing($what);
             return;
         }
     };

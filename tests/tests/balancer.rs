@@ -393,6 +393,7 @@ async fn kill_and_bring_back(cluster: &Cluster, member: &Member, ledger: &Ledger
 async fn masters_come_and_go(program: &Path, sample: &str, finds_hung_masters: bool) {
     let config = format!("connections: {{drainDelayMs: {DRAIN_DELAY_MS}, goawayChance: 0.02}}");
     let runs_pods = kubectl::available() && docker::available().await;
+    barque_prerequisites::check(runs_pods, "kubectl and Docker, for exec through the load balancer");
     let options = Options { agents: u16::from(runs_pods), ..Options::default() };
     let cluster = Cluster::start(options.config(&config)).await;
     let balancer = Balancer::start(program, sample, &cluster).await;

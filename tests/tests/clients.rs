@@ -3,7 +3,7 @@
 //! one on controller-runtime, Terraform's provider.
 //!
 //! `make clients` fetches them; where they are missing, their tests
-//! say that they were skipped.
+//! are listed as not run, or fail in CI.
 
 use std::path::Path;
 use std::time::Duration;

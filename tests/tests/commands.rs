@@ -15,10 +15,11 @@ use serde_json::Value;
 /// The clients on this machine: the stock one, and what `make clients` fetches.
 fn programs() -> Vec<PathBuf> {
     let mut programs = Vec::new();
-    if kubectl::available() {
+    if barque_tests::process::on_path("kubectl") {
         programs.push(PathBuf::from("kubectl"));
     }
     let fetched = ["kubectl", "kubectl-next"].map(|name| kubectl::fetched().join(name));
+    barque_prerequisites::check(fetched.iter().all(|path| path.exists()), "the kubectl versions of `make clients`");
     programs.extend(fetched.into_iter().filter(|path| path.exists()));
     programs
 }

@@ -204,7 +204,7 @@ async fn the_console_shows_the_cluster_live() {
     .await;
     browser.click(&format!("a[href='#/pods/{namespace}/talker']")).await;
     browser.await_text("main", &["Running", "Scheduled", "Delete"]).await;
-    let runs_pods = barque_tests::docker::available().await;
+    let runs_pods = barque_prerequisites::check(barque_tests::docker::available().await, "Docker, for Pod logs");
     if runs_pods {
         browser.await_text("#log", &["ahoy number 2"]).await;
     }

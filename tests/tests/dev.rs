@@ -207,7 +207,7 @@ async fn duties_can_be_switched_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_removes_the_containers() {
     skip_unless!(kubectl::available(), "kubectl");
-    skip_unless!(docker::available().await, "Docker (or busybox)");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let mut cluster = Cluster::start(Options::docker()).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);

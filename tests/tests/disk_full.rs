@@ -80,7 +80,7 @@ async fn writable(client: &Client, path: &str) {
 async fn a_full_disk_refuses_writes_and_recovers() {
     let directory = tempfile::Builder::new().prefix("barque-test-").tempdir().unwrap();
     let mount = Tmpfs::mount(&directory.path().join("disk"), 1_024);
-    skip_unless!(mount.is_some(), "mounting a tmpfs (root)");
+    skip_unless!(mount.is_some(), "root, to mount a tmpfs");
     let disk = mount.unwrap();
     let options = talkative(&disk.at);
     let cluster = Cluster::start(options).await;
@@ -144,7 +144,7 @@ async fn one_full_disk_does_not_stop_the_others() {
     if mount.is_none() {
         std::fs::remove_dir(&leader.data_dir).unwrap();
     }
-    skip_unless!(mount.is_some(), "mounting a tmpfs (root)");
+    skip_unless!(mount.is_some(), "root, to mount a tmpfs");
     let disk = mount.unwrap();
     let copied = Command::new("cp").arg("-a").arg(aside.join(".")).arg(&leader.data_dir).status().unwrap();
     assert!(copied.success());

@@ -149,7 +149,7 @@ async fn verify(clients: &[Client], path: &str, load: Load, watchers: (Vec<JoinH
 /// reordering in watches, containers restarted by the control plane.
 #[tokio::test(flavor = "multi_thread")]
 async fn random_kills_lose_nothing() {
-    let with_docker = docker::available().await;
+    let with_docker = barque_prerequisites::check(docker::available().await, "Docker, to check real containers");
     let options = if with_docker { Options::docker() } else { Options::simulated(3) };
     let cluster = Cluster::start(options).await;
     cluster.await_nodes(1).await;
@@ -370,7 +370,7 @@ async fn contents(client: &Client) -> (BTreeMap<String, u64>, u64) {
 /// return.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_total_outage_passes_unnoticed() {
-    let with_docker = docker::available().await;
+    let with_docker = barque_prerequisites::check(docker::available().await, "Docker, to check real containers");
     let options = if with_docker { Options::docker() } else { Options::simulated(3) };
     let mut cluster = Cluster::start(options).await;
     cluster.await_nodes(1).await;
@@ -514,7 +514,7 @@ async fn a_lagging_master_catches_up_by_snapshot() {
 /// restarted or doubled containers, Pods that are forgotten.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_agent_adopts_its_containers() {
-    skip_unless!(docker::available().await, "Docker (or busybox)");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options::docker()).await;
     cluster.await_nodes(1).await;
     let client = cluster.client();

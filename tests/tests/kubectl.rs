@@ -579,7 +579,7 @@ async fn delete_namespace(k: &Kubectl) {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_docker() {
     skip_unless!(kubectl::available(), "kubectl");
-    skip_unless!(docker::available().await, "Docker (or busybox)");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options::docker()).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);

@@ -226,7 +226,7 @@ async fn a_planned_hand_over_fails_no_request() {
 /// out masters that the drill leaves paused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_slows_containers_down() {
-    skip_unless!(docker::available().await, "docker");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options::default()).await;
     let label = format!("barque-drill-{:08x}", rand::random::<u32>());
     let mut ids = Vec::new();
@@ -559,7 +559,7 @@ async fn masters_join_by_token_and_leave_for_good() {
 /// machines that nobody let in, and tokens that are good for more than they say.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_join_by_token_or_by_approval() {
-    skip_unless!(docker::available().await, "docker");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options::default()).await;
     let kubeconfig = cluster.kubeconfig();
     let server = cluster.access().server.clone();

@@ -280,7 +280,7 @@ async fn leader_dies(cluster: &Cluster, k: &Kubectl) {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_docker() {
     skip_unless!(kubectl::available(), "kubectl");
-    skip_unless!(docker::available().await, "Docker (or busybox)");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options::docker()).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);
@@ -323,7 +323,7 @@ async fn on_docker() {
     if process::on_path("nft") && docker::rules_may_change().await {
         suite.case("Pods reach Services", services(&k)).await;
     } else {
-        println!("SKIPPED: this process may not change the host's rules for Services");
+        barque_prerequisites::missing("root and nftables, for Services");
     }
     suite.finish();
 }
@@ -337,7 +337,7 @@ async fn on_docker_through_the_death_of_a_leader() {
     const REPLICAS: usize = 3;
     const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
     skip_unless!(kubectl::available(), "kubectl");
-    skip_unless!(docker::available().await, "Docker (or busybox)");
+    skip_unless!(docker::available().await, "Docker and busybox-static");
     let cluster = Cluster::start(Options { agents: AGENTS, ..Options::default() }).await;
     cluster.await_nodes(AGENTS.into()).await;
     let namespace = cluster.namespace("rolling").await;

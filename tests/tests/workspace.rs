@@ -43,7 +43,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     // Black boxes: they must not link what they test.
-    ("tests", &[]),
+    ("prerequisites", &[]),
+    ("tests", &["prerequisites"]),
     ("bench", &["tests"]),
     ("fuzz", &["api", "apiserver", "cel", "proto", "raft", "sessions", "store"]),
     // Names of places and bugs only: its binary under test is another one.

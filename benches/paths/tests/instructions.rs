@@ -26,6 +26,7 @@ const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x7fffffff:\
 type Counts = BTreeMap<String, u64>;
 
 #[test]
+#[ignore = "needs the optimized profile: make instructions"]
 fn hot_paths_cost_what_is_recorded() {
     let header = header();
     if std::env::var_os("BARQUE_UPDATE_INSTRUCTIONS").is_some() {
@@ -35,16 +36,17 @@ fn hot_paths_cost_what_is_recorded() {
         return;
     }
     if Command::new("valgrind").arg("--version").output().is_err() {
-        eprintln!("skipped: needs valgrind");
+        barque_prerequisites::missing("valgrind");
         return;
     }
     let text = std::fs::read_to_string(RECORD).expect("the record is there");
     let recorded_for = text.lines().next().expect("the record has a header");
+    let (table, fine) = compare(&counts(&text), &count());
     if recorded_for != header {
-        eprintln!("skipped: the record holds for `{recorded_for}`, this is `{header}`");
+        print!("{table}");
+        barque_prerequisites::missing(&format!("a record for `{header}`, not `{recorded_for}` (ARGS=--accept)"));
         return;
     }
-    let (table, fine) = compare(&counts(&text), &count());
     assert!(fine, "\n{table}If that is as it should be: make instructions ARGS=--accept");
     print!("{table}");
 }

@@ -53,7 +53,7 @@ struct Node {
 /// What is needed for a test, or none where Docker is missing.
 async fn bench() -> Option<Bench> {
     if !docker_available(DEFAULT_DOCKER_SOCKET).await || !std::path::Path::new(BUSYBOX).exists() {
-        eprintln!("skipped: needs a Docker engine and {BUSYBOX} (Debian's busybox-static)");
+        barque_prerequisites::missing("Docker and busybox-static");
         return None;
     }
     let docker = engine::connect(DEFAULT_DOCKER_SOCKET).await.expect("connects");
@@ -440,6 +440,9 @@ async fn an_image_can_be_a_volume() {
 
 #[tokio::test]
 async fn parts_of_volumes_in_memory_belong_to_the_group() {
+    if !nix::unistd::geteuid().is_root() {
+        return barque_prerequisites::missing("root, to mount a tmpfs and change its group");
+    }
     let Some(mut bench) = bench().await else { return };
     let look = "/bin/busybox touch new && /bin/busybox stat -c '%n %a %g' . new && /bin/busybox stat -f -c %T .";
     let mut main = shell("a", &format!("cd /part && {look}; {WAIT}"));
@@ -520,6 +523,9 @@ async fn probes_decide_readiness_and_life() {
 /// Keeps out connections that miss servers which listen on localhost only.
 #[tokio::test]
 async fn ports_are_forwarded_from_within_the_pod() {
+    if !nix::unistd::geteuid().is_root() {
+        return barque_prerequisites::missing("root, to enter a Pod's network namespace");
+    }
     let Some(mut bench) = bench().await else { return };
     let mut web = shell("web", "/bin/busybox httpd -f -p 127.0.0.1:8080 -h /");
     let look = [BUSYBOX, "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8080/bin/busybox"];

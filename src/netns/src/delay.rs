@@ -225,7 +225,7 @@ mod tests {
         let members = ["a", "b", "c"].map(str::to_owned);
         let network = match Network::build(&members) {
             Ok(network) => network,
-            Err(error) => return println!("skipped: {error}"),
+            Err(error) => return barque_prerequisites::missing(&format!("root and iproute2 ({error})")),
         };
         assert!(is_quick(&network, "a", "b") && is_quick(&network, "b", "a"));
         let delay = network.delay("a", TIME, TIME / 5).expect("a delay");

@@ -251,7 +251,7 @@ mod tests {
         let members = ["a", "b", "c"].map(str::to_owned);
         let network = match Network::build(&members) {
             Ok(network) => network,
-            Err(error) => return println!("skipped: {error}"),
+            Err(error) => return barque_prerequisites::missing(&format!("root and iproute2 ({error})")),
         };
         let reaches = |from: &str, to: &str| {
             let (space, address) = (network.space(from), network.address(to).to_string());

@@ -20,7 +20,7 @@ type Sockets = Vec<(IpAddr, io::Result<TcpSocket>)>;
 /// Agents that cannot enter it, without root for instance, take the Pod's
 /// address instead; Pods on the node's network have none.
 pub async fn connect(namespace: PathBuf, address: Option<IpAddr>, port: u16) -> Result<TcpStream, String> {
-    let made = match sockets_within(namespace).await {
+    let made = match sockets_within(namespace, LOCALHOST.into()).await {
         Ok(made) => made,
         Err(error) => {
             tracing::debug!(%error, "a Pod's network cannot be entered, its ports are looked for at its address");
@@ -28,6 +28,16 @@ pub async fn connect(namespace: PathBuf, address: Option<IpAddr>, port: u16) -> 
         }
     };
     connect_one(made, port).await
+}
+
+/// Connects to one of the Pod's own addresses, so that servers that listen on
+/// localhost only stay out of reach.
+pub async fn connect_to(namespace: PathBuf, address: SocketAddr) -> Result<TcpStream, String> {
+    let made = sockets_within(namespace, vec![address.ip()]).await.unwrap_or_else(|error| {
+        tracing::debug!(%error, "cannot enter the Pod's network namespace; connecting from the host");
+        sockets(&[address.ip()])
+    });
+    connect_one(made, address.port()).await
 }
 
 fn sockets(addresses: &[IpAddr]) -> Sockets {
@@ -38,11 +48,11 @@ fn sockets(addresses: &[IpAddr]) -> Sockets {
 /// A socket belongs to the namespace in which it was made, whoever connects it.
 /// The thread that enters stays there as well, so it is one of its own and ends
 /// at once.
-async fn sockets_within(namespace: PathBuf) -> io::Result<Sockets> {
+async fn sockets_within(namespace: PathBuf, addresses: Vec<IpAddr>) -> io::Result<Sockets> {
     let (sender, made) = oneshot::channel();
     std::thread::Builder::new().name("netns".to_owned()).spawn(move || {
         // Whoever asked may be gone.
-        let _ = sender.send(enter(namespace).map(|()| sockets(&LOCALHOST)));
+        let _ = sender.send(enter(namespace).map(|()| sockets(&addresses)));
     })?;
     made.await.map_err(io::Error::other)?
 }
@@ -84,7 +94,7 @@ mod tests {
         taken.bind(SocketAddr::new(v4, 0)).expect("a port");
         let port = taken.local_addr().expect("bound").port();
         let Ok(listener) = TcpListener::bind((v6, port)).await else {
-            eprintln!("skipped: needs IPv6");
+            barque_prerequisites::missing("IPv6 on the loopback interface");
             return;
         };
         let stream = connect_one(sockets(&LOCALHOST), port).await.expect("somebody listens");

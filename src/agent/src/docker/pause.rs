@@ -113,7 +113,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt as _;
         use std::os::unix::process::ExitStatusExt as _;
         if !cfg!(target_arch = "x86_64") {
-            eprintln!("skipped: the test runs the x86_64 program");
+            barque_prerequisites::missing("an x86_64 machine");
             return;
         }
         let dir = tempfile::tempdir().expect("a directory");

@@ -228,7 +228,7 @@ mod tests {
         let elsewhere = leading(to, &["172.17.0.2:1"]);
         let forgotten = forget(&Datagrams::new(), &elsewhere);
         if !matches!(forgotten, Ok(1)) {
-            eprintln!("skipped: this host does not remember conversations, or does not tell ({forgotten:?})");
+            barque_prerequisites::missing(&format!("root and active connection tracking (got {forgotten:?})"));
             return;
         }
         assert_eq!(forget(&Datagrams::new(), &elsewhere).expect("told"), 0);

@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn filled_in_objects_go_through() {
         let Some(root) = std::env::var_os("BARQUE_UPSTREAM") else {
-            eprintln!("skipped: BARQUE_UPSTREAM does not name a folder with Kubernetes' own documents");
+            barque_prerequisites::missing("Kubernetes' files in BARQUE_UPSTREAM (see docs/conformance.md)");
             return;
         };
         let now = k8s_openapi::jiff::Timestamp::UNIX_EPOCH;

@@ -233,7 +233,7 @@ fn what_go_cannot_tell_from_nothing_is_left_out() {
 #[test]
 fn upstream_samples_pass() {
     let Some(folder) = std::env::var_os("BARQUE_UPSTREAM") else {
-        println!("skipped: BARQUE_UPSTREAM is not set");
+        barque_prerequisites::missing("Kubernetes' files in BARQUE_UPSTREAM (see docs/conformance.md)");
         return;
     };
     let folder = std::path::Path::new(&folder).join("roundtrip");

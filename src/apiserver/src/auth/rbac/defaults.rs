@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn the_defaults_are_upstreams() {
         let Ok(upstream) = std::env::var("BARQUE_UPSTREAM") else {
-            eprintln!("skipped: BARQUE_UPSTREAM is not set");
+            barque_prerequisites::missing("Kubernetes' files in BARQUE_UPSTREAM (see docs/conformance.md)");
             return;
         };
         // In upstream's files of a distribution, not of upstream itself.
