@@ -1,6 +1,5 @@
 # Two commands matter: `make dev` starts a cluster, `make test` tests everything.
-# One cargo profile serves both, so that RocksDB is compiled once; one target
-# directory serves all clones.
+# One target directory serves all clones. See docs/testing.md.
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
 export CARGO_TERM_COLOR ?= auto
@@ -8,12 +7,22 @@ export CARGO_TERM_COLOR ?= auto
 ifdef CI
 export CARGO_INCREMENTAL ?= 0
 endif
-BARQUE := $(CARGO_TARGET_DIR)/debug/barque
-BENCH  := $(CARGO_TARGET_DIR)/debug/barque-bench
+
+# The cargo profile: dev compiles quickly, optimized runs quickly.
+PROFILE := dev
+ifeq ($(filter dev optimized release,$(PROFILE)),)
+$(error PROFILE must be dev, optimized or release, not "$(PROFILE)")
+endif
+bench instructions: PROFILE := optimized
+bench-%: PROFILE := optimized
+install: override PROFILE := release
+OUT     = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
+BARQUE  = $(OUT)/barque
+BENCH   = $(OUT)/barque-bench
 SUDO   := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-# libclang: bindings of RocksDB. nftables: Services on Docker nodes. busybox-static: the image that tests run.
-PACKAGES := build-essential cmake libclang-dev nftables busybox-static
+# libclang: bindings of RocksDB. iproute2, iptables, nftables: networking on nodes. busybox-static: the image that tests run.
+PACKAGES := build-essential cmake libclang-dev iproute2 iptables nftables busybox-static
 
 .DEFAULT_GOAL := help
 export BARQUE_CLIENTS ?= $(HOME)/.cache/barque/clients
@@ -22,6 +31,7 @@ FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
 PREVIOUS := $(HOME)/.cache/barque/previous
+REV := 2d83ae1
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands
@@ -32,72 +42,70 @@ KUBERNETES_PREFIX := $(HOME)/.cache/barque/kubernetes-$(KUBERNETES_VERSION)
 export KUBERNETES ?= $(KUBERNETES_PREFIX)/bin
 # RocksDB in fewer, larger units than its crate would compile: minutes instead of a quarter of an hour.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
-export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)
-export ROCKSDB_STATIC ?= 1
+ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
+# ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
+export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
 DRILL := $(HOME)/.cache/barque/drill
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
 
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help deps build install clients dev test check fix bench bench-targets bench-kubernetes instructions conformance commands kubernetes differential interoperability drill drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install clients dev test lint check fix bench bench-targets bench-kubernetes instructions conformance commands kubernetes differential interoperability drill drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
-deps: ## Install what is missing (Debian packages, RocksDB)
-	@missing=; for p in $(PACKAGES); do dpkg -s $$p >/dev/null 2>&1 || missing="$$missing $$p"; done; \
-	if [ -n "$$missing" ]; then \
-	  command -v apt-get >/dev/null || { echo "please install:$$missing"; exit 1; }; \
-	  $(SUDO) apt-get update -q && $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $$missing; \
-	fi
-	@[ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a
-
-# Installs packages that only some targets need.
-need = for p in $(1); do dpkg -s $$p >/dev/null 2>&1 || \
-  $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $$p || exit 1; done
+# Installs the Debian packages that are missing.
+need = sh tests/tools/packages.sh $(1)
 
 # All members of the workspace choose the features of what they share, so that
 # nothing is compiled twice for the binary and for tests.
-build: deps ## Build the binary
-	cargo build --locked --workspace --bin barque
+WORKSPACE = --locked --workspace --profile $(PROFILE)
 
-install: deps ## Build the program as for a release, and install it (PREFIX=/usr/local)
-	cargo build --locked --release --workspace --bin barque
-	$(SUDO) install -D -m 755 $(CARGO_TARGET_DIR)/release/barque $(DESTDIR)$(PREFIX)/bin/barque
+# Compiles the profile's RocksDB if it is missing, and runs a command (1) meanwhile. They form a
+# pipeline, not a background job, so that Ctrl-C stops both. The command's
+# status is ignored: it only does early what the next step would do, and that step reports the failure.
+rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || \
+  $(or $(1),true) >&2 | sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
+
+# Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
+define compile
+@$(call rocksdb,cargo build $(WORKSPACE) --lib)
+cargo build $(WORKSPACE) $(1)
+endef
+
+packages:
+	@$(call need,$(PACKAGES))
+
+deps: packages ## Install what is missing (Debian packages, RocksDB)
+	@$(call rocksdb)
+
+build: packages ## Build the binary (PROFILE=optimized for a fast one; also for dev, jepsen, simulate, conformance)
+	$(call compile,--bin barque)
+
+install: packages ## Build the program as for a release, and install it (PREFIX=/usr/local)
+	$(call compile,--bin barque)
+	$(SUDO) install -D -m 755 $(BARQUE) $(DESTDIR)$(PREFIX)/bin/barque
 
 dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
 	exec $(BARQUE) dev $(ARGS)
 
-# What some tests use and are skipped without: a load balancer, a browser, a counter of instructions.
-OPTIONAL := haproxy chromium chromium-driver valgrind
+clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, promtool, Chromium, CNI plugins
+	@$(call need,curl python3)
+	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
-# Unpacks packages (2) into a directory (1) of the clients, if a command (3) works there. Installed, they would start services and take ports.
-unpack = [ -d $(BARQUE_CLIENTS)/$(1) ] || (rm -rf $(BARQUE_CLIENTS)/$(1).part && mkdir -p $(BARQUE_CLIENTS)/$(1).part && cd $(BARQUE_CLIENTS)/$(1).part && \
-  apt-get download -q $(2) && for p in *.deb; do dpkg-deb -x $$p . && rm $$p || exit 1; done && $(3) && mv ../$(1).part ../$(1))
+test: clients build ## Run every test, and list what could not run (ARGS="failover" selects by name)
+	@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
+	$(if $(ARGS),,cargo test $(WORKSPACE) --doc -q)
+	BARQUE_BIN=$(BARQUE) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(ARGS)
 
-clients: deps ## Fetch the clients that tests use: the newest kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, promtool, Chromium, Valgrind
-	@for p in $(OPTIONAL); do dpkg -s $$p >/dev/null 2>&1 || \
-	  $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $$p || echo "not installed: tests with $$p are skipped"; done
-	@python3 -m pip --version >/dev/null 2>&1 || $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends python3-pip
-	@python3 tests/tools/clients.py $(BARQUE_CLIENTS) || echo "not fetched: tests with these clients are skipped"
-	@[ -x $(BARQUE_CLIENTS)/tofu/bin/tofu ] || micromamba create -q -y -p $(BARQUE_CLIENTS)/tofu -c conda-forge opentofu=1.11.5 terraform-provider-kubernetes=3.1.0 || \
-	  echo "not fetched: the test with Terraform's provider is skipped"
-	@[ -x $(BARQUE_CLIENTS)/argocd/bin/argocd ] || micromamba create -q -y -p $(BARQUE_CLIENTS)/argocd -c conda-forge argocd-cli=3.4.3 || \
-	  echo "not fetched: the test with an operator on controller-runtime is skipped"
-	@$(call unpack,nginx,nginx libnginx-mod-stream,usr/sbin/nginx -v) || echo "not fetched: tests with nginx are skipped"
-	@# Since Debian 13 promtool has a package of its own.
-	@$(call unpack,promtool,$$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus),usr/bin/promtool --version) || \
-	  echo "not fetched: the check of alert rules is skipped"
-
-test: build clients ## Run every test
-	@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest
-	BARQUE_BIN=$(BARQUE) cargo nextest run --locked --workspace $(ARGS)
-	cargo test --locked --workspace --doc -q
-
-check: deps ## The gate: formatting, lints, dependencies, docs, tests; changes nothing
+lint: packages ## Check formatting, and lint Rust, Python and shell
 	cargo fmt --all --check
+	bash tests/tools/lint.sh $(HOME)/.cache/barque/linters
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+
+check: lint ## The gate: formatting, lints, dependencies, docs, tests; changes nothing
 	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
 	cargo deny --offline check licenses bans sources 2>/dev/null || cargo deny check licenses bans sources
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
@@ -131,14 +139,14 @@ interoperability: build kubernetes ## Let Kubernetes' own scheduler and controll
 	  --config tests/data/interoperability.yaml \
 	  --run 'python3 -B tests/tools/interoperability.py $$BARQUE_DEV_DIR/kubeconfig'
 
-jepsen: deps ## Put a cluster under faults and check its promises (ARGS="--seconds 600 --masters 5"), as root
+jepsen: packages ## Put a cluster under faults and check its promises (ARGS="--seconds 600 --masters 5"), as root
 	@$(call need,faketime)
 	@($(call need,haproxy)) || echo "not installed: no client goes through a load balancer"
-	cargo build --locked --workspace --bin barque-jepsen
+	$(call compile,--bin barque-jepsen)
 	@# A binary of its own, which can be told to fail. The ordinary one comes back with the next build.
-	cargo build --locked --workspace --bin barque --features barque/faults
+	cargo build $(WORKSPACE) --bin barque --features barque/faults
 	@mkdir -p $(CARGO_TARGET_DIR)/faults && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
-	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque $(CARGO_TARGET_DIR)/debug/barque-jepsen $(ARGS)
+	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque $(OUT)/barque-jepsen $(ARGS)
 
 drill: build ## Drill five masters in three zones on Docker, with real partitions (ARGS="--faults cut-zone --rounds 10"), as root
 	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
@@ -149,45 +157,50 @@ drill-dev: build ## The same in network namespaces, without Docker: a zone is cu
 
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
-previous: deps ## Build the version that upgrades are tried from (REV=tag or commit; by default the last tag, or without any the commit before)
-	@rev=$(or $(REV),$$(git describe --tags --abbrev=0 2>/dev/null || git rev-parse --short HEAD~1)) && rm -rf $(PREVIOUS)/source && mkdir -p $(PREVIOUS)/source && \
-	git archive $$rev | tar -x -m -C $(PREVIOUS)/source && \
+# The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused.
+previous: deps ## Build the version that upgrades are tried from (REV=tag or commit; by default the last release)
+	@git cat-file -e '$(REV)^{commit}' || { echo "$(REV) is not in this clone: fetch the full history, or set REV" >&2; exit 1; }
+	@rm -rf $(PREVIOUS)/source && mkdir -p $(PREVIOUS)/source && \
+	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
+	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
+	sed -n '/^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
-	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build --locked --manifest-path $(PREVIOUS)/source/Cargo.toml --workspace --bin barque && \
-	mv $(BARQUE) $(PREVIOUS)/barque && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $$rev"
+	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
+	mv $(BARQUE) $(PREVIOUS)/barque && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
 
-simulate: deps ## Run a cluster in one process under many seeds (SEEDS=1000, or 100..200; ARGS="--workloads")
-	cargo build --locked --workspace --bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults)
-	$(CARGO_TARGET_DIR)/debug/barque-simulate --seeds $(or $(SEEDS),100) $(ARGS)
+simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000, or 100..200; ARGS="--workloads")
+	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))
+	$(OUT)/barque-simulate --seeds $(or $(SEEDS),100) $(ARGS)
 
-scenarios: deps ## Play every scenario under all hardships, of which `make test` takes two (ARGS="--jobs 2" or "--accept")
-	cargo build --locked --workspace --bin barque-simulate
-	$(CARGO_TARGET_DIR)/debug/barque-simulate --scenarios tests/data/scenarios $(ARGS)
+scenarios: packages ## Play every scenario under all hardships, of which `make test` takes two (ARGS="--jobs 2" or "--accept")
+	$(call compile,--bin barque-simulate)
+	$(OUT)/barque-simulate --scenarios tests/data/scenarios $(ARGS)
 
 fuzz: deps ## Try decoders with made-up input (TARGETS="json yaml" TIME=60, seconds for each)
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument.sh cargo build --locked --workspace --bin fuzz --features barque-fuzz/driver
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument.sh cargo build $(WORKSPACE) --bin fuzz --features barque-fuzz/driver
 	@for target in $(or $(TARGETS),$(notdir $(wildcard tests/fuzz/corpus/*))); do \
 	  mkdir -p $(FUZZ)/$$target && echo "== $$target" && \
-	  BARQUE_FUZZ=$$target $(CARGO_TARGET_DIR)/debug/fuzz -max_total_time=$(or $(TIME),60) -timeout=10 -rss_limit_mb=2048 \
+	  BARQUE_FUZZ=$$target $(OUT)/fuzz -max_total_time=$(or $(TIME),60) -timeout=10 -rss_limit_mb=2048 \
 	    -max_len=16384 -verbosity=0 -print_final_stats=1 -artifact_prefix=$(FUZZ)/found-$$target- \
 	    $(FUZZ)/$$target tests/fuzz/corpus/$$target || exit 1; \
 	done
 
-bench: build ## Measure against etcd and probes, in one run (ARGS="--quick" or "--full")
+bench: packages ## Measure against etcd and probes, in one run (ARGS="--quick" or "--full")
 	@$(call need,etcd-server)
-	cargo build --locked --workspace --bin barque-bench
+	$(call compile,--bin barque --bin barque-bench)
 	BARQUE_BIN=$(BARQUE) $(BENCH) all $(ARGS)
 
-instructions: deps ## Count the instructions of the hot paths, and compare them with the record (ARGS="--accept" renews it)
+instructions: packages ## Count the instructions of the hot paths, and compare them with the record (ARGS="--accept" renews it)
 	@$(call need,valgrind)
-	$(if $(findstring --accept,$(ARGS)),BARQUE_UPDATE_INSTRUCTIONS=1) cargo test --locked --workspace --test instructions hot_paths -- --nocapture
+	@$(call rocksdb)
+	$(if $(findstring --accept,$(ARGS)),BARQUE_UPDATE_INSTRUCTIONS=1) cargo test $(WORKSPACE) --test instructions hot_paths -- --ignored --nocapture
 
 # Thousands of watchers and nodes need as many open files.
-bench-targets: build ## Measure the nine targets of speed and size, and say which are met (ARGS="--only 2,4", "--quick" or "--large")
+bench-targets: packages ## Measure the nine targets of speed and size, and say which are met (ARGS="--only 2,4", "--quick" or "--large")
 	@$(call need,etcd-server)
-	cargo build --locked --workspace --bin barque-bench --bin barque-paths
+	$(call compile,--bin barque --bin barque-bench --bin barque-paths)
 	ulimit -n $$(ulimit -Hn); BARQUE_BIN=$(BARQUE) $(BENCH) targets $(ARGS)
 
-bench-kubernetes: build kubernetes ## Measure against Kubernetes itself: kube-apiservers in front of etcd (ARGS="--rounds 5")
-	cargo build --locked --workspace --bin barque-bench
+bench-kubernetes: packages kubernetes ## Measure against Kubernetes itself: kube-apiservers in front of etcd (ARGS="--rounds 5")
+	$(call compile,--bin barque --bin barque-bench)
 	BARQUE_BIN=$(BARQUE) python3 -B benches/kubernetes.py $(COMPARISONS) $(ARGS)
