@@ -29,6 +29,8 @@ flags="-O$level -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-
 [ "$(uname -m)" != aarch64 ] || flags="$flags -march=armv8-a+crc+aes+crypto"
 # RocksDB selects hardware CRC32C at compile time. SSE 4.2 is part of x86-64-v2; PCLMUL is not, and some hypervisors hide it.
 [ "$(uname -m)" != x86_64 ] || flags="$flags -msse4.2"
+# At -Og GCC refuses the inlining that xxHash demands.
+[ "$level" != g ] || flags="$flags -DXXH_NO_INLINE_HINTS=1"
 
 grep -v util/build_version.cc "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' > "$work/all"
 split -n l/8 -d --additional-suffix .cc "$work/all" "$work/unit"
