@@ -193,43 +193,7 @@ impl Schedule {
 /// A duration as Go writes it (`1h30m`, `1.5s`), in nanoseconds.
 #[must_use]
 pub fn go_duration(text: &str) -> Option<i128> {
-    let (negative, mut rest) = match text.strip_prefix(['-', '+']) {
-        Some(rest) => (text.starts_with('-'), rest),
-        None => (false, text),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    const UNITS: &[(&str, i128)] = &[
-        ("ns", 1),
-        ("us", 1_000),
-        ("µs", 1_000),
-        ("μs", 1_000),
-        ("ms", 1_000_000),
-        ("s", NANOS_PER_SECOND),
-        ("m", 60 * NANOS_PER_SECOND),
-        ("h", 3_600 * NANOS_PER_SECOND),
-    ];
-    let mut total = 0_i128;
-    while !rest.is_empty() {
-        let length = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (whole, fraction) = rest[..length].split_once('.').unwrap_or((&rest[..length], ""));
-        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-            return None;
-        }
-        rest = &rest[length..];
-        let (unit, nanos) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit))?;
-        rest = &rest[unit.len()..];
-        let number = |digits: &str| if digits.is_empty() { Some(0) } else { digits.parse::<i64>().ok() };
-        total += i128::from(number(whole)?) * nanos;
-        let fraction = &fraction[..fraction.len().min(18)];
-        total += i128::from(number(fraction)?) * nanos / 10_i128.pow(fraction.len() as u32);
-    }
-    // What Go can hold.
-    (total <= i128::from(i64::MAX)).then_some(if negative { -total } else { total })
+    barque_cel::parse_go_duration(text).map(i128::from)
 }
 
 fn number(text: &str) -> Result<u32, String> {

@@ -32,6 +32,7 @@ pub mod sysctls;
 pub mod table;
 #[cfg(test)]
 mod testing;
+pub mod tolerations;
 pub mod typed;
 pub mod validation;
 pub mod world;

@@ -62,6 +62,7 @@ pub use library::authz::{Authorizer, Check, Decision};
 pub use library::format::has_format;
 pub use library::regex::compile as compile_regex;
 pub use library::time::parse_duration as parse_go_duration;
+pub use library::url::{UrlParts, percent_decode};
 pub use quantity::Quantity;
 pub use schema::{DeclField, DeclKind, DeclType, ListType};
 pub use types::{ObjectType, Type};

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::api::resource::v1::{
-    DeviceRequestAllocationResult, DeviceTaint, DeviceToleration, ResourceClaim, ResourceSlice,
+    DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice,
 };
+use barque_api::tolerations::tolerates_device;
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Planned, Reconcile,
     ReconcileContext,
@@ -45,18 +46,10 @@ fn evicts(taint: &DeviceTaint) -> bool {
     taint.effect == "NoExecute"
 }
 
-fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
-    let admits = |wanted: Option<&str>, is: &str| wanted.is_none_or(|wanted| wanted.is_empty() || wanted == is);
-    admits(toleration.effect.as_deref(), &taint.effect)
-        && admits(toleration.key.as_deref(), &taint.key)
-        && (toleration.operator.as_deref() == Some("Exists")
-            || toleration.value.as_deref().unwrap_or_default() == taint.value.as_deref().unwrap_or_default())
-}
-
 /// For how long the claim that has a device puts up with a taint; `None` if for
 /// ever.
 fn patience(device: &DeviceRequestAllocationResult, taint: &DeviceTaint) -> Option<Duration> {
-    let tolerations = device.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
+    let tolerations = device.tolerations.iter().flatten().filter(|toleration| tolerates_device(toleration, taint));
     let seconds: Vec<Option<i64>> = tolerations.map(|toleration| toleration.toleration_seconds).collect();
     if seconds.contains(&None) {
         return None;

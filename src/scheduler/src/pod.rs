@@ -9,6 +9,7 @@ use barque_api::k8s_openapi::api::core::v1::{
     TopologySpreadConstraint,
 };
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use barque_api::tolerations::{Operator, Rule};
 use barque_runtime::{Alike, ObjectName, Record};
 
 use crate::SCHEDULER_NAME;
@@ -118,25 +119,11 @@ pub struct Tolerated {
     effect: String,
 }
 
-/// How a toleration compares values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Operator {
-    Equal,
-    Exists,
-    Less,
-    Greater,
-}
-
 impl Tolerated {
     fn of(toleration: &Toleration) -> Self {
         Self {
             key: toleration.key.clone().unwrap_or_default(),
-            operator: match toleration.operator.as_deref() {
-                Some("Exists") => Operator::Exists,
-                Some("Lt") => Operator::Less,
-                Some("Gt") => Operator::Greater,
-                _ => Operator::Equal,
-            },
+            operator: Operator::parse(toleration.operator.as_deref()),
             value: toleration.value.clone().unwrap_or_default(),
             effect: toleration.effect.clone().unwrap_or_default(),
         }
@@ -145,19 +132,8 @@ impl Tolerated {
     /// Whether the taint is tolerated.
     #[must_use]
     pub fn tolerates(&self, taint: &TaintInfo) -> bool {
-        (self.effect.is_empty() || self.effect == taint.effect)
-            && (self.key.is_empty() || self.key == taint.key)
-            && (self.operator == Operator::Exists || (!self.key.is_empty() && self.compares(&taint.value)))
-    }
-
-    fn compares(&self, value: &str) -> bool {
-        let numbers = || Some((value.parse::<i64>().ok()?, self.value.parse::<i64>().ok()?));
-        match self.operator {
-            Operator::Exists => true,
-            Operator::Equal => self.value == value,
-            Operator::Less => numbers().is_some_and(|(taint, own)| taint < own),
-            Operator::Greater => numbers().is_some_and(|(taint, own)| taint > own),
-        }
+        let rule = Rule { key: &self.key, operator: self.operator, value: &self.value, effect: &self.effect };
+        rule.matches(&taint.key, &taint.value, &taint.effect)
     }
 }
 

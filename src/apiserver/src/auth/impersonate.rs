@@ -278,25 +278,7 @@ pub fn wanted(headers: &HeaderMap) -> Result<Option<User>, StatusError> {
 /// `%2f` and the like in a key; a key that is not encoded right stays as it
 /// is.
 pub(super) fn unescape(key: &str) -> String {
-    let mut out = Vec::with_capacity(key.len());
-    let mut rest = key.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        let code = (*first == b'%')
-            .then(|| tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok()))
-            .map(|hex| hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()));
-        match code {
-            None => {
-                out.push(*first);
-                rest = tail;
-            }
-            Some(Some(byte)) => {
-                out.push(byte);
-                rest = &tail[2..];
-            }
-            Some(None) => return key.to_owned(),
-        }
-    }
-    String::from_utf8(out).unwrap_or_else(|_| key.to_owned())
+    barque_cel::percent_decode(key).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_else(|| key.to_owned())
 }
 
 #[cfg(test)]

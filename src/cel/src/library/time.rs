@@ -258,7 +258,9 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
         total += whole * (*nanos as i128);
         if !fraction.is_empty() {
-            total += (format!("0.{fraction}").parse::<f64>().ok()? * nanos) as i128;
+            // Scale the unit, not the digits: 0.35 has no exact binary form, 35 has.
+            let digits = &fraction[..fraction.len().min(18)];
+            total += (digits.parse::<f64>().ok()? * (nanos / 10_u64.pow(digits.len() as u32) as f64)) as i128;
         }
         rest = tail;
     }

@@ -3,6 +3,7 @@
 use barque_api::k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration,
 };
+use barque_api::tolerations::tolerates;
 use serde_json::{Value, json};
 
 /// What a node is for a daemon.
@@ -47,26 +48,6 @@ pub fn fit(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> Fit {
         return Fit::Never;
     }
     if taints.iter().filter(repels).any(|taint| taint.effect == "NoSchedule") { Fit::Continue } else { Fit::Run }
-}
-
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let (key, effect) = (text(&toleration.key), text(&toleration.effect));
-    if !(effect.is_empty() || effect == taint.effect) || !(key.is_empty() || key == taint.key) {
-        return false;
-    }
-    match toleration.operator.as_deref() {
-        Some("Exists") => true,
-        Some("Lt" | "Gt") => compares(toleration, taint),
-        _ => text(&toleration.value) == text(&taint.value),
-    }
-}
-
-/// A toleration of taints whose value lies below or above a number.
-fn compares(toleration: &Toleration, taint: &Taint) -> bool {
-    let number = |value: &Option<String>| value.as_deref().and_then(|text| text.parse::<i64>().ok());
-    let (Some(bound), Some(value)) = (number(&toleration.value), number(&taint.value)) else { return false };
-    if toleration.operator.as_deref() == Some("Lt") { value < bound } else { value > bound }
 }
 
 /// Whether a node has the labels and the name that a Pod asks for.

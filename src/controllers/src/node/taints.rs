@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
+use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::tolerations::tolerates;
 use barque_runtime::{Write, WriteKind};
 use serde_json::{Value, json};
 
@@ -109,20 +110,6 @@ pub fn patience(pod: &Pod, taint: &Taint) -> Patience {
                 _ => Patience::None,
             },
         },
-    }
-}
-
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let effect = text(&toleration.effect);
-    let key = text(&toleration.key);
-    if !(effect.is_empty() || effect == taint.effect) || !(key.is_empty() || key == taint.key) {
-        return false;
-    }
-    match toleration.operator.as_deref() {
-        None | Some("" | "Equal") => text(&toleration.value) == text(&taint.value),
-        Some("Exists") => true,
-        Some(_) => false,
     }
 }
 

@@ -12,6 +12,7 @@ use barque_api::k8s_openapi::api::resource::v1::{
 };
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use barque_api::quantity::Quantity;
+use barque_api::tolerations::tolerates_device;
 
 use super::capacity::{self, Amounts, amount};
 use super::holdings::Holdings;
@@ -127,16 +128,7 @@ impl Devices {
 fn is_tolerated(device: &Device, tolerations: &[DeviceToleration]) -> bool {
     let keeps_away = |effect: &str| matches!(effect, "NoSchedule" | "NoExecute");
     let mut taints = device.spec.taints.iter().flatten().filter(|taint| keeps_away(&taint.effect));
-    taints.all(|taint| {
-        tolerations.iter().any(|toleration| {
-            let (key, effect) = (toleration.key.as_deref(), toleration.effect.as_deref());
-            let value =
-                || toleration.value.as_deref().unwrap_or_default() == taint.value.as_deref().unwrap_or_default();
-            key.is_none_or(|key| key.is_empty() || key == taint.key)
-                && effect.is_none_or(|effect| effect.is_empty() || effect == taint.effect)
-                && (toleration.operator.as_deref() == Some("Exists") || value())
-        })
-    })
+    taints.all(|taint| tolerations.iter().any(|toleration| tolerates_device(toleration, taint)))
 }
 
 /// An attribute by its full name; its own driver's need no domain.

@@ -140,11 +140,11 @@ impl Approval {
         if !protected {
             return Self::NotNeeded;
         }
-        let has_host = |(scheme, rest): (&str, &str)| !scheme.is_empty() && rest.starts_with(|c: char| c != '/');
+        let has_host = |url: barque_cel::UrlParts<'_>| !url.scheme.is_empty() && !url.host.is_empty();
         match crd.annotation(APPROVED_ANNOTATION) {
             None | Some("") => Self::Missing,
             Some(text) if text.starts_with("unapproved") => Self::Bypassed(text.to_owned()),
-            Some(text) if text.split_once("://").is_some_and(has_host) => Self::Approved(text.to_owned()),
+            Some(text) if barque_cel::UrlParts::parse(text).is_ok_and(has_host) => Self::Approved(text.to_owned()),
             Some(_) => Self::Invalid,
         }
     }

@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::Mode;
 use crate::names;
+use crate::validation::admission::webhook_url;
 use crate::validation::{Fields, Path, Report};
 
 /// Versions of ConversionReview that are spoken.
 const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
-const FORMAT: &str = "desired format: https://host[/path]";
 
 pub(super) fn conversion(report: &mut Report, conversion: &Value, mode: &Mode, path: &Path) {
     if conversion.is_null() {
@@ -41,7 +41,7 @@ fn client_config(report: &mut Report, client: &Value, mode: &Mode, path: &Path) 
         (Some(_), Some(_)) | (None, None) => {
             report.required(path, "exactly one of url or service is required");
         }
-        (Some(url), None) => check_url(report, url.as_str().unwrap_or_default(), &path.child("url")),
+        (Some(url), None) => webhook_url(report, url.as_str().unwrap_or_default(), &path.child("url")),
         (None, Some(service)) => check_service(report, service, &path.child("service")),
     }
     if mode.established && has_bad_bundle(client) {
@@ -66,32 +66,6 @@ fn is_pem(bundle: &str) -> bool {
     base64::engine::general_purpose::STANDARD
         .decode(bundle)
         .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("-----BEGIN CERTIFICATE-----"))
-}
-
-fn check_url(report: &mut Report, url: &str, path: &Path) {
-    let Some((scheme, rest)) = url.split_once("://") else {
-        report.invalid(path, "", &format!("'https' is the only allowed URL scheme; {FORMAT}"));
-        report.invalid(path, "", &format!("host must be specified; {FORMAT}"));
-        return;
-    };
-    if scheme != "https" {
-        report.invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {FORMAT}"));
-    }
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let (authority, tail) = rest.split_at(end);
-    let host = authority.rsplit_once('@').map_or(authority, |(user, host)| {
-        report.invalid(path, user, "user information is not permitted in the URL");
-        host
-    });
-    if host.is_empty() {
-        report.invalid(path, "", &format!("host must be specified; {FORMAT}"));
-    }
-    if let Some((_, fragment)) = tail.split_once('#') {
-        report.invalid(path, fragment, "fragments are not permitted in the URL");
-    }
-    if let Some((_, query)) = tail.split('#').next().unwrap_or_default().split_once('?') {
-        report.invalid(path, query, "query parameters are not permitted in the URL");
-    }
 }
 
 fn check_service(report: &mut Report, service: &Value, path: &Path) {

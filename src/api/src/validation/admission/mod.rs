@@ -18,7 +18,7 @@ pub(crate) use policy::{
     validate_mutating_binding, validate_mutating_policy, validate_policy_status, validate_validating_binding,
     validate_validating_policy,
 };
-pub(crate) use webhook::{validate_mutating_webhooks, validate_validating_webhooks};
+pub(crate) use webhook::{validate_mutating_webhooks, validate_validating_webhooks, webhook_url};
 
 const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use barque_cel::UrlParts;
 use serde_json::Value;
 
 use super::super::{Fields, Path, Report};
@@ -97,51 +98,14 @@ fn review_versions(report: &mut Report, hook: &Value, path: &Path) {
     }
 }
 
-/// The scheme of a URL, and what follows its colon.
-fn split_scheme(url: &str) -> (&str, &str) {
-    let is_scheme = |text: &str| {
-        text.starts_with(|c: char| c.is_ascii_alphabetic())
-            && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
-    };
-    url.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", url))
-}
-
-/// Why a host with its port, and the path behind it, are not those of a URL.
-fn unreadable(host: &str, path: &str) -> Option<String> {
-    let port = host.rfind([':', ']']).map(|at| &host[at..]).filter(|port| port.starts_with(':'));
-    if let Some(port) = port.filter(|port| !port[1..].bytes().all(|b| b.is_ascii_digit())) {
-        return Some(format!("invalid port {port:?} after host"));
-    }
-    if let Some(odd) = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next() {
-        return Some(format!("invalid character {odd:?} in host name"));
-    }
-    let mut escapes = path.match_indices('%').map(|(at, _)| path[at..].chars().take(3).collect::<String>());
-    let broken = escapes.find(|escape| escape.chars().filter(char::is_ascii_hexdigit).count() != 2)?;
-    Some(format!("invalid URL escape {broken:?}"))
-}
-
 /// The address of a webhook: `https://host[:port][/path]` and no more.
 pub(crate) fn webhook_url(report: &mut Report, url: &str, path: &Path) {
-    let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (scheme, rest) = split_scheme(rest);
-    let (authority, steps) = match rest.strip_prefix("//") {
-        Some(rest) => rest.split_once('/').unwrap_or((rest, "")),
-        None => ("", rest),
+    let UrlParts { scheme, user, host, query, fragment, .. } = match UrlParts::parse(url) {
+        Ok(parts) => parts,
+        Err(why) => return report.required(path, &format!("url must be a valid URL: {why}{URL_FORM}")),
     };
-    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-    let problem = if url.chars().any(char::is_control) {
-        Some("net/url: invalid control character in URL".to_owned())
-    } else if scheme.is_empty() && rest.split('/').next().is_some_and(|first| first.contains(':')) {
-        Some("first path segment in URL cannot contain colon".to_owned())
-    } else {
-        unreadable(host, steps)
-    };
-    if let Some(why) = problem {
-        return report.required(path, &format!("url must be a valid URL: parse {url:?}: {why}{URL_FORM}"));
-    }
-    if !scheme.eq_ignore_ascii_case("https") {
-        report.invalid(path, scheme, &format!("'https' is the only allowed URL scheme{URL_FORM}"));
+    if scheme != "https" {
+        report.invalid(path, scheme.as_str(), &format!("'https' is the only allowed URL scheme{URL_FORM}"));
     }
     if host.is_empty() {
         report.invalid(path, host, &format!("host must be specified{URL_FORM}"));

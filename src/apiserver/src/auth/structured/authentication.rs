@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use http::Uri;
+use barque_cel::UrlParts;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -221,18 +221,17 @@ impl IssuerConfig {
 }
 
 fn check_url(field: &str, url: &str, problems: &mut Problems) {
-    let Ok(uri) = url.split('#').next().unwrap_or_default().parse::<Uri>() else {
+    // Go would parse these, but no request could be sent to them.
+    let is_usable = |parts: &UrlParts<'_>| !url.contains(' ') && (parts.scheme != "https" || !parts.host.is_empty());
+    let Some(parts) = UrlParts::parse(url).ok().filter(is_usable) else {
         problems.invalid(field, url, "is not a URL");
         return;
     };
     for (wrong, detail) in [
-        (uri.scheme_str() != Some("https"), "URL scheme must be https"),
-        (
-            uri.authority().is_some_and(|authority| authority.as_str().contains('@')),
-            "URL must not contain a username or password",
-        ),
-        (uri.query().is_some_and(|query| !query.is_empty()), "URL must not contain a query"),
-        (url.split_once('#').is_some_and(|(_, fragment)| !fragment.is_empty()), "URL must not contain a fragment"),
+        (parts.scheme != "https", "URL scheme must be https"),
+        (parts.user.is_some(), "URL must not contain a username or password"),
+        (!parts.query.is_empty(), "URL must not contain a query"),
+        (!parts.fragment.is_empty(), "URL must not contain a fragment"),
     ] {
         if wrong {
             problems.invalid(field, url, detail);
