@@ -2,18 +2,16 @@
 //! about where it is and who asks.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_config::ConfigError;
-use barque_process::files::{self, FileError};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use kube::config::Cluster;
+use reqwest::Method;
 use serde_json::Value;
 
+use crate::context::ContextError;
 use crate::masters::{Masters, url_of};
 use crate::remote::RemoteArgs;
+use crate::transport::{Transport, TransportError};
 
 /// How long a master may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,26 +24,12 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases
 /// Why the cluster cannot be asked.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No kubeconfig was named.
-    #[error("no kubeconfig: name one with --kubeconfig or KUBECONFIG")]
-    None,
-    /// It cannot be read.
+    /// There is no usable kubeconfig.
     #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// A file that it names cannot be read.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// Something in it makes no sense.
-    #[error("{}: {problem}", path.display())]
-    Wrong {
-        /// The kubeconfig.
-        path: PathBuf,
-        /// What.
-        problem: String,
-    },
-    /// The client cannot be made.
+    Kubeconfig(#[from] ContextError),
+    /// The request failed.
     #[error("HTTP client")]
-    Http(#[from] reqwest::Error),
+    Http(#[from] TransportError),
     /// The answer is not what it should be.
     #[error("{url}: {problem}")]
     Answer {
@@ -65,7 +49,7 @@ pub struct ClusterClient {
     /// may be gone.
     remembered: Vec<String>,
     /// Speaks to any of them.
-    pub http: reqwest::Client,
+    http: Transport,
 }
 
 impl ClusterClient {
@@ -74,34 +58,20 @@ impl ClusterClient {
     /// # Errors
     /// When there is no kubeconfig, or it cannot be used.
     pub fn open(args: &RemoteArgs) -> Result<Self, ClientError> {
-        let path = args.kubeconfig_file().ok_or(ClientError::None)?;
-        let mut client = Self::of_kubeconfig(&path, args.context.as_deref())?;
-        if let Some(server) = &args.server {
-            client.servers = vec![server.trim_end_matches('/').to_owned()];
+        let context = args.load()?;
+        let selected = &context.selected;
+        let server =
+            server_of(&selected.cluster).ok_or_else(|| context.invalid("the current cluster has no https server"))?;
+        let http = context.transport(CONNECT_TIMEOUT)?;
+        if let Some(named) = &args.server {
             // Who names an address means that one.
-            client.remembered.clear();
+            return Ok(Self { servers: vec![named.trim_end_matches('/').to_owned()], remembered: Vec::new(), http });
         }
-        Ok(client)
-    }
-
-    /// Reads a kubeconfig; its current context counts unless another is named.
-    fn of_kubeconfig(path: &Path, context: Option<&str>) -> Result<Self, ClientError> {
-        let document = barque_config::document(path)?;
-        let wrong = |problem: String| ClientError::Wrong { path: path.to_owned(), problem };
-        let named = |list: &str, name: &str| {
-            let found = document[list].as_array().into_iter().flatten().find(|item| item["name"] == name);
-            found.cloned().ok_or_else(|| wrong(format!("there is no {name:?} in {list}")))
-        };
-        let current = context.or(document["current-context"].as_str()).unwrap_or_default();
-        let context = named("contexts", current)?["context"].take();
-        let cluster = named("clusters", context["cluster"].as_str().unwrap_or_default())?["cluster"].take();
-        let server = server_of(&cluster).ok_or_else(|| wrong("the current cluster has no https server".to_owned()))?;
-        let user = context["user"].as_str().unwrap_or_default();
         let mut servers = Vec::new();
-        for other in document["contexts"].as_array().into_iter().flatten().map(|item| &item["context"]) {
-            if other["user"] == user
-                && let Ok(cluster) = named("clusters", other["cluster"].as_str().unwrap_or_default())
-                && let Some(url) = server_of(&cluster["cluster"])
+        for other in context.merged.contexts.iter().filter_map(|entry| entry.context.as_ref()) {
+            if other.user.is_some()
+                && other.user == selected.context.user
+                && let Some(url) = barque_kubeconfig::cluster(&context.merged, &other.cluster).and_then(server_of)
                 && url != server
                 && !servers.contains(&url)
             {
@@ -109,17 +79,8 @@ impl ClusterClient {
             }
         }
         servers.push(server);
-        let user = if user.is_empty() { Value::Null } else { named("users", user)?["user"].take() };
-        let beside = path.parent().unwrap_or(Path::new("."));
-        let refused = |error: ClientError| match error {
-            ClientError::Answer { problem, .. } => wrong(problem),
-            other => other,
-        };
-        let authority = pem(beside, &cluster, "certificate-authority").map_err(refused)?;
-        let masters = authority.as_ref().and_then(|pem| Masters::of(&String::from_utf8_lossy(pem)));
-        let remembered = masters.map(|masters| masters.remembered()).unwrap_or_default();
-        let http = client(beside, authority.as_deref(), &user).map_err(refused)?;
-        Ok(Self { servers, remembered, http })
+        let masters = selected.ca.as_deref().and_then(Masters::of);
+        Ok(Self { servers, remembered: masters.as_ref().map(Masters::remembered).unwrap_or_default(), http })
     }
 
     /// URLs at which masters may answer: those that are named, or else the
@@ -161,9 +122,9 @@ impl ClusterClient {
     /// When there is no answer, or none that is good.
     pub async fn text(&self, server: &str, path: &str) -> Result<String, ClientError> {
         let url = format!("{server}{path}");
-        let answer = self.http.get(&url).send().await?;
+        let answer = self.http.send(Method::GET, &url, None, ANSWER_TIMEOUT).await?;
         let status = answer.status();
-        let text = answer.text().await?;
+        let text = answer.text().await.map_err(TransportError::from)?;
         if status.is_success() {
             return Ok(text);
         }
@@ -190,53 +151,24 @@ fn urls(status: &Value) -> Vec<String> {
     members.filter_map(url_of).map(str::to_owned).collect()
 }
 
-fn server_of(cluster: &Value) -> Option<String> {
-    let server = cluster["server"].as_str()?.trim_end_matches('/');
+fn server_of(cluster: &Cluster) -> Option<String> {
+    let server = cluster.server.as_deref()?.trim_end_matches('/');
     server.starts_with("https://").then(|| server.to_owned())
-}
-
-fn wrong(problem: String) -> ClientError {
-    ClientError::Answer { url: String::new(), problem }
-}
-
-/// What a kubeconfig holds under a name, or in the file that it names.
-fn pem(beside: &Path, value: &Value, name: &str) -> Result<Option<Vec<u8>>, ClientError> {
-    if let Some(data) = value[format!("{name}-data")].as_str() {
-        let bytes = STANDARD.decode(data).map_err(|error| wrong(format!("{name}-data: {error}")))?;
-        return Ok(Some(bytes));
-    }
-    match value[name].as_str() {
-        Some(file) => Ok(Some(files::read_text(&beside.join(file))?.into_bytes())),
-        None => Ok(None),
-    }
-}
-
-fn client(beside: &Path, authority: Option<&[u8]>, user: &Value) -> Result<reqwest::Client, ClientError> {
-    let pem = |name: &str| pem(beside, user, name);
-    let mut builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).timeout(ANSWER_TIMEOUT).no_proxy();
-    if let Some(authority) = authority {
-        builder = builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(authority)?);
-    }
-    if let (Some(certificate), Some(key)) = (pem("client-certificate")?, pem("client-key")?) {
-        let both = [certificate, b"\n".to_vec(), key].concat();
-        builder = builder.identity(reqwest::Identity::from_pem(&both)?);
-    }
-    let token = match (user["token"].as_str(), user["tokenFile"].as_str()) {
-        (Some(token), _) => Some(token.to_owned()),
-        (None, Some(file)) => Some(files::read_text(&beside.join(file))?.trim().to_owned()),
-        (None, None) => None,
-    };
-    if let Some(token) = token {
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|error| wrong(error.to_string()))?;
-        value.set_sensitive(true);
-        builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
-    }
-    Ok(builder.build()?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::{Path, PathBuf};
+
     use super::*;
+
+    fn open(path: &Path, context: Option<&str>) -> Result<ClusterClient, ClientError> {
+        ClusterClient::open(&RemoteArgs {
+            kubeconfig: Some(path.to_owned()),
+            context: context.map(str::to_owned),
+            server: None,
+        })
+    }
 
     fn write(text: &str) -> (tempfile::TempDir, PathBuf) {
         let directory = tempfile::tempdir().unwrap();
@@ -245,8 +177,8 @@ mod tests {
         (directory, path)
     }
 
-    #[test]
-    fn servers_of_all_contexts_of_the_user_are_found() {
+    #[tokio::test]
+    async fn servers_of_all_contexts_of_the_user_are_found() {
         barque_pki::tls::install_provider();
         let (_kept, path) = write(
             "current-context: all\ncontexts:\n- {name: all, context: {cluster: all, user: u}}\n- {name: m1, context: {cluster: m1, user: u}}\n\
@@ -254,7 +186,7 @@ mod tests {
              - {name: m1, cluster: {server: 'https://b:2'}}\n- {name: other, cluster: {server: 'https://c:3'}}\n\
              users:\n- {name: u, user: {token: t}}\n",
         );
-        let servers = |context| ClusterClient::of_kubeconfig(&path, context).unwrap().servers;
+        let servers = |context| open(&path, context).unwrap().servers;
         assert_eq!(servers(None), ["https://b:2", "https://a:1"]);
         assert_eq!(servers(Some("m1")), ["https://a:1", "https://b:2"]);
         let args = RemoteArgs { kubeconfig: Some(path.clone()), server: Some("https://d/".into()), context: None };
@@ -280,12 +212,12 @@ mod tests {
     #[test]
     fn what_is_missing_is_named() {
         let (_kept, path) = write("current-context: x\ncontexts: []\n");
-        let error = ClusterClient::of_kubeconfig(&path, None).err().unwrap().to_string();
-        assert!(error.contains("there is no \"x\" in contexts"), "{error}");
+        let error = open(&path, None).err().unwrap().to_string();
+        assert!(error.contains("it has no context \"x\""), "{error}");
         let (_kept, path) = write(
             "current-context: x\ncontexts: [{name: x, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: 'http://a'}}]\n",
         );
-        let error = ClusterClient::of_kubeconfig(&path, None).err().unwrap().to_string();
+        let error = open(&path, None).err().unwrap().to_string();
         assert!(error.contains("no https server"), "{error}");
     }
 }

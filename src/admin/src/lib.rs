@@ -4,10 +4,13 @@
 pub mod authority;
 pub mod bootstrap;
 pub mod clients;
+pub mod context;
 pub mod join;
 pub mod kubeconfig;
 pub mod masters;
+pub mod network;
 pub mod remote;
 pub mod status;
 pub mod survival;
 pub mod token;
+pub mod transport;

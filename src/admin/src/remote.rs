@@ -1,18 +1,16 @@
 //! The way of `barque cluster ...` to a running cluster: whatever a kubeconfig
 //! says, as any other client would go.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use barque_process::files::{self, FileError};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use reqwest::{Method, StatusCode};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::context::{self, Context, ContextError};
 use crate::masters::{Masters, url_of};
+use crate::transport::{Transport, TransportError};
 
 /// For a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,7 +28,7 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Which cluster, and as whom.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteArgs {
-    /// Kubeconfig file; without it the first of $KUBECONFIG that exists, or
+    /// Kubeconfig file; without it the files of $KUBECONFIG, merged, or
     /// ~/.kube/config.
     #[arg(long, global = true)]
     pub kubeconfig: Option<PathBuf>,
@@ -43,45 +41,27 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
-    /// The kubeconfig to use; `None` if none is named and none exists.
-    pub fn kubeconfig_file(&self) -> Option<PathBuf> {
-        if let Some(path) = &self.kubeconfig {
-            return Some(path.clone());
-        }
-        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
-        let candidates: Vec<PathBuf> = match listed {
-            Some(list) => std::env::split_paths(&list).collect(),
-            None => std::env::home_dir().map(|home| home.join(".kube").join("config")).into_iter().collect(),
-        };
-        candidates.into_iter().find(|path| path.is_file())
+    /// Reads the kubeconfig that these options name.
+    pub(crate) fn load(&self) -> Result<Context, ContextError> {
+        let paths = context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));
+        Context::load(paths, self.context.as_deref())
     }
 }
 
 /// Why a cluster cannot be asked, or what it answered.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteError {
-    /// There is no kubeconfig.
-    #[error("there is no kubeconfig: give --kubeconfig, or set KUBECONFIG")]
-    NoKubeconfig,
-    /// A file cannot be read.
+    /// There is no usable kubeconfig.
     #[error(transparent)]
-    File(#[from] FileError),
-    /// The kubeconfig is not one, or lacks something.
-    #[error("{} cannot be used as a kubeconfig: {problem}", path.display())]
-    Kubeconfig {
-        /// Which file.
-        path: PathBuf,
-        /// What is wrong with it.
-        problem: String,
-    },
-    /// Certificates cannot be used, or the request failed.
+    Kubeconfig(#[from] ContextError),
+    /// The request failed.
     #[error("cannot ask {server}")]
     Http {
         /// Whom.
         server: String,
         /// Why not.
         #[source]
-        source: reqwest::Error,
+        source: TransportError,
     },
     /// The server refused.
     #[error("{message}")]
@@ -101,68 +81,6 @@ pub enum RemoteError {
     },
 }
 
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "kebab-case")]
-struct Kubeconfig {
-    #[serde(default)]
-    current_context: String,
-    #[serde(default)]
-    clusters: Vec<NamedCluster>,
-    #[serde(default)]
-    contexts: Vec<NamedContext>,
-    #[serde(default)]
-    users: Vec<NamedUser>,
-}
-
-#[derive(Deserialize)]
-struct NamedCluster {
-    name: String,
-    cluster: ClusterEntry,
-}
-
-#[derive(Deserialize)]
-struct NamedContext {
-    name: String,
-    context: ContextEntry,
-}
-
-#[derive(Deserialize)]
-struct NamedUser {
-    name: String,
-    user: UserEntry,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct ClusterEntry {
-    server: String,
-    certificate_authority_data: Option<String>,
-    certificate_authority: Option<PathBuf>,
-    #[serde(default)]
-    insecure_skip_tls_verify: bool,
-}
-
-#[derive(Deserialize)]
-struct ContextEntry {
-    cluster: String,
-    user: String,
-    #[serde(default)]
-    namespace: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "kebab-case")]
-struct UserEntry {
-    client_certificate_data: Option<String>,
-    client_certificate: Option<PathBuf>,
-    client_key_data: Option<String>,
-    client_key: Option<PathBuf>,
-    token: Option<String>,
-    #[serde(rename = "tokenFile")]
-    token_file: Option<PathBuf>,
-    exec: Option<Value>,
-}
-
 /// What came of one request, without any second attempt.
 #[derive(Debug)]
 pub enum Attempt {
@@ -176,14 +94,13 @@ pub enum Attempt {
 
 /// A cluster that can be asked.
 pub struct Remote {
-    client: reqwest::Client,
+    client: Transport,
     server: String,
     /// Other masters of the same cluster, for when that one is gone.
     others: Vec<String>,
     /// Somebody named the address, and means that one.
     is_named: bool,
     masters: Option<Masters>,
-    token: Option<String>,
     namespace: String,
     certificates: Value,
 }
@@ -194,63 +111,20 @@ impl Remote {
     /// # Errors
     /// When there is none, or it names no cluster and user that can be used.
     pub fn open(args: &RemoteArgs) -> Result<Self, RemoteError> {
-        let path = args.kubeconfig_file().ok_or(RemoteError::NoKubeconfig)?;
-        let wrong = |problem: String| RemoteError::Kubeconfig { path: path.clone(), problem };
-        let text = files::read_text(&path)?;
-        let config: Kubeconfig = serde_yaml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
-        let name = args.context.as_ref().unwrap_or(&config.current_context);
-        let missing = |what: &str, name: &str| wrong(format!("it has no {what} {name:?}"));
-        let context = config.contexts.iter().find(|c| c.name == *name).ok_or_else(|| missing("context", name))?;
-        let context = &context.context;
-        let cluster = config.clusters.iter().find(|c| c.name == context.cluster);
-        let cluster = &cluster.ok_or_else(|| missing("cluster", &context.cluster))?.cluster;
-        let user = config.users.iter().find(|u| u.name == context.user);
-        let user = &user.ok_or_else(|| missing("user", &context.user))?.user;
-        if user.exec.is_some() {
-            return Err(wrong("credentials from a program (exec) are not supported here".to_owned()));
-        }
-
-        let beside = path.parent().unwrap_or(Path::new(".")).to_owned();
-        let material = |data: &Option<String>, file: &Option<PathBuf>| match (data, file) {
-            (Some(data), _) => {
-                let bytes = STANDARD.decode(data.trim()).map_err(|error| wrong(error.to_string()))?;
-                String::from_utf8(bytes).map(Some).map_err(|error| wrong(error.to_string()))
-            }
-            (None, Some(file)) => Ok(Some(files::read_text(&beside.join(file))?)),
-            (None, None) => Ok(None),
-        };
-        let server = args.server.as_ref().unwrap_or(&cluster.server).trim_end_matches('/').to_owned();
-        let http = |source| RemoteError::Http { server: server.clone(), source };
-        let (mut masters, mut trusted) = (None, None);
-        let mut builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy();
-        if cluster.insecure_skip_tls_verify {
-            builder = builder.tls_danger_accept_invalid_certs(true);
-        } else if let Some(authority) = material(&cluster.certificate_authority_data, &cluster.certificate_authority)? {
-            let roots = reqwest::Certificate::from_pem_bundle(authority.as_bytes()).map_err(http)?;
-            builder = builder.tls_certs_only(roots);
-            // Who names an address means that one.
-            masters = if args.server.is_none() { Masters::of(&authority) } else { None };
-            trusted = Some(authority);
-        }
-        let certificate = material(&user.client_certificate_data, &user.client_certificate)?;
-        if let Some(certificate) = &certificate {
-            let key = material(&user.client_key_data, &user.client_key)?;
-            let key = key.ok_or_else(|| wrong("its user has a certificate without a key".to_owned()))?;
-            let both = format!("{certificate}\n{key}");
-            builder = builder.identity(reqwest::Identity::from_pem(both.as_bytes()).map_err(http)?);
-        }
-        let token = match (&user.token, &user.token_file) {
-            (Some(token), _) => Some(token.clone()),
-            (None, Some(file)) => Some(files::read_text(&beside.join(file))?.trim().to_owned()),
-            (None, None) => None,
-        };
-        let client = builder.build().map_err(http)?;
-        let namespace = if context.namespace.is_empty() { "default" } else { &context.namespace };
+        let context = args.load()?;
+        let selected = &context.selected;
+        let server = args.server.as_ref().or(selected.cluster.server.as_ref());
+        let server =
+            server.ok_or_else(|| context.invalid("its cluster has no server"))?.trim_end_matches('/').to_owned();
+        // Who names an address means that one.
+        let masters = selected.ca.as_deref().filter(|_| args.server.is_none()).and_then(Masters::of);
+        let client = context.transport(CONNECT_TIMEOUT)?;
+        let namespace = selected.context.namespace.as_deref().filter(|name| !name.is_empty()).unwrap_or("default");
         let mut others = masters.as_ref().map(Masters::remembered).unwrap_or_default();
         others.retain(|other| *other != server);
-        let certificates = json!({"authority": trusted, "certificate": certificate});
+        let certificates = json!({"authority": selected.ca, "certificate": selected.certificate});
         let (is_named, namespace) = (args.server.is_some(), namespace.to_owned());
-        Ok(Self { client, server, others, is_named, masters, token, namespace, certificates })
+        Ok(Self { client, server, others, is_named, masters, namespace, certificates })
     }
 
     /// The same user's way to another master; `None` if somebody has named the one
@@ -263,7 +137,6 @@ impl Remote {
             others: Vec::new(),
             is_named: true,
             masters: None,
-            token: self.token.clone(),
             namespace: self.namespace.clone(),
             certificates: self.certificates.clone(),
         })
@@ -337,7 +210,7 @@ impl Remote {
 
     /// What went wrong while an answer arrived.
     pub fn broken(&self, source: reqwest::Error) -> RemoteError {
-        RemoteError::Http { server: self.server.clone(), source }
+        RemoteError::Http { server: self.server.clone(), source: source.into() }
     }
 
     async fn send_within(
@@ -352,15 +225,8 @@ impl Remote {
         let mut attempt = 0;
         let answer = loop {
             let server = servers[attempt % servers.len()];
-            let mut request = self.client.request(method.clone(), format!("{server}{path}")).timeout(timeout);
-            if let Some(token) = &self.token {
-                request = request.bearer_auth(token);
-            }
-            if let Some(body) = body {
-                request = request.json(body);
-            }
             attempt += 1;
-            match request.send().await {
+            match self.client.send(method.clone(), &format!("{server}{path}"), body, timeout).await {
                 // It did nothing, and may be cut off from the others.
                 Ok(answer) if answer.status() == StatusCode::SERVICE_UNAVAILABLE && attempt < servers.len() => {}
                 Ok(answer) => break answer,
@@ -385,14 +251,7 @@ impl Remote {
 
     /// Asks once, for so long at most, and tells exactly what came of it.
     pub async fn attempt(&self, method: Method, path: &str, body: Option<&Value>, timeout: Duration) -> Attempt {
-        let mut request = self.client.request(method, format!("{}{path}", self.server)).timeout(timeout);
-        if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
-        }
-        if let Some(body) = body {
-            request = request.json(body);
-        }
-        let answer = match request.send().await {
+        let answer = match self.client.send(method, &format!("{}{path}", self.server), body, timeout).await {
             Ok(answer) => answer,
             Err(error) if error.is_connect() => return Attempt::Unsent,
             Err(_) => return Attempt::Unanswered,
@@ -448,12 +307,16 @@ mod tests {
     }
 
     fn open(yaml: &str) -> Result<Remote, RemoteError> {
+        with_kubeconfig(yaml, Remote::open)
+    }
+
+    fn with_kubeconfig<T>(yaml: &str, action: impl FnOnce(&RemoteArgs) -> T) -> T {
         barque_pki::tls::install_provider();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("kubeconfig");
         std::fs::write(&path, yaml).unwrap();
         std::fs::write(directory.path().join("token"), "abc\n").unwrap();
-        Remote::open(&RemoteArgs { kubeconfig: Some(path), ..RemoteArgs::default() })
+        action(&RemoteArgs { kubeconfig: Some(path), ..RemoteArgs::default() })
     }
 
     const FINE: &str = "
@@ -463,10 +326,11 @@ clusters: [{name: k, cluster: {server: 'https://127.0.0.1:1/'}}]
 users: [{name: u, user: {tokenFile: token}}]
 ";
 
-    #[test]
-    fn files_are_relative_to_the_kubeconfig() {
+    #[tokio::test]
+    async fn files_are_relative_to_the_kubeconfig() {
+        let token = with_kubeconfig(FINE, RemoteArgs::load).unwrap().selected.token;
         let remote = open(FINE).unwrap();
-        assert_eq!((remote.server(), remote.token.as_deref()), ("https://127.0.0.1:1", Some("abc")));
+        assert_eq!((remote.server(), token.as_deref()), ("https://127.0.0.1:1", Some("abc")));
     }
 
     #[test]
@@ -476,7 +340,7 @@ users: [{name: u, user: {tokenFile: token}}]
             problem(&FINE.replace("current-context: c", "current-context: d")).ends_with("it has no context \"d\"")
         );
         assert!(problem(&FINE.replace("user: u}", "user: v}")).ends_with("it has no user \"v\""));
-        assert!(problem(&FINE.replace("tokenFile: token", "exec: {command: x}")).contains("exec"));
+        assert!(problem(&FINE.replace("tokenFile: token", "exec: {command: ./x}")).contains("exec"));
         assert!(problem(&FINE.replace("tokenFile: token", "tokenFile: gone")).contains("gone"));
         assert!(problem("a: [").contains("kubeconfig"));
     }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use barque_kubeconfig::{Kubeconfig, SelectError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Request;
@@ -45,6 +44,7 @@ pub struct Server {
     outbound: Arc<Outbound>,
     trust: Trust,
     identity: Option<ClientIdentity>,
+    server_name: Option<String>,
     bearer: Option<Arc<str>>,
     url: String,
     timeout: Duration,
@@ -55,14 +55,22 @@ impl Server {
     #[must_use]
     pub fn at(outbound: Arc<Outbound>, url: &str, authority: Option<&str>) -> Self {
         let trust = authority.map_or(Trust::System, |pem| Trust::Bundle(Arc::from(pem.as_bytes())));
-        Self { outbound, trust, identity: None, bearer: None, url: url.to_owned(), timeout: TIMEOUT }
+        Self { outbound, trust, identity: None, server_name: None, bearer: None, url: url.to_owned(), timeout: TIMEOUT }
     }
 
     /// A server as a kubeconfig names it; see [`kubeconfig_server`].
     #[must_use]
     pub fn of_client(outbound: Arc<Outbound>, client: ClientConfig, url: String) -> Self {
         let ClientConfig { peer, bearer, .. } = client;
-        Self { outbound, trust: peer.trust, identity: peer.identity, bearer, url, timeout: TIMEOUT }
+        Self {
+            outbound,
+            trust: peer.trust,
+            identity: peer.identity,
+            server_name: peer.server_name,
+            bearer,
+            url,
+            timeout: TIMEOUT,
+        }
     }
 
     /// The same with another limit for the wait for one answer.
@@ -74,6 +82,7 @@ impl Server {
     async fn exchange(&self, url: &str, body: Option<Bytes>) -> Result<Bytes, String> {
         let mut to = ClientConfig::of_url(url, self.trust.clone()).map_err(|error| error.to_string())?;
         to.peer.identity.clone_from(&self.identity);
+        to.peer.server_name.clone_from(&self.server_name);
         let mut request = if body.is_some() { Request::post(&to.path) } else { Request::get(&to.path) };
         request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
         if let Some(token) = &self.bearer {
@@ -99,47 +108,38 @@ pub fn kubeconfig_server(
     config: &Value,
     read: impl Fn(&str) -> Result<String, String>,
 ) -> Result<(ClientConfig, String), KubeconfigError> {
-    let text = |value: &Value, path: &str| value.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let named = |list: &str, name: &str| {
-        let list = config.get(list).and_then(Value::as_array);
-        list.and_then(|list| list.iter().find(|item| text(item, "/name") == name)).cloned()
-    };
-    let context = text(config, "/current-context");
-    let context = named("contexts", &context).ok_or(KubeconfigError::Missing("current context"))?;
-    let cluster = named("clusters", &text(&context, "/context/cluster"));
-    let cluster = cluster.ok_or(KubeconfigError::Missing("cluster of the current context"))?;
-    let user = named("users", &text(&context, "/context/user")).unwrap_or(Value::Null);
-    // PEM in place, or in a file.
-    let pem = |value: &Value, path: &str| -> Result<Option<String>, KubeconfigError> {
-        let (data, file) = (text(value, &format!("{path}-data")), text(value, path));
-        if !data.is_empty() {
-            let bytes = STANDARD.decode(data).map_err(|error| KubeconfigError::Wrong(error.to_string()))?;
-            return Ok(Some(String::from_utf8_lossy(&bytes).into_owned()));
+    let mut config = config.clone();
+    // An entry may leave out its name, which is then the empty one.
+    for list in ["clusters", "contexts", "users"] {
+        let entries = config.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for entry in entries.filter_map(Value::as_object_mut) {
+            entry.entry("name").or_insert_with(|| "".into());
         }
-        if file.is_empty() { Ok(None) } else { read(&file).map(Some).map_err(KubeconfigError::Wrong) }
+    }
+    let config: Kubeconfig =
+        serde_json::from_value(config).map_err(|error| KubeconfigError::Wrong(error.to_string()))?;
+    let selected = barque_kubeconfig::select(&config, None, read).map_err(|error| match error {
+        SelectError::Context(_) => KubeconfigError::Missing("current context"),
+        SelectError::Cluster(_) => KubeconfigError::Missing("cluster of the current context"),
+        other => KubeconfigError::Wrong(other.to_string()),
+    })?;
+    let url = selected.cluster.server.unwrap_or_default();
+    if selected.user.is_some_and(|user| user.exec.is_some() || user.auth_provider.is_some()) {
+        tracing::warn!(%url, "credential plugins are not run for webhooks; use a certificate or a token");
+    }
+    let trust = match selected.ca {
+        Some(pem) => Trust::Bundle(Arc::from(pem.as_bytes())),
+        None if selected.insecure => Trust::Anyone,
+        None => Trust::System,
     };
-    let trust = if cluster.pointer("/cluster/insecure-skip-tls-verify") == Some(&Value::Bool(true)) {
-        Trust::Anyone
-    } else {
-        pem(&cluster, "/cluster/certificate-authority")?
-            .map_or(Trust::System, |pem| Trust::Bundle(Arc::from(pem.as_bytes())))
-    };
-    let certificate = pem(&user, "/user/client-certificate")?;
-    let key = pem(&user, "/user/client-key")?;
-    let identity = certificate.zip(key).map(|(certificate, key)| ClientIdentity {
+    let identity = selected.certificate.zip(selected.key).map(|(certificate, key)| ClientIdentity {
         certificate: Arc::from(certificate.as_bytes()),
         key: Arc::from(key.as_bytes()),
     });
-    let (token, file) = (text(&user, "/user/token"), text(&user, "/user/tokenFile"));
-    let bearer = match (token.is_empty(), file.is_empty()) {
-        (false, _) => Some(token),
-        (true, false) => Some(read(&file).map_err(KubeconfigError::Wrong)?.trim().to_owned()),
-        (true, true) => None,
-    };
-    let url = text(&cluster, "/cluster/server");
     let mut client = ClientConfig::of_url(&url, trust).map_err(|error| KubeconfigError::Wrong(error.to_string()))?;
     client.peer.identity = identity;
-    client.bearer = bearer.map(Arc::from);
+    client.peer.server_name = selected.server_name;
+    client.bearer = selected.token.map(Arc::from);
     Ok((client, url))
 }
 
@@ -155,6 +155,8 @@ impl Remote for Server {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
     use super::*;
@@ -173,6 +175,9 @@ mod tests {
         assert_eq!((server.url(), url.as_str()), (url.clone(), "https://acme:8443/authorize"));
         assert_eq!(server.peer.trust, Trust::Bundle(Arc::from(&b"PEM"[..])));
         assert_eq!((server.bearer.as_deref(), server.peer.identity.is_some()), (Some("t"), true));
+        config["clusters"][0]["cluster"]["tls-server-name"] = json!("hooks.acme");
+        let (server, _) = kubeconfig_server(&config, read).expect("valid");
+        assert_eq!(server.peer.server_name.as_deref(), Some("hooks.acme"));
         config["clusters"][0]["cluster"]["certificate-authority"] = json!("lost");
         let error = kubeconfig_server(&config, read).expect_err("refused");
         assert_eq!(error, KubeconfigError::Wrong("no lost".to_owned()));

@@ -1,0 +1,98 @@
+//! Finds, merges and checks the kubeconfig files of a command.
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use barque_kubeconfig::{Kubeconfig, Selected};
+use barque_process::errors::chain;
+use barque_process::files;
+
+use crate::transport::Transport;
+
+/// Why a command has no usable kubeconfig.
+#[derive(Debug, thiserror::Error)]
+pub enum ContextError {
+    /// There is no file.
+    #[error("there is no kubeconfig: give --kubeconfig, or set KUBECONFIG")]
+    NoKubeconfig,
+    /// It is malformed or incomplete.
+    #[error("{files} cannot be used as a kubeconfig: {problem}")]
+    Invalid {
+        /// The files, separated by colons.
+        files: String,
+        /// What is wrong.
+        problem: String,
+    },
+}
+
+fn invalid(paths: &[PathBuf], problem: impl Display) -> ContextError {
+    let files: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+    ContextError::Invalid { files: files.join(":"), problem: problem.to_string() }
+}
+
+/// The file of `--kubeconfig`, else those of `KUBECONFIG` that exist, else the default.
+pub(crate) fn find(named: Option<&Path>, variable: Option<OsString>) -> Vec<PathBuf> {
+    if let Some(path) = named {
+        return vec![path.to_owned()];
+    }
+    let mut paths: Vec<PathBuf> = match variable.filter(|list| !list.is_empty()) {
+        Some(list) => std::env::split_paths(&list).collect(),
+        None => std::env::home_dir().map(|home| home.join(".kube").join("config")).into_iter().collect(),
+    };
+    paths.retain(|path| path.is_file());
+    paths
+}
+
+/// The context that a command uses, and the merged files that it comes from.
+pub(crate) struct Context {
+    paths: Vec<PathBuf>,
+    pub merged: Kubeconfig,
+    pub selected: Selected,
+}
+
+impl Context {
+    /// Merges the files, of which the first to set something wins, and selects a context.
+    pub fn load(paths: Vec<PathBuf>, name: Option<&str>) -> Result<Self, ContextError> {
+        if paths.is_empty() {
+            return Err(ContextError::NoKubeconfig);
+        }
+        let mut merged = Kubeconfig::default();
+        for path in &paths {
+            let wrong = |error| invalid(std::slice::from_ref(path), error);
+            let mut next = Kubeconfig::read_from(path).map_err(wrong)?;
+            // kubectl writes an empty name when there is none.
+            next.current_context = next.current_context.filter(|name| !name.is_empty());
+            merged = merged.merge(next).map_err(wrong)?;
+        }
+        let read = |file: &str| files::read_text(Path::new(file)).map_err(|error| chain(&error));
+        let selected =
+            barque_kubeconfig::select(&merged, name, read).map_err(|error| invalid(&paths, chain(&error)))?;
+        let user = selected.context.user.as_deref().unwrap_or_default();
+        if selected.user.is_none() && !user.is_empty() {
+            return Err(invalid(&paths, format!("it has no user {user:?}")));
+        }
+        if selected.certificate.is_some() && selected.key.is_none() {
+            return Err(invalid(&paths, "its user has a certificate without a key"));
+        }
+        if selected.cluster.proxy_url.as_ref().is_some_and(|url| !url.is_empty()) {
+            eprintln!("barque: warning: the kubeconfig's proxy-url is not supported; connecting directly");
+        }
+        Ok(Self { paths, merged, selected })
+    }
+
+    /// An error that names the files.
+    pub fn invalid(&self, problem: impl Display) -> ContextError {
+        invalid(&self.paths, problem)
+    }
+
+    /// A connection pool with this context's credentials.
+    pub fn transport(&self, connect_timeout: Duration) -> Result<Transport, ContextError> {
+        Transport::new(&self.selected, connect_timeout).map_err(|error| self.invalid(error))
+    }
+}
+
+#[cfg(test)]
+#[path = "context_tests.rs"]
+mod tests;

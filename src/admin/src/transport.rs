@@ -1,0 +1,189 @@
+//! HTTP to any master, with the credentials of one kubeconfig context. `kube`
+//! supplies TLS, credential plugins and impersonation. Its default client is not
+//! used: that is bound to one server, and speaks only HTTP/1.1.
+
+use std::error::Error;
+use std::time::Duration;
+
+use barque_kubeconfig::Selected;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures::StreamExt;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{Method, Request, Uri};
+use http_body_util::BodyExt;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_timeout::TimeoutConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
+use kube::client::{Body, ConfigExt};
+use kube::config::{AuthInfo, ExecAuthCluster};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName};
+use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
+use tower::{BoxError, ServiceBuilder};
+
+/// Idle time before a TCP keepalive probe, and between probes.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Unanswered probes after which a connection is closed.
+const KEEPALIVE_PROBES: u32 = 3;
+/// How long sent data may stay unacknowledged.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
+/// Retries of a request that the server says it has not processed.
+const RETRIES: usize = 2;
+
+/// Why a request has no complete response.
+#[derive(Debug, thiserror::Error)]
+pub enum TransportError {
+    /// The URL is malformed.
+    #[error("invalid request")]
+    Request(#[from] http::Error),
+    /// The connection failed.
+    #[error(transparent)]
+    Connection(#[from] legacy::Error),
+    /// Credentials cannot be refreshed, or the like.
+    #[error(transparent)]
+    Client(BoxError),
+    /// The response broke off.
+    #[error(transparent)]
+    Body(#[from] reqwest::Error),
+    /// The deadline has passed.
+    #[error("operation timed out")]
+    Timeout,
+}
+
+impl From<kube::Error> for TransportError {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Service(error) => {
+                error.downcast::<legacy::Error>().map_or_else(Self::Client, |error| Self::Connection(*error))
+            }
+            other => Self::Client(other.into()),
+        }
+    }
+}
+
+impl TransportError {
+    /// Whether no connection was made, so that nothing was sent.
+    pub fn is_connect(&self) -> bool {
+        matches!(self, Self::Connection(error) if error.is_connect())
+    }
+
+    /// Whether HTTP/2 guarantees that a retry is safe (RFC 9113, section 8.7).
+    fn is_unprocessed(&self) -> bool {
+        let mut causes = std::iter::successors(self.source(), |&cause| cause.source());
+        causes.find_map(|cause| cause.downcast_ref::<h2::Error>()).is_some_and(|error| {
+            let safe = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+            error.is_remote() && error.reason() == Some(safe)
+        })
+    }
+}
+
+/// `kube`'s settings, from credentials that are loaded already.
+fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
+    // Each request names its own server.
+    let mut config = kube::Config::new(Uri::default());
+    config.accept_invalid_certs = selected.insecure;
+    if selected.insecure {
+        // Or the system's CAs would be loaded, and there may be none.
+        config.root_cert = Some(Vec::new());
+    } else if let Some(ca) = &selected.ca {
+        let roots = CertificateDer::pem_slice_iter(ca.as_bytes()).map(|root| root.map(|der| der.to_vec()));
+        config.root_cert = Some(roots.collect::<Result<_, _>>()?);
+    }
+    let key = selected.certificate.as_ref().and(selected.key.as_ref());
+    config.auth_info = AuthInfo {
+        client_certificate: None,
+        client_certificate_data: selected.certificate.as_ref().map(|pem| STANDARD.encode(pem)),
+        client_key: None,
+        client_key_data: key.map(|pem| STANDARD.encode(pem).into()),
+        // `kube` would send a token file's final newline.
+        token_file: None,
+        token: selected.token.clone().map(Into::into),
+        // Masters have no basic authentication, and it would displace the token.
+        password: None,
+        ..selected.user.clone().unwrap_or_default()
+    };
+    if let Some(exec) = &mut config.auth_info.exec
+        && exec.provide_cluster_info
+    {
+        exec.cluster = Some(ExecAuthCluster::try_from(&selected.cluster)?);
+    }
+    Ok(config)
+}
+
+/// A connection pool. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Transport {
+    client: kube::Client,
+}
+
+impl Transport {
+    /// Runs the user's credential plugin, if there is one. Needs a Tokio runtime.
+    pub fn new(selected: &Selected, connect_timeout: Duration) -> Result<Self, BoxError> {
+        let config = settings(selected)?;
+        let auth = config.auth_layer()?;
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        // Shared among a name's addresses, so that a dead one does not use it up.
+        tcp.set_connect_timeout(Some(connect_timeout));
+        tcp.set_keepalive(Some(KEEPALIVE));
+        tcp.set_keepalive_interval(Some(KEEPALIVE));
+        tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+        #[cfg(target_os = "linux")]
+        tcp.set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT));
+        let mut tls = HttpsConnectorBuilder::new().with_tls_config(config.rustls_client_config()?).https_or_http();
+        if let Some(name) = &selected.server_name {
+            let name = ServerName::try_from(name.clone()).map_err(|error| format!("tls-server-name: {error}"))?;
+            tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
+        // Covers the handshake too: a hung master still accepts TCP connections.
+        let mut connector = TimeoutConnector::new(tls.enable_all_versions().wrap_connector(tcp));
+        connector.set_connect_timeout(Some(connect_timeout));
+        let pool: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new()).build(connector);
+        let service = ServiceBuilder::new()
+            .option_layer(auth)
+            .layer(config.extra_headers_layer()?)
+            .map_err(BoxError::from)
+            .service(pool);
+        Ok(Self { client: kube::Client::new(service, config.default_namespace) })
+    }
+
+    /// Sends a request. The timeout also covers reading the response's body.
+    pub async fn send(
+        &self,
+        method: Method,
+        url: &str,
+        body: Option<&Value>,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, TransportError> {
+        let deadline = Instant::now() + timeout;
+        // Escapes what a user may have typed.
+        let url = reqwest::Url::parse(url).map_err(|error| TransportError::Client(error.into()))?;
+        let mut retries = 0;
+        let response = loop {
+            let request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
+            let request = match body {
+                Some(body) => {
+                    request.header(CONTENT_TYPE, "application/json").body(Body::from(body.to_string().into_bytes()))?
+                }
+                None => request.body(Body::empty())?,
+            };
+            let sent = timeout_at(deadline, self.client.send(request)).await.map_err(|_| TransportError::Timeout)?;
+            match sent.map_err(TransportError::from) {
+                Err(error) if error.is_unprocessed() && retries < RETRIES => retries += 1,
+                result => break result?,
+            }
+        };
+        Ok(response.map(|body| with_deadline(body, deadline)).into())
+    }
+}
+
+fn with_deadline(body: Body, deadline: Instant) -> reqwest::Body {
+    reqwest::Body::wrap_stream(futures::stream::try_unfold(body.into_data_stream(), move |mut chunks| async move {
+        let chunk = timeout_at(deadline, chunks.next()).await.map_err(|_| TransportError::Timeout)?;
+        Ok::<_, TransportError>(chunk.transpose()?.map(|chunk| (chunk, chunks)))
+    }))
+}
