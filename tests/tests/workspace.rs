@@ -19,21 +19,29 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("store", &["api", "faults"]),
     ("raft", &["api", "faults", "store", "proto"]),
     ("runtime", &["api", "faults", "store"]),
-    ("apiserver", &["api", "cel", "faults", "runtime", "store"]),
+    ("apiserver", &["api", "cel", "faults", "kubeconfig", "runtime", "store"]),
     ("scheduler", &["api", "faults", "runtime", "store"]),
     ("controllers", &["api", "faults", "runtime", "store"]),
-    ("sessions", &["api", "faults", "proto", "runtime", "store"]),
-    ("agent", &["api", "proto"]),
+    ("sessions", &["api", "faults", "network", "proto", "runtime", "store"]),
+    ("agent", &["api", "network", "proto"]),
+    ("network", &["api"]),
+    ("kubeconfig", &[]),
+    ("process", &[]),
+    ("config", &["agent", "api", "apiserver", "controllers", "network", "process", "raft", "scheduler"]),
+    ("pki", &["api", "apiserver", "config", "process", "raft"]),
+    ("admin", &["api", "apiserver", "kubeconfig", "network", "pki", "process", "raft"]),
     (
-        "barque",
+        "server",
         &[
+            "admin",
             "agent",
             "api",
             "apiserver",
+            "config",
             "controllers",
-            "faults",
-            "history",
-            "netns",
+            "network",
+            "pki",
+            "process",
             "proto",
             "raft",
             "runtime",
@@ -42,10 +50,33 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
+    (
+        "devtools",
+        &["admin", "agent", "api", "config", "history", "netns", "network", "pki", "process", "proto", "raft"],
+    ),
+    (
+        "barque",
+        &[
+            "admin",
+            "agent",
+            "api",
+            "config",
+            "devtools",
+            "faults",
+            "network",
+            "pki",
+            "process",
+            "raft",
+            "runtime",
+            "scheduler",
+            "server",
+            "store",
+        ],
+    ),
     // Black boxes: they must not link what they test.
     ("prerequisites", &[]),
-    ("tests", &["prerequisites"]),
-    ("bench", &["tests"]),
+    ("tests", &["netns", "prerequisites"]),
+    ("bench", &["network", "tests"]),
     ("fuzz", &["api", "apiserver", "cel", "proto", "raft", "sessions", "store"]),
     // Names of places and bugs only: its binary under test is another one.
     ("jepsen", &["faults", "history", "netns", "tests"]),
@@ -68,9 +99,17 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("paths", &["api", "apiserver", "raft", "runtime", "scheduler", "store"]),
 ];
 
-/// Dependencies that only one member may name.
-const ONLY: &[(&str, &str)] =
-    &[("openraft", "raft"), ("rocksdb", "raft"), ("bollard", "agent"), ("axum", "apiserver"), ("clap", "barque")];
+/// Dependencies that only certain members may name.
+const ONLY: &[(&str, &[&str])] = &[
+    ("openraft", &["raft"]),
+    ("rocksdb", &["raft"]),
+    ("bollard", &["agent"]),
+    ("axum", &["apiserver"]),
+    ("clap", &["admin", "barque", "devtools"]),
+];
+
+/// Crates in which sibling modules must not import each other in a cycle.
+const LAYERED: &[&str] = &["process", "config", "pki", "admin", "server", "devtools", "barque"];
 
 /// What may lie at the top of the repository.
 const TOP_LEVEL: &[&str] = &[
@@ -151,15 +190,65 @@ fn dependencies_follow_the_table() {
             }
         }
         for dependency in dependencies(package, true) {
-            for (crate_name, owner) in ONLY {
+            for (crate_name, owners) in ONLY {
                 let named = dependency == *crate_name || dependency.starts_with(&format!("{crate_name}-"));
-                if named && short(name) != *owner && !["bench", "jepsen", "simulation"].contains(&short(name)) {
-                    problems.push(format!("only {owner} may name {crate_name}, {name} names {dependency}"));
+                if named && !owners.contains(&short(name)) && !["bench", "jepsen", "simulation"].contains(&short(name))
+                {
+                    problems.push(format!("only {owners:?} may name {crate_name}, {name} names {dependency}"));
                 }
             }
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// What a module's top-level `use` items import from its own crate, as paths that
+/// begin with the crate's directory.
+fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
+    let mut found = Vec::new();
+    for item in text.split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next()) {
+        let (base, rest) = match item.split_once("::") {
+            Some(("crate", rest)) => (&module[..1], rest),
+            Some(("super", rest)) => (&module[..module.len() - 1], rest),
+            _ => continue,
+        };
+        let (prefix, leaves) = rest.split_once('{').unwrap_or(("", rest));
+        for leaf in leaves.split([',', '}']) {
+            let steps = prefix.split("::").chain(leaf.trim().split("::")).filter(|step| !step.is_empty());
+            found.push(base.iter().copied().chain(steps).collect());
+        }
+    }
+    found
+}
+
+/// Keeps out import cycles, which cargo rejects only between crates.
+#[test]
+fn sibling_modules_form_no_cycles() {
+    let mut edges = BTreeSet::new();
+    for path in files() {
+        let Some(name) = path.to_str().unwrap().strip_suffix(".rs") else { continue };
+        let module: Vec<_> = name.split('/').filter(|step| !["src", "mod"].contains(step)).collect();
+        if !LAYERED.contains(&module[0]) || name.ends_with("tests") {
+            continue;
+        }
+        let text = std::fs::read_to_string(workspace_root().join(&path)).unwrap();
+        for target in imports(&module, &text) {
+            if let Some(fork) = module.iter().zip(&target).position(|(own, other)| own != other) {
+                edges.insert((module[..=fork].join("::"), target[..=fork].join("::")));
+            }
+        }
+    }
+    assert!(edges.len() > 50, "only {} imports were found", edges.len());
+    // Peel off both ends of every chain; only cycles remain.
+    loop {
+        let before = edges.len();
+        let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = edges.iter().cloned().unzip();
+        edges.retain(|(from, to)| imported.contains(from) && importers.contains(to));
+        if edges.len() == before {
+            break;
+        }
+    }
+    assert!(edges.is_empty(), "imports in a cycle: {edges:?}");
 }
 
 /// Keeps out versions given twice and members that go their own way.

@@ -3,12 +3,27 @@
 use barque_config::LogConfig;
 use tracing_subscriber::EnvFilter;
 
+/// Crates whose modules had the log target `barque::MODULE` in earlier releases.
+const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config"];
+
+/// Repeats each `barque::MODULE` directive for the crates that may hold that module.
+fn with_moved_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque::")) {
+        directives.extend(MOVED_TO.iter().map(|name| format!("{name}::{rest}")));
+        directives.extend(rest.strip_prefix("server").map(|level| format!("barque_server::replica{level}")));
+    }
+    // Last, so that a directive with the current name wins.
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
 /// Installs the process's log output.
 ///
 /// # Errors
 /// When the filter cannot be parsed.
 pub fn install(log: &LogConfig) -> Result<(), tracing_subscriber::filter::ParseError> {
-    let filter = EnvFilter::builder().parse(&log.level)?;
+    let filter = EnvFilter::builder().parse(with_moved_targets(&log.level))?;
     // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
     // error, which is what failed, would panic, and take whichever thread had something to say with it.
     let output = tracing_subscriber::fmt()
@@ -22,4 +37,19 @@ pub fn install(log: &LogConfig) -> Result<(), tracing_subscriber::filter::ParseE
         output.init();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::filter::{LevelFilter, Targets};
+
+    use super::*;
+
+    #[test]
+    fn filters_of_earlier_releases_select_the_same_modules() {
+        let filter: Targets = with_moved_targets("warn,barque::server=info,barque::certificates=info").parse().unwrap();
+        let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
+        assert!(logs("barque_server::server") && logs("barque_server::replica") && logs("barque_pki::certificates"));
+        assert!(!logs("barque_server::backup"));
+    }
 }
