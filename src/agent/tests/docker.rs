@@ -441,7 +441,7 @@ async fn an_image_can_be_a_volume() {
 #[tokio::test]
 async fn parts_of_volumes_in_memory_belong_to_the_group() {
     if !nix::unistd::geteuid().is_root() {
-        return barque_prerequisites::missing("root, to mount a tmpfs and change its group");
+        return barque_prerequisites::missing("root, to apply fsGroup");
     }
     let Some(mut bench) = bench().await else { return };
     let look = "/bin/busybox touch new && /bin/busybox stat -c '%n %a %g' . new && /bin/busybox stat -f -c %T .";
