@@ -80,11 +80,17 @@ impl Kubectl {
     /// For a cluster, with its own home and discovery cache.
     #[must_use]
     pub fn new(cluster: &Cluster) -> Self {
-        let home = cluster.scratch().join("home");
+        Self::with_kubeconfig(&cluster.kubeconfig(), cluster.scratch())
+    }
+
+    /// For a kubeconfig, with a home and discovery cache below `scratch`.
+    #[must_use]
+    pub fn with_kubeconfig(kubeconfig: &Path, scratch: &Path) -> Self {
+        let home = scratch.join("home");
         std::fs::create_dir_all(&home).expect("a home directory for kubectl");
         let text = |path: &Path| path.display().to_string();
         let environment = vec![
-            ("KUBECONFIG".to_owned(), text(&cluster.kubeconfig())),
+            ("KUBECONFIG".to_owned(), text(kubeconfig)),
             ("HOME".to_owned(), text(&home)),
             ("KUBECACHEDIR".to_owned(), text(&home.join("cache"))),
         ];

@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 pub mod docker;
 pub mod history;
+pub mod hosts;
 pub mod kubeconfig;
 pub mod kubectl;
 pub mod load;

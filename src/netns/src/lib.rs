@@ -2,7 +2,10 @@
 //! machine: real addresses, cables that can be pulled or take their time, and
 //! real packets that nftables drops when a fault asks for it. The bridge has a
 //! namespace of its own, so that the machine's firewall has no say.
+//!
+//! [`bed`] has whole hosts instead, with their own processes, mounts and Docker engines.
 
+pub mod bed;
 mod delay;
 
 use std::net::Ipv4Addr;

@@ -1,0 +1,44 @@
+#!/bin/sh
+# Process 1 of a host. Sets up its mounts, prints its PID as the machine sees it,
+# and reaps orphans until standard input closes. Its exit kills the whole host.
+#
+#   init.sh NAME DISK GATEWAY
+set -eu
+name=$1 disk=$2 gateway=$3
+read -r pid _ </proc/self/stat
+mount -t proc proc /proc
+mount -t tmpfs -o mode=755 tmpfs /run
+echo "$name" >/proc/sys/kernel/hostname
+
+# Overlays, so that not even a mount point is created on the machine.
+for path in /etc /var/lib; do
+  layer=/run/overlay$path
+  mkdir -p "$layer/upper" "$layer/work"
+  mount -t overlay -o "lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work" overlay $path
+done
+for path in /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent /var/lib/docker /var/lib/kubelet; do
+  # A symbolic link could lead out of the overlay.
+  [ ! -L $path ] || rm $path
+  mkdir -p $path "$disk$path"
+  mount --bind "$disk$path" $path
+done
+rm -f /etc/resolv.conf /etc/hosts /etc/hostname
+echo "nameserver $gateway" >/etc/resolv.conf
+printf '127.0.0.1 localhost\n::1 localhost\n127.0.1.1 %s\n' "$name" >/etc/hosts
+echo "$name" >/etc/hostname
+
+# A new /sys would hide the cgroups: replace only what lists network devices.
+mkdir /run/sys
+mount -t sysfs sysfs /run/sys
+for path in class/net devices/virtual/net; do mount --bind /run/sys/$path /sys/$path; done
+mount --make-rshared /
+
+# As on a new machine; a network namespace inherits this from the machine.
+echo 0 >/proc/sys/net/ipv4/ip_forward
+iptables -P FORWARD DROP
+ip6tables -P FORWARD DROP
+
+echo "$pid"
+# Not the last command, which a shell may exec: cat would reap no orphans.
+cat >/dev/null
+exit 0

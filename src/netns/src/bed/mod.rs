@@ -1,0 +1,239 @@
+//! A test bed of hosts on one machine. Each host has its own network, mount,
+//! PID, IPC and UTS namespaces, a FORWARD policy of DROP and, optionally, its
+//! own Docker engine.
+//!
+//! ```text
+//! machine ── subnet 0 ─┐
+//! h1, h2  ── subnet 1 ─┼─ switch (no default route)
+//! h3      ── subnet 2 ─┘
+//! ```
+//!
+//! The machine reaches the hosts over IPv4. Hosts reach each other and the
+//! machine's end of that link, and nothing beyond.
+//!
+//! Hosts share the machine's files, except `/etc`, `/run` and `/var/lib`. Of
+//! these, the directories of Barque and Docker are kept over a reboot, on the
+//! host's [disk](Bed::disk); other changes there are lost.
+//!
+//! Nothing outlives the process that owns the bed, even if that is killed.
+//! All calls block.
+
+mod addresses;
+mod docker;
+mod error;
+mod host;
+mod process;
+mod switch;
+#[cfg(test)]
+mod tests;
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ipnet::Ipv4Net;
+use parking_lot::Mutex;
+
+use self::addresses::Port;
+pub use self::addresses::{machine_routes, overlaps};
+pub use self::error::BedError;
+pub use self::host::{Host, NetworkNamespace};
+use self::process::Holder;
+use self::switch::Switch;
+
+const PROGRAMS: [&str; 8] = ["unshare", "nsenter", "setsid", "flock", "ip", "nft", "iptables", "ip6tables"];
+/// What hosts do not share with the machine.
+const PRIVATE: [&str; 3] = ["/etc", "/run", "/var/lib"];
+
+/// A host to create.
+#[derive(Debug, Clone)]
+pub struct HostSpec {
+    /// Its host name.
+    pub name: String,
+    /// Its zone; see [`BedOptions::routed`].
+    pub zone: String,
+    /// Whether it runs a Docker engine: `dockerd`, or `$BARQUE_DOCKERD`.
+    pub docker: bool,
+}
+
+/// A test bed to create.
+#[derive(Debug, Clone, Default)]
+pub struct BedOptions {
+    /// Its hosts.
+    pub hosts: Vec<HostSpec>,
+    /// Whether each zone is a subnet of its own. Otherwise all hosts share one.
+    pub routed: bool,
+    /// Where the hosts' disks are kept. By default a temporary directory that goes with the bed.
+    pub dir: Option<PathBuf>,
+    /// The [`Bed::range`] of an earlier bed, to get the same addresses again.
+    pub range: Option<Ipv4Net>,
+}
+
+/// A host, whether it runs or not.
+struct Slot {
+    spec: HostSpec,
+    port: Port,
+    init: Mutex<Option<Holder>>,
+}
+
+/// A running test bed. Dropping it removes it.
+pub struct Bed {
+    // Dropped in this order: the switch cleans up after the hosts.
+    slots: Vec<Slot>,
+    switch: Switch,
+    /// Each slot's side of the partitions; 0 is the machine's.
+    groups: Mutex<Vec<u32>>,
+    dir: PathBuf,
+    cgroup: String,
+}
+
+impl Bed {
+    /// Checks for root and for the programs that hosts need, with or without Docker.
+    pub fn check(with_docker: bool) -> Result<(), BedError> {
+        if !nix::unistd::geteuid().is_root() {
+            return Err(BedError::NotRoot);
+        }
+        let mut programs = PROGRAMS.map(PathBuf::from).to_vec();
+        if with_docker {
+            programs.extend([docker::program(), "docker".into()]);
+        }
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let missing = |program: &PathBuf| !std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
+        programs.into_iter().find(missing).map_or(Ok(()), |program| Err(BedError::MissingProgram(program)))
+    }
+
+    /// Creates the switch and boots all hosts.
+    pub fn start(options: BedOptions) -> Result<Self, BedError> {
+        let ports = addresses::assign(&options.hosts, options.routed)?;
+        Self::check(options.hosts.iter().any(|host| host.docker))?;
+        let cgroup = format!("barque-bed-{:08x}", rand::random::<u32>());
+        let temporary = options.dir.is_none();
+        let dir = options.dir.unwrap_or_else(|| std::env::temp_dir().join(&cgroup));
+        std::fs::DirBuilder::new().mode(0o700).recursive(!temporary).create(&dir).map_err(BedError::io(&dir))?;
+        let dir = dir.canonicalize().map_err(BedError::io(&dir))?;
+        if PRIVATE.iter().any(|private| dir.starts_with(private)) {
+            return Err(BedError::PrivateDirectory(dir));
+        }
+        let switch = Switch::start(&dir, temporary, &cgroup, options.range, &ports)?;
+        let groups = Mutex::new(vec![0; ports.len()]);
+        let slots =
+            options.hosts.into_iter().zip(ports).map(|(spec, port)| Slot { spec, port, init: Mutex::default() });
+        let bed = Self { slots: slots.collect(), switch, groups, dir, cgroup };
+        std::thread::scope(|scope| {
+            let bed = &bed;
+            let boots: Vec<_> = bed.names().map(|name| scope.spawn(move || bed.boot(name))).collect();
+            boots.into_iter().try_for_each(|boot| boot.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })?;
+        Ok(bed)
+    }
+
+    /// The names of all hosts.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.slots.iter().map(|slot| slot.spec.name.as_str())
+    }
+
+    /// The range of the bed's IPv4 addresses.
+    pub fn range(&self) -> Ipv4Net {
+        self.switch.range
+    }
+
+    /// The bed's directory, which the machine and all hosts see.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The directory with a host's logs and persistent files, such as `etc/barque`.
+    pub fn disk(&self, name: &str) -> Result<PathBuf, BedError> {
+        Ok(self.dir.join(&self.slot(name)?.spec.name))
+    }
+
+    /// A host's IPv4 address.
+    pub fn ipv4(&self, name: &str) -> Result<Ipv4Addr, BedError> {
+        Ok(self.slot(name)?.port.ipv4(self.range()))
+    }
+
+    /// A host's IPv6 address.
+    pub fn ipv6(&self, name: &str) -> Result<Ipv6Addr, BedError> {
+        Ok(self.slot(name)?.port.ipv6())
+    }
+
+    /// A running host.
+    pub fn host(&self, name: &str) -> Result<Host, BedError> {
+        let init = self.slot(name)?.init.lock();
+        init.as_ref().map(|init| Host::attach(init.pid)).ok_or_else(|| BedError::PoweredOff(name.to_owned()))
+    }
+
+    /// A command that runs in the switch's network namespace, to add routes or filters.
+    pub fn switch_command(&self, program: &str) -> Command {
+        self.switch.command(program)
+    }
+
+    /// Boots a host that is powered off, and waits for its Docker engine.
+    pub fn boot(&self, name: &str) -> Result<(), BedError> {
+        let (slot, disk) = (self.slot(name)?, self.disk(name)?);
+        let mut running = slot.init.lock();
+        if running.is_some() {
+            return Err(BedError::Running(name.to_owned()));
+        }
+        std::fs::create_dir_all(&disk).map_err(BedError::io(&disk))?;
+        let mut command = Command::new("flock");
+        command.args(["--shared", "--close"]).arg(&self.dir);
+        command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]);
+        command.args(["sh", "-c", include_str!("init.sh"), "init", name]).arg(&disk);
+        command.arg(slot.port.gateway().ipv4(self.range()).to_string());
+        let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
+        let host = Host::attach(init.pid);
+        self.switch.connect(slot.port, &host)?;
+        if slot.spec.docker {
+            docker::start(&host, &disk, &format!("/{}/{name}", self.cgroup))?;
+        }
+        *running = Some(init);
+        Ok(())
+    }
+
+    /// Cuts a host's power: its processes and kernel state are lost, its disk stays.
+    pub fn power_off(&self, name: &str) -> Result<(), BedError> {
+        let slot = self.slot(name)?;
+        let mut running = slot.init.lock();
+        let _init = running.take().ok_or_else(|| BedError::PoweredOff(name.to_owned()))?;
+        // The link goes first, so that peers are not sent resets.
+        self.switch.disconnect(slot.port)
+    }
+
+    /// Partitions hosts from all others and from the machine. They still reach each other.
+    pub fn partition(&self, names: &[&str]) -> Result<(), BedError> {
+        self.regroup(names, |groups| groups.iter().max().map_or(1, |highest| highest + 1))
+    }
+
+    /// Ends the partition of hosts.
+    pub fn heal(&self, names: &[&str]) -> Result<(), BedError> {
+        self.regroup(names, |_| 0)
+    }
+
+    /// Copies images from the machine's Docker engine to those of all hosts.
+    pub fn load_images(&self, images: &[&str]) -> Result<(), BedError> {
+        let mut engines = self.slots.iter().filter(|slot| slot.spec.docker);
+        engines.try_for_each(|slot| self.host(&slot.spec.name)?.load_images(images))
+    }
+
+    fn regroup(&self, names: &[&str], choose: impl FnOnce(&[u32]) -> u32) -> Result<(), BedError> {
+        let mut groups = self.groups.lock();
+        let mut next = groups.clone();
+        let group = choose(&next);
+        for name in names {
+            next[self.index(name)?] = group;
+        }
+        self.switch.partition(self.slots.iter().map(|slot| slot.port).zip(next.iter().copied()))?;
+        *groups = next;
+        Ok(())
+    }
+
+    fn index(&self, name: &str) -> Result<usize, BedError> {
+        self.names().position(|known| known == name).ok_or_else(|| BedError::UnknownHost(name.to_owned()))
+    }
+
+    fn slot(&self, name: &str) -> Result<&Slot, BedError> {
+        Ok(&self.slots[self.index(name)?])
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs the programs that the test bed is made of.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use super::BedError;
+
+const POLL: Duration = Duration::from_millis(20);
+/// How long namespaces may take to go away.
+const EXIT_TIMEOUT: Duration = Duration::from_mins(2);
+/// Lines of a log that an error quotes.
+const LOG_LINES: usize = 10;
+
+/// Runs a command with a short input, and returns its standard output.
+pub fn output(command: &mut Command, input: &str) -> Result<String, BedError> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(BedError::io(command.get_program()))?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // If it exits before reading, its status says why.
+        let _ = stdin.write_all(input.as_bytes());
+    }
+    let done = child.wait_with_output().map_err(BedError::io(command.get_program()))?;
+    if done.status.success() {
+        return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
+    }
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    Err(BedError::Command {
+        command: words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "),
+        output: String::from_utf8_lossy(&done.stderr).trim().to_owned(),
+    })
+}
+
+/// Polls a condition; false if it does not hold in time.
+#[allow(clippy::disallowed_methods, reason = "real processes take real time")]
+pub fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !condition() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
+
+/// The error for a program that did not start, with the end of its log.
+pub fn start_failed(what: &str, log: &Path) -> BedError {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    let output = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+    BedError::Command { command: format!("starting {what}"), output }
+}
+
+/// A script that holds namespaces until its standard input closes. The kernel
+/// closes that however this process ends, so the script cannot outlive it.
+pub struct Holder {
+    child: Child,
+    /// The PID that the script printed when it was ready.
+    pub pid: u32,
+}
+
+impl Holder {
+    /// Starts the script and waits until it is ready.
+    pub fn start(command: &mut Command, what: &str, log: &Path) -> Result<Self, BedError> {
+        let errors = File::create(log).map_err(BedError::io(log))?;
+        // Its own process group: a signal to the owner's must not interrupt the clean-up.
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).process_group(0);
+        let child = command.spawn().map_err(BedError::io(command.get_program()))?;
+        let mut holder = Self { child, pid: 0 };
+        let line = holder.child.stdout.take().and_then(|stdout| BufReader::new(stdout).lines().next()?.ok());
+        holder.pid = line.and_then(|line| line.parse().ok()).ok_or_else(|| start_failed(what, log))?;
+        Ok(holder)
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        drop(self.child.stdin.take());
+        wait_until(EXIT_TIMEOUT, || !matches!(self.child.try_wait(), Ok(None)));
+    }
+}

@@ -1,0 +1,70 @@
+//! Hosts without Docker; the test of `barque dev --hosts` covers engines and a killed owner.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use super::process::{output, wait_until};
+use super::*;
+
+const DEADLINE: Duration = Duration::from_mins(1);
+
+/// Nothing listens, so a host that is reached refuses the connection.
+fn answers(address: IpAddr) -> bool {
+    let attempt = TcpStream::connect_timeout(&SocketAddr::new(address, 9), Duration::from_millis(200));
+    attempt.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+#[test]
+fn hosts_are_separate_and_can_be_partitioned_and_rebooted() {
+    if let Err(error) = Bed::check(false) {
+        return barque_prerequisites::missing(&format!("test hosts ({error})"));
+    }
+    let hosts = [("a", "west"), ("b", "west"), ("c", "east")].map(|(name, zone)| HostSpec {
+        name: name.to_owned(),
+        zone: zone.to_owned(),
+        docker: false,
+    });
+    let bed = Bed::start(BedOptions { hosts: hosts.to_vec(), routed: true, ..BedOptions::default() }).unwrap();
+    let beside = Bed::start(BedOptions { hosts: hosts[..1].to_vec(), ..BedOptions::default() }).unwrap();
+    let sh = |name: &str, script: &str| output(bed.host(name).unwrap().command("sh").arg("-e"), script).unwrap();
+    let reaches = |from: &str, to: &str| {
+        let addresses: [IpAddr; 2] = [bed.ipv4(to).unwrap().into(), bed.ipv6(to).unwrap().into()];
+        bed.host(from).unwrap().network().run(|| addresses.map(answers)).unwrap()
+    };
+    let connected = |from: &str, to: &str| wait_until(DEADLINE, || reaches(from, to) == [true; 2]);
+
+    assert_eq!(sh("a", "uname -n; iptables -S FORWARD"), "a\n-P FORWARD DROP\n");
+    assert!(connected("a", "b") && connected("a", "c"));
+    assert!(sh("a", &format!("ip route get {}", bed.ipv4("c").unwrap())).contains(" via "));
+    let foreign = IpAddr::from(beside.ipv4("a").unwrap());
+    assert!(wait_until(DEADLINE, || answers(foreign)), "the machine reaches hosts");
+    assert!(!bed.host("a").unwrap().network().run(|| answers(foreign)).unwrap(), "there is no uplink");
+
+    bed.partition(&["a", "c"]).unwrap();
+    assert!(connected("a", "c"));
+    assert_eq!([reaches("a", "b"), reaches("b", "c")], [[false; 2]; 2]);
+    assert!(!answers(bed.ipv4("a").unwrap().into()));
+    bed.heal(&["a", "c"]).unwrap();
+    assert!(connected("a", "b") && connected("b", "c"));
+
+    sh("a", "touch /etc/barque/kept /run/lost");
+    assert_eq!(sh("b", "ls /etc/barque"), "");
+    let daemon = |name: &str, seconds: &str| {
+        bed.host(name).unwrap().spawn(Command::new("sleep").arg(seconds), &bed.dir().join("sleep.log")).unwrap()
+    };
+    let exists = |pid: u32| Path::new(&format!("/proc/{pid}")).exists();
+    let (on_a, on_b, short) = (daemon("a", "1000"), daemon("b", "1000"), daemon("b", "0"));
+    assert!(bed.host("a").unwrap().runs(on_a) && !bed.host("a").unwrap().runs(on_b));
+    assert!(wait_until(DEADLINE, || !exists(short)), "orphans are reaped");
+    bed.power_off("a").unwrap();
+    assert!(!exists(on_a) && exists(on_b));
+    assert!(matches!(bed.host("a"), Err(BedError::PoweredOff(_))));
+    bed.boot("a").unwrap();
+    assert_eq!(sh("a", "test ! -e /run/lost; ls /etc/barque"), "kept\n");
+    assert!(connected("c", "a"));
+
+    let dir = bed.dir().to_owned();
+    drop(bed);
+    assert!(!exists(on_b) && !dir.exists());
+}

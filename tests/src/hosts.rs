@@ -1,0 +1,398 @@
+//! A cluster on separate hosts, installed by the commands of docs/operations.md.
+//!
+//! Hosts are called `h1`, `h2`, ..., and so are their masters and nodes. Each is
+//! in its own zone: `zone-1`, `zone-2`, ...
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+
+pub use barque_netns::bed::NetworkNamespace;
+use barque_netns::bed::{Bed, BedOptions, HostSpec};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::cluster::is_ready;
+use crate::kubeconfig::Kubeconfig;
+use crate::kubectl::{self, Kubectl, Output};
+use crate::wait::{DEADLINE, eventually};
+use crate::{docker, process};
+
+/// Lines of each log shown when a test fails.
+const LOG_LINES: usize = 40;
+
+/// What is installed on a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// A master, without Docker.
+    Master,
+    /// A node.
+    Node,
+    /// Both.
+    MasterAndNode,
+    /// Docker only, for a later [`Hosts::install`].
+    Spare,
+    /// Nothing: a client outside the cluster.
+    Outside,
+}
+
+/// One of Barque's processes on a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Daemon {
+    /// `barque server`
+    Master,
+    /// `barque agent`
+    Agent,
+}
+
+impl Daemon {
+    fn subcommand(self) -> &'static str {
+        match self {
+            Self::Master => "server",
+            Self::Agent => "agent",
+        }
+    }
+
+    /// Its configuration file, relative to the host's root.
+    fn config(self) -> &'static str {
+        match self {
+            Self::Master => "etc/barque/server.yaml",
+            Self::Agent => "etc/barque-agent/agent.yaml",
+        }
+    }
+}
+
+/// What cluster to install.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    /// The roles of `h1`, `h2`, ... `h1` initializes the cluster.
+    pub roles: Vec<Role>,
+    /// Whether each host is on a routed subnet of its own.
+    pub routed: bool,
+    /// Further arguments of `barque init`.
+    pub init_arguments: Vec<&'static str>,
+    /// YAML merged into each master's configuration before its first start.
+    pub master_config: Option<String>,
+    /// YAML merged into each agent's configuration before its first start.
+    pub agent_config: Option<String>,
+    /// Another program than the one under test, such as [`process::previous_barque`].
+    pub program: Option<PathBuf>,
+}
+
+impl Plan {
+    /// Hosts with those roles on one subnet, with default settings.
+    pub fn new(roles: &[Role]) -> Self {
+        Self { roles: roles.to_vec(), ..Self::default() }
+    }
+}
+
+/// Whether hosts can run here. If not, that is reported with [`crate::missing`].
+pub async fn available() -> bool {
+    if let Err(error) = Bed::check(true) {
+        crate::missing(&format!("test hosts ({error})"));
+        return false;
+    }
+    barque_prerequisites::check(docker::available().await, "Docker and busybox-static")
+        && barque_prerequisites::check(kubectl::available(), "kubectl (make clients)")
+}
+
+/// A running cluster. Dropping it removes the hosts and, when the test is
+/// failing, prints the ends of their logs.
+pub struct Hosts {
+    bed: Bed,
+    plan: Plan,
+    programs: Mutex<BTreeMap<String, PathBuf>>,
+    pids: Mutex<BTreeMap<(String, Daemon), u32>>,
+}
+
+impl Hosts {
+    /// Installs the cluster, and waits until all masters vote and all nodes take Pods.
+    /// `None` unless hosts are [`available`].
+    pub async fn launch(plan: Plan) -> Option<Self> {
+        let hosts = Self::bare(plan).await?;
+        let with = |only: Role| -> Vec<&str> {
+            let all = hosts.bed.names().zip(&hosts.plan.roles);
+            all.filter(|(_, role)| [only, Role::MasterAndNode].contains(role)).map(|(name, _)| name).collect()
+        };
+        let (masters, nodes) = (with(Role::Master), with(Role::Node));
+        assert_eq!(masters.first(), Some(&"h1"), "h1 initializes the cluster");
+        for master in masters {
+            hosts.install(master, Daemon::Master).await;
+            hosts.start(master, Daemon::Master);
+            hosts.master_ready(master).await;
+        }
+        for node in &nodes {
+            hosts.install(node, Daemon::Agent).await;
+            hosts.start(node, Daemon::Agent);
+        }
+        for node in nodes {
+            hosts.node_ready(node).await;
+        }
+        Some(hosts)
+    }
+
+    /// Boots the hosts with [`docker::IMAGE`] on each engine, and installs nothing.
+    /// `None` unless hosts are [`available`].
+    pub async fn bare(plan: Plan) -> Option<Self> {
+        if !available().await {
+            return None;
+        }
+        let specs = plan.roles.iter().zip(1..).map(|(role, number)| {
+            let name = format!("h{number}");
+            HostSpec { zone: zone(&name), name, docker: !matches!(role, Role::Master | Role::Outside) }
+        });
+        let options = BedOptions { hosts: specs.collect(), routed: plan.routed, ..BedOptions::default() };
+        let bed = Bed::start(options).expect("the hosts boot");
+        bed.load_images(&[docker::IMAGE]).expect("the test image loads");
+        let program = plan.program.clone().unwrap_or_else(process::barque);
+        let hosts = Self { bed, plan, programs: Mutex::default(), pids: Mutex::default() };
+        for host in hosts.bed.names() {
+            hosts.set_program(host, &program);
+        }
+        Some(hosts)
+    }
+
+    /// Runs `barque init` (the master of `h1`), `join` or `join-node`. Starts nothing.
+    pub async fn install(&self, host: &str, daemon: Daemon) {
+        let (address, zone, server) = (self.ipv4(host).to_string(), zone(host), self.url("h1"));
+        let identity = ["--name", host, "--address", &address, "--zone", &zone];
+        let (join, role, config) = match daemon {
+            Daemon::Master => ("join", "voter", &self.plan.master_config),
+            Daemon::Agent => ("join-node", "node", &self.plan.agent_config),
+        };
+        if host == "h1" && daemon == Daemon::Master {
+            self.barque(host, &[&["init"][..], &identity[..], &self.plan.init_arguments[..]].concat()).await.ok();
+        } else {
+            let token = self.barque("h1", &["cluster", "token", "create", "--role", role]).await.ok();
+            self.barque(host, &[&[join, token.trim(), "--server", &server][..], &identity[..]].concat()).await.ok();
+        }
+        if let Some(yaml) = config {
+            self.configure(host, daemon, yaml);
+        }
+    }
+
+    /// The test bed: power, partitions, images, the switch, the hosts' files.
+    /// After a boot, daemons must be started again.
+    pub fn bed(&self) -> &Bed {
+        &self.bed
+    }
+
+    /// A host's IPv4 address.
+    pub fn ipv4(&self, host: &str) -> Ipv4Addr {
+        self.bed.ipv4(host).unwrap()
+    }
+
+    /// A host's IPv6 address.
+    pub fn ipv6(&self, host: &str) -> Ipv6Addr {
+        self.bed.ipv6(host).unwrap()
+    }
+
+    /// Where a host's master serves clients.
+    pub fn url(&self, host: &str) -> String {
+        format!("https://{}:6443", self.ipv4(host))
+    }
+
+    /// The administrator's kubeconfig, which names `h1`. All hosts can read it.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.disk("h1").join("etc/barque/kubeconfig")
+    }
+
+    /// An administrator's client for a host's master.
+    pub fn client(&self, host: &str) -> Client {
+        Client::at(&Kubeconfig::read(&self.kubeconfig()).unwrap().access(None).unwrap(), &self.url(host))
+    }
+
+    /// `kubectl` on this machine, for a host's master. [`Self::sh`] runs it on a host.
+    pub fn kubectl(&self, host: &str) -> Kubectl {
+        let path = self.disk(host).join("kubeconfig");
+        if !path.exists() {
+            let text = std::fs::read_to_string(self.kubeconfig()).unwrap();
+            std::fs::write(&path, text.replace(&self.url("h1"), &self.url(host))).unwrap();
+        }
+        Kubectl::with_kubeconfig(&path, self.bed.dir())
+    }
+
+    /// Runs a shell script (`sh -e`) on a host, with `KUBECONFIG` set.
+    pub async fn sh(&self, host: &str, script: &str) -> Output {
+        self.run(host, Path::new("sh"), &["-ec", script]).await
+    }
+
+    /// Runs a host's `barque` there, with `KUBECONFIG` set.
+    pub async fn barque(&self, host: &str, arguments: &[&str]) -> Output {
+        self.run(host, &self.program(host), arguments).await
+    }
+
+    async fn run(&self, host: &str, program: &Path, arguments: &[&str]) -> Output {
+        let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), kubectl::fetched().display());
+        let mut command = self.bed.host(host).unwrap().command(program);
+        command.args(arguments).env("KUBECONFIG", self.kubeconfig()).env("HOME", self.disk(host)).env("PATH", path);
+        let output = process::run(command.into(), b"", DEADLINE).await.unwrap();
+        Output {
+            call: format!("on {host}: {} {}", program.display(), arguments.join(" ")),
+            status: output.status,
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
+    }
+
+    /// Replaces a host's `barque`, for commands and daemons that start from now on.
+    pub fn set_program(&self, host: &str, program: &Path) {
+        self.programs.lock().unwrap().insert(host.to_owned(), program.to_owned());
+    }
+
+    /// Merges YAML into a daemon's configuration file; `null` removes a key.
+    pub fn configure(&self, host: &str, daemon: Daemon, yaml: &str) {
+        let path = self.disk(host).join(daemon.config());
+        let mut config: Value = serde_yaml::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap();
+        json_patch::merge(&mut config, &serde_yaml::from_str(yaml).unwrap());
+        std::fs::write(path, serde_yaml::to_string(&config).unwrap()).unwrap();
+    }
+
+    /// Starts a daemon, without waiting for it.
+    pub fn start(&self, host: &str, daemon: Daemon) {
+        assert_eq!(self.pid(host, daemon), None, "{daemon:?} of {host} is already running");
+        let mut command = Command::new(self.program(host));
+        command.args([daemon.subcommand(), "--config"]).arg(Path::new("/").join(daemon.config()));
+        let pid = self.bed.host(host).unwrap().spawn(&command, &self.log_path(host, daemon)).unwrap();
+        self.pids.lock().unwrap().insert((host.to_owned(), daemon), pid);
+    }
+
+    /// Sends a daemon SIGTERM, and waits until it is gone.
+    pub async fn stop(&self, host: &str, daemon: Daemon) {
+        self.end(host, daemon, Signal::SIGTERM).await;
+    }
+
+    /// Sends a daemon SIGKILL, and waits until it is gone.
+    pub async fn kill(&self, host: &str, daemon: Daemon) {
+        self.end(host, daemon, Signal::SIGKILL).await;
+    }
+
+    async fn end(&self, host: &str, daemon: Daemon, signal: Signal) {
+        let sent = self.pid(host, daemon).is_some_and(|pid| process::signal(pid, signal));
+        assert!(sent, "{daemon:?} of {host} is not running");
+        eventually(&format!("{daemon:?} of {host} ends"), || async { self.pid(host, daemon).map_or(Ok(()), Err) })
+            .await;
+    }
+
+    /// This machine's PID for a daemon, while it runs.
+    pub fn pid(&self, host: &str, daemon: Daemon) -> Option<u32> {
+        let pid = *self.pids.lock().unwrap().get(&(host.to_owned(), daemon))?;
+        self.bed.host(host).ok()?.runs(pid).then_some(pid)
+    }
+
+    /// Everything that a daemon has printed, over all its starts.
+    pub fn log(&self, host: &str, daemon: Daemon) -> String {
+        std::fs::read_to_string(self.log_path(host, daemon)).unwrap_or_default()
+    }
+
+    /// Waits until a host's master is ready and votes.
+    pub async fn master_ready(&self, host: &str) {
+        eventually(&format!("master {host} is ready"), || async {
+            assert!(self.pid(host, Daemon::Master).is_some(), "the master of {host} has exited");
+            self.get_from(host, "/readyz").await?;
+            let status = self.get_from(host, "/barque/v1/cluster").await?.json();
+            let mut members = status["members"].as_array().into_iter().flatten();
+            let votes = members.any(|member| member["name"] == host && member["voter"] == true);
+            if votes { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+    }
+
+    /// Waits until a host's node is `Ready`, and not `NetworkUnavailable`.
+    pub async fn node_ready(&self, host: &str) {
+        eventually(&format!("node {host} is ready"), || async {
+            assert!(self.pid(host, Daemon::Agent).is_some(), "the agent of {host} has exited");
+            let node = self.get(&format!("/api/v1/nodes/{host}")).await?;
+            let conditions = &node["status"]["conditions"];
+            let unavailable = |found: &Value| found["type"] == "NetworkUnavailable" && found["status"] == "True";
+            let ready = is_ready(&node) && !conditions.as_array().into_iter().flatten().any(unavailable);
+            if ready { Ok(()) } else { Err(conditions.to_string()) }
+        })
+        .await;
+    }
+
+    /// Waits until a Pod is `Ready`, and returns it.
+    pub async fn pod_ready(&self, namespace: &str, name: &str) -> Value {
+        eventually(&format!("Pod {namespace}/{name} is ready"), || async {
+            let pod = self.get(&format!("/api/v1/namespaces/{namespace}/pods/{name}")).await?;
+            if is_ready(&pod) { Ok(pod) } else { Err(pod["status"].to_string()) }
+        })
+        .await
+    }
+
+    /// Waits until a running master leads, and returns its host.
+    pub async fn leader(&self) -> String {
+        eventually("a master leads", || async {
+            let status = self.get("/barque/v1/cluster").await?;
+            let leader = status["leader"].as_str().filter(|host| self.pid(host, Daemon::Master).is_some());
+            leader.map(str::to_owned).ok_or_else(|| status.to_string())
+        })
+        .await
+    }
+
+    /// Reads JSON from the first running master that serves it.
+    pub async fn get(&self, path: &str) -> Result<Value, String> {
+        let masters: Vec<&str> = self.bed.names().filter(|host| self.pid(host, Daemon::Master).is_some()).collect();
+        let mut problem = "no master is running".to_owned();
+        for host in masters {
+            match self.get_from(host, path).await {
+                Ok(response) => return Ok(response.json()),
+                Err(error) => problem = error,
+            }
+        }
+        Err(problem)
+    }
+
+    async fn get_from(&self, host: &str, path: &str) -> Result<crate::Response, String> {
+        let response = self.client(host).get(path).await.map_err(|error| error.to_string())?;
+        if response.status.is_success() { Ok(response) } else { Err(response.text()) }
+    }
+
+    /// A host's network namespace.
+    pub fn network(&self, host: &str) -> NetworkNamespace {
+        self.bed.host(host).unwrap().network()
+    }
+
+    /// The network namespace of a running Pod, valid while its first container runs.
+    pub async fn pod_network(&self, pod: &Value) -> NetworkNamespace {
+        let host = pod["spec"]["nodeName"].as_str().expect("the Pod is scheduled");
+        let container = docker::container_ids(pod).into_iter().next().expect("the Pod has a container");
+        let pid = self.run(host, Path::new("docker"), &["inspect", "--format={{.State.Pid}}", &container]).await.ok();
+        self.bed.host(host).unwrap().network_of(pid.trim().parse().unwrap())
+    }
+
+    fn program(&self, host: &str) -> PathBuf {
+        self.programs.lock().unwrap()[host].clone()
+    }
+
+    fn disk(&self, host: &str) -> PathBuf {
+        self.bed.disk(host).unwrap()
+    }
+
+    fn log_path(&self, host: &str, daemon: Daemon) -> PathBuf {
+        self.disk(host).join(format!("{}.log", daemon.subcommand()))
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for host in self.bed.names() {
+            for log in ["dockerd.log", "server.log", "agent.log"] {
+                let Ok(text) = std::fs::read_to_string(self.disk(host).join(log)) else { continue };
+                // Docker's routine messages would bury the rest.
+                let lines: Vec<&str> = text.lines().filter(|line| !line.contains(" level=info ")).collect();
+                eprintln!("----- {host}: {log}\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
+            }
+        }
+    }
+}
+
+fn zone(host: &str) -> String {
+    format!("zone-{}", host.trim_start_matches('h'))
+}
