@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use barque_api::{Object, Reason, StatusError};
+use barque_apiserver::outbound::{PodDialer, PodPort};
 use barque_apiserver::{
     ExecRequest, FromContainer, FromPort, FromProcess, LogRequest, NodeProxy, PortRequest, ToContainer, ToProcess,
 };
@@ -21,12 +23,15 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 /// How long an agent may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Period and timeout of pings, which end pooled connections to Pods on a dead node.
+const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// Opens streams on agents.
 pub struct NodeStreams {
@@ -140,6 +145,7 @@ impl NodeStreams {
             pod: request.pod,
             uid: request.uid,
             port: request.port.into(),
+            pod_address: String::new(),
         };
         let first = PortInput { kind: Some(port_input::Kind::Start(start)) };
         let rest = ReceiverStream::new(input).map(|data| PortInput { kind: Some(port_input::Kind::Data(data)) });
@@ -165,7 +171,13 @@ impl NodeStreams {
             text
         };
         Endpoint::from_shared(format!("https://{host}:{port}"))
-            .and_then(|endpoint| endpoint.connect_timeout(CONNECT_TIMEOUT).tls_config(tls))
+            .and_then(|endpoint| {
+                endpoint
+                    .connect_timeout(CONNECT_TIMEOUT)
+                    .http2_keep_alive_interval(KEEPALIVE)
+                    .keep_alive_timeout(KEEPALIVE)
+                    .tls_config(tls)
+            })
             .map_err(describe)?
             .connect()
             .await
@@ -199,6 +211,60 @@ impl NodeProxy for NodeStreams {
     ) -> BoxFuture<'_, Result<FromPort, StatusError>> {
         self.forward(node.to_owned(), request, input).boxed()
     }
+}
+
+#[async_trait]
+impl PodDialer for NodeStreams {
+    async fn dial(
+        &self,
+        to: &PodPort,
+        allow_loopback: bool,
+        input: mpsc::Receiver<bytes::Bytes>,
+    ) -> Result<FromPort, StatusError> {
+        const WHAT: &str = "connections to Pods";
+        let PodPort { node, pod, address } = to.clone();
+        let start = PortStart {
+            node_name: node.clone(),
+            namespace: pod.namespace.clone(),
+            pod: pod.name.clone(),
+            uid: pod.uid.clone(),
+            port: 0,
+            pod_address: address.to_string(),
+        };
+        // The input is attached once the agent has accepted, so that a second attempt can still have it.
+        let (attach, attached) = oneshot::channel();
+        let response = self.agent(&node).await?.port_forward(port_messages(start, attached)).await;
+        match response {
+            Ok(output) => {
+                // If the stream has ended already, its output says why.
+                let _ = attach.send(input);
+                let output = output.into_inner();
+                Ok(output
+                    .map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, WHAT, &status)))
+                    .boxed())
+            }
+            Err(status) if status.code() != Code::InvalidArgument => Err(refused(&node, WHAT, &status)),
+            // An agent that predates `pod_address` has refused port 0.
+            Err(_) if allow_loopback => {
+                let request =
+                    PortRequest { namespace: pod.namespace, pod: pod.name, uid: pod.uid, port: address.port() };
+                self.forward(node, request, input).await
+            }
+            Err(_) => {
+                let text = format!("the agent of node {node:?} is too old to relay proxy requests: upgrade it");
+                Err(StatusError::new(Reason::ServiceUnavailable, text))
+            }
+        }
+    }
+}
+
+fn port_messages(
+    start: PortStart,
+    input: oneshot::Receiver<mpsc::Receiver<bytes::Bytes>>,
+) -> impl futures::Stream<Item = PortInput> + Send + 'static {
+    let data = input.map(futures::stream::iter).flatten_stream().flat_map(ReceiverStream::new);
+    let kinds = futures::stream::iter([port_input::Kind::Start(start)]).chain(data.map(port_input::Kind::Data));
+    kinds.map(|kind| PortInput { kind: Some(kind) })
 }
 
 fn stream_address(node: &Object) -> Option<(String, u16)> {

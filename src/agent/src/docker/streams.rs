@@ -1,6 +1,8 @@
 //! Processes in containers, attaching to containers, and connections to ports
 //! of Pods.
 
+use std::net::{IpAddr, SocketAddr};
+
 use barque_proto::v1::{ExecOutput, ExecStart, PortStart, exec_input, exec_output, port_input};
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
@@ -210,17 +212,27 @@ async fn end_of_attachment(engine: &Engine, id: &str, copied: Result<(), Status>
 
 /// Connects to a port of a Pod; see [`crate::runtime::PodRuntime::port_forward`].
 pub async fn port_forward(engine: &Engine, start: PortStart, mut input: PortInputs) -> Result<LogStream, Status> {
-    let port = u16::try_from(start.port).ok().filter(|port| *port > 0);
+    let pod_address = (!start.pod_address.is_empty()).then(|| start.pod_address.parse::<SocketAddr>()).transpose();
+    let pod_address =
+        pod_address.map_err(|error| Status::invalid_argument(format!("{:?}: {error}", start.pod_address)))?;
+    let port = pod_address.map(|address| address.port()).or(u16::try_from(start.port).ok()).filter(|port| *port > 0);
     let port = port.ok_or_else(|| Status::invalid_argument(format!("{} is not a port", start.port)))?;
     let seen = engine.observe(&start.uid, &Observed::default()).await.map_err(failed)?;
     let sandbox = seen.sandbox.filter(|sandbox| sandbox.running);
     let sandbox = sandbox.ok_or_else(|| Status::failed_precondition("the pod does not run"))?;
     let inspect = engine.docker.inspect_container(&sandbox.id, None::<InspectContainerOptions>).await;
     let namespace = inspect.map_err(failed)?.network_settings.and_then(|settings| settings.sandbox_key);
-    let address = sandbox.ips.first().and_then(|ip| ip.parse().ok());
-    let stream = dial::connect(namespace.unwrap_or_default().into(), address, port).await.map_err(|problem| {
+    let namespace = namespace.unwrap_or_default().into();
+    let addresses: Vec<IpAddr> = sandbox.ips.iter().filter_map(|ip| ip.parse().ok()).collect();
+    let connected = match pod_address {
+        None => dial::connect(namespace, addresses.first().copied(), port).await,
+        Some(address) if addresses.contains(&address.ip()) => dial::connect_to(namespace, address).await,
+        Some(address) => Err(format!("{} is not an address of this pod", address.ip())),
+    };
+    let stream = connected.map_err(|problem| {
         Status::failed_precondition(format!("failed to connect to port {port} inside the pod's network: {problem}"))
     })?;
+    stream.set_nodelay(true)?;
     let (mut reader, mut writer) = stream.into_split();
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
     let task = tokio::spawn(async move {

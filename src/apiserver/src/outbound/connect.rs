@@ -2,25 +2,33 @@
 
 use std::future::Future;
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
+use barque_api::networks::Network;
 use barque_store::Store;
+use futures::FutureExt as _;
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
-use super::resolve::{ServicePort, resolve};
-use super::{HostPort, Location, OutboundError};
+use super::race::first_success;
+use super::resolve::{ServicePort, endpoints};
+use super::route::{Route, Router};
+use super::tunnel::Tunnel;
+use super::{Endpoint, HostPort, Location, OutboundError, PodDialer, PodPort};
 
 /// How long one address may take to answer a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,11 +36,29 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Addresses dialled for one connection, at most.
 const MAX_DIALS: usize = 3;
+/// Endpoints tried for one connection, at most.
+const MAX_ENDPOINTS: usize = 8;
+/// Head start of an endpoint over the next one.
+const ENDPOINT_STAGGER: Duration = Duration::from_secs(1);
+/// Head start of the direct path to a Pod over the one through its agent.
+const AGENT_STAGGER: Duration = Duration::from_millis(250);
+
+/// See [`super::Outbound::reach_pods`].
+pub(super) struct PodAccess {
+    pub dialer: Arc<dyn PodDialer>,
+    pub ranges: Vec<Network>,
+}
+
+/// A TCP connection or a tunnel.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}
 
 /// Makes the connections of one peer.
 #[derive(Clone)]
 pub(super) struct Connector {
     pub store: Arc<dyn Store>,
+    pub pods: Arc<ArcSwapOption<PodAccess>>,
     pub location: Location,
     /// `None` for plain text.
     pub tls: Option<TlsConnector>,
@@ -44,24 +70,61 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) async fn connect(&self) -> Result<Stream, OutboundError> {
-        let servers = match &self.location {
-            Location::Host { server, .. } => vec![server.clone()],
-            Location::Service { namespace, name, port } => {
-                resolve(&self.store.view().snapshot(), namespace, name, ServicePort::Number(*port))?
-            }
-        };
-        let start = self.turn.fetch_add(1, Ordering::Relaxed);
-        let mut last = None;
-        for offset in 0..servers.len().min(MAX_DIALS) {
-            match dial(&servers[(start + offset) % servers.len()]).await {
-                Ok(stream) => return self.secure(stream).await,
-                Err(error) => last = Some(error),
-            }
+        let candidates = self.candidates()?;
+        let mut attempts = Vec::new();
+        for endpoint in candidates.iter().take(MAX_ENDPOINTS) {
+            attempts.push(self.attempt(endpoint).boxed());
         }
-        Err(last.unwrap_or_else(|| OutboundError::Config("there is no address to dial".to_owned())))
+        first_success(attempts, ENDPOINT_STAGGER).await
     }
 
-    async fn secure(&self, stream: TcpStream) -> Result<Stream, OutboundError> {
+    /// The endpoints, in the order in which they are tried.
+    fn candidates(&self) -> Result<Vec<Endpoint>, OutboundError> {
+        Ok(match &self.location {
+            Location::Host { server, .. } => vec![server.clone().into()],
+            Location::Proxied { first, others, .. } => std::iter::once(first).chain(others).cloned().collect(),
+            Location::Service { namespace, name, port } => {
+                let mut all = endpoints(&self.store.view().snapshot(), namespace, name, ServicePort::Number(*port))?;
+                let start = self.turn.fetch_add(1, Ordering::Relaxed) % all.len();
+                all.rotate_left(start);
+                all
+            }
+        })
+    }
+
+    async fn attempt(&self, endpoint: &Endpoint) -> Result<Stream, OutboundError> {
+        let server = &endpoint.server;
+        let Some(pods) = self.pods.load_full() else { return self.secure(dial(server).await?).await };
+        let route = self.route(&pods, endpoint)?;
+        let transport = match route {
+            Route::Direct => dial(server).await?,
+            Route::Agent(port) => self.tunnel(&pods, port).await?,
+            Route::DirectThenAgent(port) => {
+                first_success(vec![dial(server).boxed(), self.tunnel(&pods, port).boxed()], AGENT_STAGGER).await?
+            }
+        };
+        self.secure(transport).await
+    }
+
+    fn route(&self, pods: &PodAccess, endpoint: &Endpoint) -> Result<Route, OutboundError> {
+        let snapshot = self.store.view().snapshot();
+        let router = Router { snapshot: &snapshot, pod_ranges: &pods.ranges, source_for: &source_for };
+        router
+            .route(endpoint)
+            .map_err(|why| OutboundError::Dial { address: endpoint.server.to_string(), source: io::Error::other(why) })
+    }
+
+    async fn tunnel(&self, pods: &PodAccess, port: PodPort) -> Result<Box<dyn Transport>, OutboundError> {
+        // Administrators register webhooks and extension servers; users choose what a proxy reaches.
+        let allow_loopback = matches!(self.location, Location::Service { .. });
+        let opened = tokio::time::timeout(DIAL_TIMEOUT, Tunnel::open(&*pods.dialer, &port, allow_loopback)).await;
+        match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(tunnel) => Ok(Box::new(tunnel)),
+            Err(source) => Err(OutboundError::Dial { address: port.address.to_string(), source }),
+        }
+    }
+
+    async fn secure(&self, stream: Box<dyn Transport>) -> Result<Stream, OutboundError> {
         let Some(connector) = &self.tls else { return Ok(Stream::Plain(TokioIo::new(stream))) };
         let name = ServerName::try_from(self.server_name.clone())
             .map_err(|_| OutboundError::Config(format!("{:?} is not the name of a server", self.server_name)))?;
@@ -76,7 +139,16 @@ impl Connector {
     }
 }
 
-async fn dial(server: &HostPort) -> Result<TcpStream, OutboundError> {
+/// The source address of the kernel's route to `target`. Connecting a UDP socket sends nothing.
+fn source_for(target: IpAddr) -> Option<IpAddr> {
+    const DISCARD_PORT: u16 = 9;
+    let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((target, DISCARD_PORT)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+async fn dial(server: &HostPort) -> Result<Box<dyn Transport>, OutboundError> {
     let failed = |source| OutboundError::Dial { address: server.to_string(), source };
     let dialling = async {
         let addresses = tokio::net::lookup_host((server.host.as_str(), server.port))
@@ -95,7 +167,7 @@ async fn dial(server: &HostPort) -> Result<TcpStream, OutboundError> {
         Err(failed(last))
     };
     match tokio::time::timeout(DIAL_TIMEOUT, dialling).await {
-        Ok(result) => result,
+        Ok(result) => Ok(Box::new(result?)),
         Err(_) => Err(failed(io::Error::from(io::ErrorKind::TimedOut))),
     }
 }
@@ -117,8 +189,8 @@ impl Service<Uri> for Connector {
 
 /// A connection, with or without TLS.
 pub(super) enum Stream {
-    Plain(TokioIo<TcpStream>),
-    Tls { stream: Box<TokioIo<TlsStream<TcpStream>>>, http2: bool },
+    Plain(TokioIo<Box<dyn Transport>>),
+    Tls { stream: Box<TokioIo<TlsStream<Box<dyn Transport>>>>, http2: bool },
 }
 
 impl Connection for Stream {

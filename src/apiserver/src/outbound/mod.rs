@@ -9,9 +9,14 @@
 mod config;
 mod connect;
 mod error;
+mod race;
 mod resolve;
+mod route;
 mod tls;
+mod tunnel;
 
+#[cfg(test)]
+mod pod_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -21,8 +26,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use axum::body::Body;
+use barque_api::networks::Network;
 use barque_store::Store;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -37,12 +44,14 @@ use tokio_rustls::TlsConnector;
 
 pub use config::{ClientConfig, decode_bundle};
 pub use error::OutboundError;
-pub use resolve::{HostPort, ServicePort, resolve};
+pub(crate) use resolve::endpoints;
+pub use resolve::{Endpoint, HostPort, PodRef, ServicePort, resolve};
 pub use tls::{ClientIdentity, SharedIdentity, Trust};
+pub use tunnel::{PodDialer, PodPort};
 
 use crate::gather::{GatherError, gather};
 use crate::pipeline::Converter;
-use connect::Connector;
+use connect::{Connector, PodAccess};
 
 /// Peers whose connections are kept, at most; the one unused for longest goes.
 const MAX_PEERS: usize = 256;
@@ -77,6 +86,15 @@ pub enum Location {
         /// One of its ports, by number.
         port: u16,
     },
+    /// The target of a `proxy` request to a Pod or a Service.
+    Proxied {
+        /// The endpoint that is tried first, and that requests name as their host.
+        first: Endpoint,
+        /// Tried in order if it fails.
+        others: Vec<Endpoint>,
+        /// Whether they speak TLS.
+        tls: bool,
+    },
 }
 
 impl Location {
@@ -84,7 +102,9 @@ impl Location {
     #[must_use]
     pub fn origin(&self) -> String {
         let (scheme, server) = match self {
-            Self::Host { server, tls } => (if *tls { "https" } else { "http" }, server.clone()),
+            Self::Host { server, tls } | Self::Proxied { first: Endpoint { server, .. }, tls, .. } => {
+                (if *tls { "https" } else { "http" }, server.clone())
+            }
             Self::Service { namespace, name, port } => {
                 ("https", HostPort { host: format!("{name}.{namespace}.svc"), port: *port })
             }
@@ -94,13 +114,13 @@ impl Location {
 
     fn name(&self) -> String {
         match self {
-            Self::Host { server, .. } => server.host.clone(),
+            Self::Host { server, .. } | Self::Proxied { first: Endpoint { server, .. }, .. } => server.host.clone(),
             Self::Service { namespace, name, .. } => format!("{name}.{namespace}.svc"),
         }
     }
 
     fn speaks_tls(&self) -> bool {
-        !matches!(self, Self::Host { tls: false, .. })
+        !matches!(self, Self::Host { tls: false, .. } | Self::Proxied { tls: false, .. })
     }
 }
 
@@ -158,6 +178,7 @@ struct Kept {
 /// The client.
 pub struct Outbound {
     store: Arc<dyn Store>,
+    pods: Arc<ArcSwapOption<PodAccess>>,
     peers: Mutex<HashMap<Peer, Kept>>,
     clock: AtomicU64,
 }
@@ -166,7 +187,13 @@ impl Outbound {
     /// A client that resolves Services through the store.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { store, peers: Mutex::default(), clock: AtomicU64::new(0) }
+        Self { store, pods: Arc::default(), peers: Mutex::default(), clock: AtomicU64::new(0) }
+    }
+
+    /// From now on, reaches Pods through their agents where this machine has no
+    /// route to them. `ranges` are those of the Pod network, if it is on.
+    pub fn reach_pods(&self, dialer: Arc<dyn PodDialer>, ranges: Vec<Network>) {
+        self.pods.store(Some(Arc::new(PodAccess { dialer, ranges })));
     }
 
     /// Sends a request and waits for the whole answer. The request's URI needs
@@ -223,6 +250,7 @@ impl Outbound {
         };
         let connector = Connector {
             store: Arc::clone(&self.store),
+            pods: Arc::clone(&self.pods),
             location: peer.location.clone(),
             tls,
             server_name: peer.server_name.clone().unwrap_or_else(|| peer.location.name()),

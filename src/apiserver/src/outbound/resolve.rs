@@ -9,6 +9,7 @@ use barque_store::Snapshot;
 use serde_json::Value;
 
 use super::OutboundError;
+use super::route::find_pod;
 
 /// Storage names.
 const SERVICES: &str = "services";
@@ -35,6 +36,54 @@ impl std::fmt::Display for HostPort {
         } else {
             write!(f, "{}:{}", self.host, self.port)
         }
+    }
+}
+
+/// Identifies a Pod.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct PodRef {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its uid; "" matches any.
+    pub uid: String,
+}
+
+impl PodRef {
+    pub(crate) fn of(pod: &Object) -> Self {
+        Self { namespace: pod.namespace().to_owned(), name: pod.name().to_owned(), uid: pod.uid().to_owned() }
+    }
+}
+
+/// An address, and what is known about its owner: on Docker's bridge, Pods of
+/// different nodes have the same addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Endpoint {
+    /// Host and port.
+    pub server: HostPort,
+    /// The namespace of the Service that lists it.
+    pub namespace: Option<String>,
+    /// The Pod that has the address.
+    pub pod: Option<PodRef>,
+}
+
+impl Endpoint {
+    /// From an entry of an EndpointSlice or an Endpoints object.
+    fn listed(entry: &Value, namespace: &str, host: &str, port: u16) -> Self {
+        let text = |field: &str| entry["targetRef"][field].as_str();
+        let pod = (text("kind") == Some("Pod")).then(|| PodRef {
+            namespace: text("namespace").unwrap_or(namespace).to_owned(),
+            name: text("name").unwrap_or_default().to_owned(),
+            uid: text("uid").unwrap_or_default().to_owned(),
+        });
+        Self { server: HostPort { host: host.to_owned(), port }, namespace: Some(namespace.to_owned()), pod }
+    }
+}
+
+impl From<HostPort> for Endpoint {
+    fn from(server: HostPort) -> Self {
+        Self { server, namespace: None, pod: None }
     }
 }
 
@@ -65,6 +114,16 @@ pub fn resolve(
     name: &str,
     port: ServicePort<'_>,
 ) -> Result<Vec<HostPort>, OutboundError> {
+    Ok(endpoints(snapshot, namespace, name, port)?.into_iter().map(|endpoint| endpoint.server).collect())
+}
+
+/// Like [`resolve`], with the Pod behind each address.
+pub(crate) fn endpoints(
+    snapshot: &Snapshot,
+    namespace: &str,
+    name: &str,
+    port: ServicePort<'_>,
+) -> Result<Vec<Endpoint>, OutboundError> {
     let service = snapshot
         .find(SERVICES, namespace, name)
         .ok_or_else(|| OutboundError::Service(format!("service {name:?} not found")))?;
@@ -78,7 +137,9 @@ pub fn resolve(
     let external = service.text(&["spec", "type"]) == "ExternalName";
     let Some(entry) = entry else {
         if let (true, ServicePort::Number(number)) = (external, port) {
-            return Ok(vec![HostPort { host: service.text(&["spec", "externalName"]).to_owned(), port: number }]);
+            return Ok(vec![
+                HostPort { host: service.text(&["spec", "externalName"]).to_owned(), port: number }.into(),
+            ]);
         }
         let asked = match port {
             ServicePort::Number(number) => number.to_string(),
@@ -88,26 +149,32 @@ pub fn resolve(
     };
     let number = port_number(&entry["port"]).unwrap_or_default();
     if external {
-        return Ok(vec![HostPort { host: service.text(&["spec", "externalName"]).to_owned(), port: number }]);
+        return Ok(vec![HostPort { host: service.text(&["spec", "externalName"]).to_owned(), port: number }.into()]);
     }
     let port_name = entry["name"].as_str().unwrap_or_default();
     let mut found = of_slices(snapshot, namespace, name, port_name);
     if found.is_empty() {
         found = of_endpoints(snapshot, namespace, name, port_name);
     }
+    let selects = service.get(&["spec", "selector"]).and_then(Value::as_object).is_some_and(|s| !s.is_empty());
     if found.is_empty() {
-        let selects = service.get(&["spec", "selector"]).and_then(Value::as_object).is_some_and(|s| !s.is_empty());
         let address = service.text(&["spec", "clusterIP"]);
         if selects || matches!(address, "" | "None") {
             return Err(OutboundError::Service(format!("no endpoints available for service {name:?}")));
         }
-        found.push(HostPort { host: address.to_owned(), port: number });
+        found.push(HostPort { host: address.to_owned(), port: number }.into());
     }
     found.truncate(MAX_ADDRESSES);
+    if !selects {
+        // A hand-written targetRef may name anything, such as a Pod of another cluster.
+        for Endpoint { server, pod, .. } in &mut found {
+            pod.take_if(|pod| server.host.parse().ok().and_then(|ip| find_pod(snapshot, pod, ip)).is_none());
+        }
+    }
     Ok(found)
 }
 
-fn of_slices(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &str) -> Vec<HostPort> {
+fn of_slices(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &str) -> Vec<Endpoint> {
     let mut found = Vec::new();
     for record in snapshot.list(ENDPOINT_SLICES, Some(namespace)) {
         let slice = record.object();
@@ -123,13 +190,13 @@ fn of_slices(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &str) 
                 continue;
             }
             let addresses = list(endpoint, "addresses").iter().filter_map(Value::as_str);
-            found.extend(addresses.map(|host| HostPort { host: host.to_owned(), port }));
+            found.extend(addresses.map(|host| Endpoint::listed(endpoint, namespace, host, port)));
         }
     }
     found
 }
 
-fn of_endpoints(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &str) -> Vec<HostPort> {
+fn of_endpoints(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &str) -> Vec<Endpoint> {
     let Some(record) = snapshot.find(ENDPOINTS, namespace, name) else { return Vec::new() };
     let object: &Object = record.object();
     let mut found = Vec::new();
@@ -138,8 +205,8 @@ fn of_endpoints(snapshot: &Snapshot, namespace: &str, name: &str, port_name: &st
         let Some(port) = list(subset, "ports").iter().find(of_name).and_then(|p| port_number(&p["port"])) else {
             continue;
         };
-        let addresses = list(subset, "addresses").iter().filter_map(|a| a["ip"].as_str());
-        found.extend(addresses.map(|host| HostPort { host: host.to_owned(), port }));
+        let addresses = list(subset, "addresses").iter().filter_map(|a| Some((a, a["ip"].as_str()?)));
+        found.extend(addresses.map(|(entry, host)| Endpoint::listed(entry, namespace, host, port)));
     }
     found
 }

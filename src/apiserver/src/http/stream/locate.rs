@@ -10,7 +10,7 @@ use barque_api::{Object, Reason, StatusError};
 use barque_store::Snapshot;
 use serde_json::Value;
 
-use crate::outbound::{HostPort, Location, OutboundError, Peer, ServicePort, Trust, resolve};
+use crate::outbound::{Endpoint, HostPort, Location, OutboundError, Peer, PodRef, ServicePort, Trust, endpoints};
 
 /// Where clients expect a kubelet, wherever the node's agent listens.
 const KUBELET_PORT: u16 = 10_250;
@@ -54,8 +54,12 @@ fn check_address(host: &str, loopback: bool) -> Result<(), StatusError> {
 
 fn peer(tls: bool, host: &str, port: u16) -> Peer {
     let server = HostPort { host: host.to_owned(), port };
+    unverified(Location::Host { server, tls })
+}
+
+fn unverified(location: Location) -> Peer {
     // As upstream: whoever is behind a proxy need not prove who they are.
-    Peer { trust: Trust::Anyone, http1_only: true, ..Peer::at(Location::Host { server, tls }) }
+    Peer { trust: Trust::Anyone, http1_only: true, ..Peer::at(location) }
 }
 
 fn default_port(tls: bool) -> u16 {
@@ -75,10 +79,12 @@ pub(super) fn pod(pod: &Object, id: &Id<'_>, loopback: bool) -> Result<Peer, Sta
     };
     let address = pod.text(&["status", "podIP"]);
     check_address(address, loopback)?;
-    Ok(peer(id.tls, address, port))
+    let server = HostPort { host: address.to_owned(), port };
+    let first = Endpoint { server, namespace: None, pod: Some(PodRef::of(pod)) };
+    Ok(unverified(Location::Proxied { first, others: Vec::new(), tls: id.tls }))
 }
 
-/// Where one endpoint of a Service listens; `turn` chooses among them.
+/// Where the endpoints of a Service listen; `turn` chooses the first to try.
 pub(super) fn service(
     snapshot: &Snapshot,
     namespace: &str,
@@ -91,16 +97,19 @@ pub(super) fn service(
     }
     let number = id.port.parse::<u16>().ok();
     let port = number.map_or(ServicePort::Name(id.port), ServicePort::Number);
-    let found = resolve(snapshot, namespace, id.name, port).map_err(|error| match error {
+    let mut found = endpoints(snapshot, namespace, id.name, port).map_err(|error| match error {
         // A name that no port has leads to no endpoint.
         OutboundError::Service(_) if number.is_none() => {
             unavailable(format!("no endpoints available for service {:?}", id.name))
         }
         other => unavailable(other.to_string()),
     })?;
-    let server = &found[turn % found.len()];
-    check_address(&server.host, loopback)?;
-    Ok(peer(id.tls, &server.host, server.port))
+    let start = turn % found.len();
+    found.rotate_left(start);
+    let first = found.remove(0);
+    check_address(&first.server.host, loopback)?;
+    found.retain(|other| check_address(&other.server.host, loopback).is_ok());
+    Ok(unverified(Location::Proxied { first, others: found, tls: id.tls }))
 }
 
 /// The address of a node, and the port of its agent.
