@@ -183,7 +183,16 @@ impl Controller for NodeIpamController {
             std::mem::replace(&mut memory.told, troubles.iter().map(|(node, _)| node.uid().to_owned()).collect());
         let events = troubles.into_iter().filter(|(node, _)| !told.contains(node.uid())).map(|(node, reason)| {
             let text = format!("Node {} status is now: {reason}", node.key().object.name);
-            patch::note(NODES, node, EventType::Normal, reason, text)
+            match networks.iter().find(|blocks| blocks.is_full && reason == EXHAUSTED) {
+                Some(Blocks { of: PodNetwork { network, node_prefix }, .. }) => {
+                    let text = format!(
+                        "{text}: the Pod range {network} has no free /{node_prefix} block; \
+                         delete unused Nodes or widen podNetworks.clusterCidrs"
+                    );
+                    patch::note(NODES, node, EventType::Warning, reason, text)
+                }
+                None => patch::note(NODES, node, EventType::Normal, reason, text),
+            }
         });
         let events = events.collect();
         let batches = if writes.is_empty() { Vec::new() } else { vec![Batch::of(writes)] };
@@ -262,7 +271,9 @@ mod tests {
         assert_eq!(held(&cluster), ["10.0.0.0/24", "10.0.1.0/24", ""]);
         cluster.patch(NODES, "", "c", json!({"metadata": {"labels": {"a": "b"}}}));
         cluster.settle();
-        assert_eq!(cluster.told(), ["CIDRNotAvailable: Node c status is now: CIDRNotAvailable"], "told once");
+        let event = "CIDRNotAvailable: Node c status is now: CIDRNotAvailable: the Pod range 10.0.0.0/23 has no free \
+                     /24 block; delete unused Nodes or widen podNetworks.clusterCidrs";
+        assert_eq!(cluster.told(), [event], "told once");
         remove(&mut cluster, "a");
         cluster.settle();
         assert_eq!(held(&cluster), ["10.0.1.0/24", "10.0.0.0/24"]);

@@ -412,3 +412,22 @@ fn a_node_that_changes_is_looked_at_in_the_next_period_and_the_others_are_not() 
     let asked = asked.load(Ordering::Relaxed);
     assert!(asked < 3 * names.len(), "{asked} times in two rounds");
 }
+
+#[test]
+fn a_node_that_registers_without_a_network_is_never_untainted() {
+    let status = |unavailable: &str| json!({"conditions": [{"type": "Ready", "status": "True"}, {"type": "NetworkUnavailable", "status": unavailable}]});
+    // As admission leaves a new Node.
+    let spec = json!({"taints": [{"key": NOT_READY, "effect": "NoSchedule"}]});
+    let mut new = json!({"metadata": {"name": "a"}, "spec": spec, "status": status("True")});
+    let next =
+        |node: &Value| taints::wanted(&barque_api::typed::from_value(node.clone()).unwrap(), Timestamp::UNIX_EPOCH);
+    let swapped = next(&new);
+    assert_eq!(swapped, [taints::new("node.kubernetes.io/network-unavailable", "NoSchedule", Timestamp::UNIX_EPOCH)]);
+
+    new["spec"]["taints"] = json!(swapped);
+    new["status"] = status("False");
+    let mut cluster = cluster();
+    cluster.create("nodes", new);
+    cluster.settle();
+    assert!(taints_of(&cluster, "a").is_empty(), "the taint goes without any time passing");
+}
