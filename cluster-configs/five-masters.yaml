@@ -29,3 +29,7 @@ timings:
   heartbeatMs: 100
   electionMinMs: 500
   electionMaxMs: 1000
+# The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
+podNetworks:
+  backend: vxlan
+  clusterCidrs: [10.244.0.0/16]

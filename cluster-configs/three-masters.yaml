@@ -19,3 +19,7 @@ tls:
   certificate: /etc/barque/pki/master.crt
   key: /etc/barque/pki/master.key
 duties: ["*"]
+# The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
+podNetworks:
+  backend: vxlan
+  clusterCidrs: [10.244.0.0/16]

@@ -1,5 +1,6 @@
 //! Requests and responses of `/barque/v1/join`.
 
+use barque_config::{PodNetworksConfig, ServicesConfig};
 use barque_raft::MemberRole;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,20 @@ pub struct Admitted {
     pub encryption_keys: Option<String>,
     /// The front proxy's certificate; not for witnesses.
     pub front_proxy: Option<FrontProxyFiles>,
+    /// The cluster's network settings; older masters send none.
+    #[serde(default)]
+    pub networks: ClusterNetworks,
+}
+
+/// The network settings that all masters must share. A joining master declares
+/// that it adopts them with the query parameter `networks=true`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterNetworks {
+    /// The `podNetworks` section.
+    pub pod_networks: PodNetworksConfig,
+    /// The `services` section.
+    pub services: ServicesConfig,
 }
 
 /// The front proxy's certificate, PEM.

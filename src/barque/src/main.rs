@@ -39,7 +39,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             Ok(runtime()?.block_on(agent::run(config))?)
         }
         Command::Certs(command) => Ok(certs::run(command)?),
-        Command::Init(args) => Ok(init::run(&args)?),
+        Command::Init(args) => Ok(runtime()?.block_on(init::run(&args))?),
         Command::Join(args) => Ok(runtime()?.block_on(join::run(args))?),
         Command::JoinNode(args) => Ok(runtime()?.block_on(join_node::run(args))?),
         Command::Schedule(args) => Ok(runtime()?.block_on(schedule::run(*args))?),

@@ -17,6 +17,7 @@ mod file;
 mod leadership;
 mod overlay;
 pub mod overrides;
+mod pod_backend;
 mod pod_networks;
 pub mod scheduler;
 mod server;
@@ -40,6 +41,7 @@ pub use auth::{
 };
 pub use autoscaling::AutoscalingConfig;
 pub use backup::BackupConfig;
+pub use barque_network::records::Backend as PodNetworkBackend;
 pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
 pub use connections::ConnectionsConfig;
 pub use duties::switched_off;

@@ -2,10 +2,14 @@
 
 use barque_api::networks::Network;
 use barque_controllers::{NodeIpamOptions, PodNetwork};
+use barque_network::records::Backend;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;
 use crate::services::ServicesConfig;
+
+/// Linux's default UDP port for VXLAN.
+pub(crate) const DEFAULT_VXLAN_PORT: u16 = 8472;
 
 /// Networks out of which nodes get addresses for their Pods; the defaults are
 /// upstream's.
@@ -19,15 +23,45 @@ pub struct PodNetworksConfig {
     pub node_mask_size_ipv4: u8,
     /// Bits of the prefix of a node's IPv6 block.
     pub node_mask_size_ipv6: u8,
+    // Older masters refuse the following options, so their defaults are not written.
+    /// How packets travel between nodes.
+    #[serde(skip_serializing_if = "is_off")]
+    pub backend: Backend,
+    /// UDP port of the VXLAN tunnels.
+    #[serde(skip_serializing_if = "is_default_port")]
+    pub vxlan_port: u16,
+    /// MTU of Pod interfaces in bytes; by default each node derives it from its uplink.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
+}
+
+fn is_off(backend: &Backend) -> bool {
+    *backend == Backend::None
+}
+
+fn is_default_port(port: &u16) -> bool {
+    *port == DEFAULT_VXLAN_PORT
 }
 
 impl Default for PodNetworksConfig {
     fn default() -> Self {
-        Self { cluster_cidrs: Vec::new(), node_mask_size_ipv4: 24, node_mask_size_ipv6: 64 }
+        Self {
+            cluster_cidrs: Vec::new(),
+            node_mask_size_ipv4: 24,
+            node_mask_size_ipv6: 64,
+            backend: Backend::None,
+            vxlan_port: DEFAULT_VXLAN_PORT,
+            mtu: None,
+        }
     }
 }
 
 impl PodNetworksConfig {
+    /// The Pod network of a new cluster.
+    pub fn vxlan() -> Self {
+        Self { backend: Backend::Vxlan, cluster_cidrs: vec!["10.244.0.0/16".to_owned()], ..Self::default() }
+    }
+
     /// As the controller wants it; addresses of Services are kept out.
     ///
     /// # Errors

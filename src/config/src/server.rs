@@ -299,8 +299,11 @@ impl ServerConfig {
         }
         switched_off(&self.duties)?;
         self.scheduler.options()?;
-        self.services.blocks()?;
-        self.pod_networks.options(&self.services)?;
+        self.pod_networks.settings(&self.services)?;
+        let own = self.cluster.advertise.iter().map(|address| (&self.name, address));
+        for (name, address) in self.members.iter().map(|member| (&member.name, &member.address)).chain(own) {
+            self.pod_networks.check_host(name, address)?;
+        }
         self.admission.options(false)?;
         Ok(())
     }

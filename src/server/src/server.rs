@@ -120,10 +120,17 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
     let pipeline =
         Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
+    let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone()));
+    pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
-    let agents = sessions::start(&store, &client, node_grace, &world, &token);
+    let network = config.pod_networks.settings(&config.services)?;
+    // A route that somebody added to the machine must not keep a master from restarting.
+    if let Err(error) = config.pod_networks.check_this_machine().await {
+        warn!(%error, "pod network check failed");
+    }
+    let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
     let routes = Routes::new(store.peer_service()).add_service(agents.service());
     let cluster_token = CancellationToken::new();
     let port = cluster_port::serve(cluster, peer_tls, routes, raft.handle().clone(), node_grace, cluster_token.clone());
@@ -201,7 +208,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
         .own_paths(Arc::new(LeadershipPage::new(store.clone())))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))
-        .proxy(Arc::new(NodeStreams::new(replicated, certificates.clone())));
+        .proxy(node_streams);
     let mut api = api.proxy_identity(front_proxy.clone());
     if let Some(proxy) = certificates.front_proxy() {
         api = api.front_proxy(proxy);

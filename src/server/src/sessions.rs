@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
+use barque_network::records::Settings;
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::Client;
 use barque_sessions::{Masters, SessionOptions, SessionServer};
@@ -21,12 +22,14 @@ pub fn start(
     store: &RaftStore,
     client: &Arc<dyn Client>,
     node_grace: Duration,
+    network: Settings,
     world: &World,
     shutdown: &CancellationToken,
 ) -> SessionServer {
     let options = SessionOptions {
         cluster_id: store.cluster_id().to_owned(),
         max_heartbeat_period: node_grace / 2,
+        network,
         ..SessionOptions::default()
     };
     let server = SessionServer::new(

@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use barque_admin::join::ClusterNetworks;
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::world::World;
 use barque_config::{
@@ -19,6 +20,8 @@ use barque_raft::{Member, MemberRole};
 use barque_server::{ServerError, replica};
 use barque_store::MasterId;
 use clap::Args;
+
+use crate::cmd::init_network::NetworkArgs;
 
 /// File with the keys of what masters store.
 pub const ENCRYPTION_KEYS: &str = "encryption.keys";
@@ -50,6 +53,8 @@ pub struct InitArgs {
     /// `https://k.example.com:6443`.
     #[arg(long)]
     pub server: Option<String>,
+    #[command(flatten)]
+    pub network: NetworkArgs,
 }
 
 /// Where a new master keeps its files, and on which ports it listens.
@@ -135,6 +140,7 @@ pub(crate) struct Newcomer<'a> {
     /// `host:port` for other masters.
     pub advertise: String,
     pub members: Vec<MemberConfig>,
+    pub networks: ClusterNetworks,
     pub has_front_proxy: bool,
     pub has_encryption_keys: bool,
 }
@@ -156,6 +162,8 @@ pub(crate) fn configuration(place: &PlaceArgs, master: Newcomer<'_>) -> Result<S
     master.zone.clone_into(&mut config.zone);
     config.role = Some(master.role);
     config.members = master.members;
+    config.pod_networks = master.networks.pod_networks;
+    config.services = master.networks.services;
     if master.has_front_proxy {
         let ca = pki.join(FRONT_PROXY_AUTHORITY).join("ca.crt");
         config.front_proxy = Some(FrontProxyConfig { ca, certificate: front.certificate, key: front.key });
@@ -179,14 +187,22 @@ pub(crate) fn write_configuration(place: &PlaceArgs, config: &ServerConfig) -> R
 ///
 /// # Errors
 /// When there is a cluster here already, or files cannot be written.
-pub fn run(args: &InitArgs) -> Result<(), FoundError> {
+pub async fn run(args: &InitArgs) -> Result<(), FoundError> {
     let place = &args.place;
     let advertise = barque_config::advertised(&args.address, place.cluster_listen.port())?;
+    // Before any file is written, so that the command can be repeated with other ranges.
+    let networks = args.network.networks();
+    networks.pod_networks.settings(&networks.services)?;
+    networks.pod_networks.check_host(&args.name, &advertise)?;
+    networks.pod_networks.check_this_machine().await?;
     let pki = prepare(place)?;
     let now = World::system().now();
     let authority = Authority::open_or_create(&pki, now)?;
-    let names: Vec<String> =
-        [args.address.clone(), args.name.clone()].into_iter().chain(args.also.iter().cloned()).collect();
+    let names: Vec<String> = [args.address.clone(), args.name.clone()]
+        .into_iter()
+        .chain(args.also.iter().cloned())
+        .chain(networks.services.api_address())
+        .collect();
     authority.ensure(&CertificatePaths::new(&pki, "master"), &Subject::master(FIRST, &names), now)?;
     files::write_secret(&pki.join(ENCRYPTION_KEYS), barque_raft::KeyRing::new_line().as_bytes())?;
     // Whoever has a certificate of this authority may speak for everybody.
@@ -207,6 +223,7 @@ pub fn run(args: &InitArgs) -> Result<(), FoundError> {
         role: MemberRole::Voter,
         advertise,
         members: Vec::new(),
+        networks,
         has_front_proxy: true,
         has_encryption_keys: true,
     };
@@ -245,7 +262,21 @@ mod tests {
         let mut line = vec!["barque", "init", "--dir", &dir, "--data-dir", &data];
         line.extend_from_slice(more);
         let Command::Init(args) = Cli::parse_from(line).command else { panic!("not init") };
-        run(&args)
+        tokio::runtime::Runtime::new().unwrap().block_on(run(&args))
+    }
+
+    #[test]
+    fn bad_ranges_are_refused_before_anything_is_written() {
+        let directory = tempfile::tempdir().unwrap();
+        for (flag, range, cause) in [
+            ("--pod-cidr", "10.0.0.0/16", "contains 10.0.0.1, the address of m1"),
+            ("--pod-cidr", "pods", "is not a network"),
+            ("--service-cidr", "10.244.0.0/20", "10.244.0.0/16 overlaps the Service range"),
+        ] {
+            let error = init(directory.path(), &["--address", "10.0.0.1", flag, range]).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }
 
     #[test]
@@ -262,6 +293,7 @@ mod tests {
         assert_eq!(config.cluster.advertise.as_deref(), Some("10.0.0.1:6444"));
         let url = barque_server::announce::client_url(&config);
         assert_eq!(url.as_deref(), Some("https://10.0.0.1:6443"), "the certificate names no other address");
+        assert_eq!(config.pod_networks, barque_config::PodNetworksConfig::vxlan());
         assert!(config.members.is_empty(), "one that lost its data would found another cluster");
         assert!(config.data_dir.join("log").exists(), "it would wait for others");
         assert!(config.authority_key().is_some(), "it cannot sign for those that join");

@@ -78,7 +78,7 @@ pub async fn run(args: JoinArgs) -> Result<(), JoinError> {
         names,
         request,
     };
-    let answer = post(&client(server, &token).await?, server, "/barque/v1/join", &asked).await?;
+    let answer = post(&client(server, &token).await?, server, "/barque/v1/join?networks=true", &asked).await?;
     let admitted: Admitted = serde_json::from_value(answer).map_err(|error| unreadable(server, &error))?;
 
     let secret = |name: &str, content: &Option<String>| match content {
@@ -113,11 +113,16 @@ pub async fn run(args: JoinArgs) -> Result<(), JoinError> {
         role: admitted.role,
         advertise,
         members: Vec::new(),
+        networks: admitted.networks,
         has_front_proxy: admitted.front_proxy.is_some(),
         has_encryption_keys: encryption_keys.is_some(),
     };
     let config = init::configuration(place, master)?;
     let path = init::write_configuration(place, &config)?;
+    // The machine is a member by now, so it must be able to start.
+    if let Err(error) = config.pod_networks.check_this_machine().await {
+        eprintln!("warning: {error}");
+    }
     println!("{} joins as {} with the id {}. Start it:", args.name, admitted.role, admitted.id);
     println!("  barque server --config {}", path.display());
     Ok(())

@@ -5,6 +5,7 @@ pub mod agent;
 pub mod certs;
 pub mod cluster;
 pub mod init;
+mod init_network;
 pub mod join;
 pub mod join_node;
 mod output;

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use barque_admin::join::{Admitted, Asked, FrontProxyFiles};
+use barque_admin::join::{Admitted, Asked, ClusterNetworks, FrontProxyFiles};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::OwnAnswer;
 use barque_pki::certificates::authority_key;
@@ -35,7 +35,7 @@ impl ClusterPaths {
             .map_err(|error| StatusError::internal(format!("the authority cannot be used: {error}")))
     }
 
-    pub(super) async fn admit(&self, asked: Asked) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn admit(&self, asked: Asked, adopts_networks: bool) -> Result<OwnAnswer, StatusError> {
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let now = self.world.now();
@@ -53,9 +53,16 @@ impl ClusterPaths {
         // A first look, before an id is spent on it.
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
+        let networks =
+            ClusterNetworks { pod_networks: self.config.pod_networks.clone(), services: self.config.services.clone() };
+        if networks.pod_networks.has_backend() && !adopts_networks && role != MemberRole::Witness {
+            let text = "this cluster has a Pod network, which the joining version of barque cannot run: upgrade it";
+            return Err(StatusError::bad_request(text));
+        }
         let id = self.take_id(&asked.name, &asked.address).await?;
+        let names: Vec<String> = asked.names.into_iter().chain(networks.services.api_address()).collect();
         let certificate = authority
-            .sign(&asked.request, &Subject::master(id.0, &asked.names), now)
+            .sign(&asked.request, &Subject::master(id.0, &names), now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
         let shared = if role == MemberRole::Witness { None } else { Some(self.shared()?) };
         let member =
@@ -71,6 +78,7 @@ impl ClusterPaths {
             cluster_id: self.store.cluster_id().to_owned(),
             certificate,
             authority: self.authority(),
+            networks,
             ..shared.unwrap_or_else(nothing)
         };
         let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
@@ -111,5 +119,6 @@ fn nothing() -> Admitted {
         service_account_key: None,
         encryption_keys: None,
         front_proxy: None,
+        networks: ClusterNetworks::default(),
     }
 }

@@ -6,6 +6,7 @@
 mod admit;
 mod authority;
 mod keys;
+mod network;
 mod node;
 mod orders;
 mod status;
@@ -110,7 +111,7 @@ impl ClusterPaths {
         let delete = request.method == Method::DELETE;
         match path.as_slice() {
             ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
-            ["v1", "join"] if post => self.admit(body(&request)?).await,
+            ["v1", "join"] if post => self.admit(body(&request)?, request.flag("networks")?).await,
             ["v1", "join", "node"] if post => self.admit_node(body(&request)?).await,
             ["v1", "cluster"] if get => self.status().await,
             ["v1", "cluster", "leader"] if post => self.transfer(body(&request)?).await,
@@ -120,6 +121,7 @@ impl ClusterPaths {
             ["v1", "cluster", "tokens"] if get => self.list_tokens().await,
             ["v1", "cluster", "tokens"] if post => self.create_token(body(&request)?).await,
             ["v1", "cluster", "tokens", id] if delete => self.delete_token(id).await,
+            ["v1", "cluster", "network"] if get => self.network().await,
             ["v1", "cluster", "survive"] if get => self.survive().await,
             ["v1", "cluster", "keys"] if post => {
                 let without = request.parameter("without").unwrap_or_default().split(',');
@@ -133,7 +135,7 @@ impl ClusterPaths {
             ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
             ["v1", "ca" | "join" | "cluster"]
             | ["v1", "join", "node"]
-            | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "keys" | "authority"]
+            | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority"]
             | ["v1", "cluster", "members" | "tokens", _]
             | ["v1", "cluster", "keys" | "authority", "own"]
             | ["v1", "cluster", "members", _, "promote"] => Ok(OwnAnswer::WrongMethod),
@@ -191,8 +193,13 @@ impl ClusterPaths {
         Ok(OwnAnswer::Json(StatusCode::CREATED, json!({"id": id.0, "name": member.name, "role": member.role})))
     }
 
+    fn check_outside_pod_range(&self, name: &str, address: &str) -> Result<(), StatusError> {
+        self.config.pod_networks.check_host(name, address).map_err(|error| StatusError::bad_request(error.to_string()))
+    }
+
     /// An id for a new member, unless there is such a member.
     async fn take_id(&self, name: &str, address: &str) -> Result<MasterId, StatusError> {
+        self.check_outside_pod_range(name, address)?;
         self.barrier().await?;
         if let Some(known) =
             self.store.status().members.iter().find(|m| m.member.name == name || m.member.address == address)
@@ -227,7 +234,7 @@ impl OwnPaths for ClusterPaths {
             path.as_slice(),
             ["v1", "ca" | "join" | "cluster"]
                 | ["v1", "join", "node"]
-                | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "keys" | "authority", ..]
+                | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority", ..]
         )
     }
 

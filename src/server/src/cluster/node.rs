@@ -67,6 +67,9 @@ impl ClusterPaths {
         if asked.names.len() > MAX_NAMES {
             return Err(StatusError::bad_request(format!("more than {MAX_NAMES} names for one certificate")));
         }
+        for address in &asked.names {
+            self.check_outside_pod_range(&asked.name, address)?;
+        }
         let subject = Subject::node(&asked.name, &asked.names);
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::cmd::cluster::network;
 use crate::cmd::output::Output;
 
 /// Workloads of one fate that are shown by name.
@@ -127,10 +128,11 @@ pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteErr
     let remote = &Remote::open(&args)?;
     match action {
         MemberAction::Status { output } => {
-            let answer = status(remote).await?;
+            let mut answer = status(remote).await?;
             // Of the majority, which a second question might not reach.
             remote.remember(&answer);
-            return show(remote, output, answer, status_text);
+            let below = network::add_to(&mut answer, remote).await.as_ref().map(network::text).unwrap_or_default();
+            return show(remote, output, answer, |status: &ClusterStatus| status_text(status) + below.as_str());
         }
         MemberAction::TransferLeader { to } => transfer(remote, to).await,
         MemberAction::StepDown => transfer(remote, None).await,

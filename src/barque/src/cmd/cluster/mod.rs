@@ -5,6 +5,7 @@ pub mod data;
 mod members;
 #[cfg(test)]
 mod mock;
+mod network;
 mod top;
 
 use std::error::Error;

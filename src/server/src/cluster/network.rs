@@ -1,0 +1,247 @@
+//! Finds faults of the Pod network for `barque cluster status`.
+//!
+//! This reads a few fields of every Pod, so it has a route of its own:
+//! `/barque/v1/cluster`, which drills, upgrades and most commands poll, neither
+//! pays for it nor lists its problems.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+
+use barque_admin::network::{NetworkStatus, abridged};
+use barque_api::StatusError;
+use barque_api::json::member;
+use barque_api::networks::Network;
+use barque_api::selector::LabelSelector;
+use barque_api::validation::Fields as _;
+use barque_apiserver::OwnAnswer;
+use barque_config::PodNetworksConfig;
+use barque_network::records::CONDITION;
+use barque_store::{Record, Snapshot, Store as _};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use super::ClusterPaths;
+use super::orders::report;
+
+const POLICIES: &str = "networkpolicies.networking.k8s.io";
+const MANUAL: &str = "see docs/networking.md";
+/// Faulty nodes that get a line each.
+const MAX_NODE_LINES: usize = 10;
+
+impl ClusterPaths {
+    pub(super) async fn network(&self) -> Result<OwnAnswer, StatusError> {
+        let (snapshot, config) = (self.store.view().snapshot(), self.config.pod_networks.clone());
+        let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config)).await;
+        report(&status.map_err(|error| StatusError::internal(error.to_string()))?)
+    }
+}
+
+/// The JSON text of a top-level field.
+fn part<'a>(record: &'a Record, name: &str) -> &'a [u8] {
+    member(record.bytes(), name).unwrap_or_default()
+}
+
+/// Decodes one field of a part; the default if it is absent or null.
+fn field<T: DeserializeOwned + Default>(part: &[u8], name: &str) -> T {
+    member(part, name).and_then(|text| serde_json::from_slice(text).ok()).unwrap_or_default()
+}
+
+fn qualified(record: &Record) -> String {
+    let name = &record.key().object;
+    format!("{}/{}", name.namespace, name.name)
+}
+
+struct Node {
+    runtime: String,
+    pod_cidrs: Vec<Network>,
+    /// `NetworkUnavailable`; null for agents that predate the Pod network.
+    condition: Value,
+}
+
+impl Node {
+    fn read(record: &Record) -> Self {
+        let status = part(record, "status");
+        let cidrs: Vec<String> = field(part(record, "spec"), "podCIDRs");
+        let conditions: Vec<Value> = field(status, "conditions");
+        Self {
+            runtime: field(member(status, "nodeInfo").unwrap_or_default(), "containerRuntimeVersion"),
+            pod_cidrs: cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect(),
+            condition: conditions.into_iter().find(|one| one["type"] == CONDITION).unwrap_or_default(),
+        }
+    }
+
+    fn fault(&self, name: &str) -> Option<String> {
+        let (reason, message) = (self.condition.text("reason"), self.condition.text("message"));
+        let effect = match (self.condition.text("status"), reason) {
+            ("True", _) => "has no working network and gets no Pods",
+            ("False", "PeersUnreachable") => "cannot reach all other nodes",
+            _ => return None,
+        };
+        // Nodes write this text, and it ends up on a terminal.
+        Some(format!("node {name} {effect} ({reason}): {message}; {MANUAL}").replace(char::is_control, " "))
+    }
+
+    /// Whether its Pods are on Docker's network or Barque's.
+    fn is_managed(&self) -> bool {
+        self.runtime.starts_with("docker://") && self.condition.text("reason") != "ExternalCni"
+    }
+
+    fn uses_docker_network(&self) -> bool {
+        self.condition.is_null() || self.condition.text("reason") == "DockerNetwork"
+    }
+}
+
+/// The node and addresses of a Pod that has addresses of its own now.
+fn placement(pod: &Record) -> Option<(String, Vec<IpAddr>)> {
+    let (spec, status) = (part(pod, "spec"), part(pod, "status"));
+    if field::<bool>(spec, "hostNetwork") || field::<String>(status, "phase") != "Running" {
+        return None;
+    }
+    let listed: Vec<Value> = field(status, "podIPs");
+    let addresses: Vec<IpAddr> = listed.iter().filter_map(|entry| entry.text("ip").parse().ok()).collect();
+    (!addresses.is_empty()).then(|| (field(spec, "nodeName"), addresses))
+}
+
+fn inspect(snapshot: &Snapshot, config: &PodNetworksConfig) -> NetworkStatus {
+    let list = |resource: &str| -> Vec<&Record> { snapshot.list(resource, None).map(|record| &**record).collect() };
+    diagnose(&list("nodes"), &list("pods"), &list(POLICIES), config)
+}
+
+fn diagnose(nodes: &[&Record], pods: &[&Record], policies: &[&Record], config: &PodNetworksConfig) -> NetworkStatus {
+    let nodes: BTreeMap<&str, Node> = nodes.iter().map(|node| (&*node.key().object.name, Node::read(node))).collect();
+    let mut holders: BTreeMap<IpAddr, Vec<&Record>> = BTreeMap::new();
+    let mut unmigrated_pods = BTreeMap::new();
+    let mut bridged = Vec::new();
+    for &pod in pods {
+        let Some((name, addresses)) = placement(pod) else { continue };
+        let Some(node) = nodes.get(name.as_str()).filter(|node| !node.runtime.starts_with("simulated://")) else {
+            continue;
+        };
+        for address in &addresses {
+            holders.entry(*address).or_default().push(pod);
+        }
+        let outside = !addresses.iter().any(|address| node.pod_cidrs.iter().any(|cidr| cidr.contains(*address)));
+        if node.is_managed() && (outside || node.uses_docker_network()) {
+            bridged.push(pod);
+        }
+        if node.is_managed() && outside && config.has_backend() {
+            *unmigrated_pods.entry(name).or_default() += 1;
+        }
+    }
+
+    let remedy = if config.has_backend() {
+        "recreate these Pods on nodes that use the Pod network"
+    } else {
+        "set podNetworks.backend and move the nodes to the Pod network"
+    };
+    let mut problems = node_faults(&nodes);
+    holders.retain(|_, pods| pods.len() > 1);
+    if !holders.is_empty() {
+        let shared =
+            holders.iter().map(|(ip, pods)| format!("{ip} ({})", abridged(pods.iter().copied().map(qualified))));
+        problems.push(format!("duplicate Pod addresses: {}; {remedy}; {MANUAL}", abridged(shared)));
+    }
+    let unenforced = selecting(policies, &bridged);
+    if !unenforced.is_empty() {
+        problems.push(format!(
+            "NetworkPolicies select Pods on Docker's bridge, where they are not enforced: {}; {remedy}; {MANUAL}",
+            abridged(unenforced)
+        ));
+    }
+    NetworkStatus { backend: config.backend, cluster_cidrs: config.cluster_cidrs.clone(), unmigrated_pods, problems }
+}
+
+fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<String> {
+    let mut faults = nodes.iter().filter_map(|(name, node)| node.fault(name));
+    let mut lines: Vec<String> = faults.by_ref().take(MAX_NODE_LINES).collect();
+    let rest = faults.count();
+    if rest > 0 {
+        lines.push(format!("{rest} more nodes report a fault in their NetworkUnavailable condition; {MANUAL}"));
+    }
+    lines
+}
+
+/// Names of the policies that select at least one of the Pods.
+fn selecting(policies: &[&Record], pods: &[&Record]) -> BTreeSet<String> {
+    let mut unmatched: HashMap<&str, Vec<(&Record, LabelSelector)>> = HashMap::new();
+    for &policy in policies {
+        let selector = Value::Object(field(part(policy, "spec"), "podSelector"));
+        if let Ok(selector) = LabelSelector::from_json(&selector) {
+            unmatched.entry(&*policy.key().object.namespace).or_default().push((policy, selector));
+        }
+    }
+    let mut matched = BTreeSet::new();
+    for pod in pods {
+        let Some(candidates) = unmatched.get_mut(&*pod.key().object.namespace) else { continue };
+        let labels: Map<String, Value> = field(part(pod, "metadata"), "labels");
+        let found = candidates.extract_if(.., |(_, selector)| selector.matches(&labels));
+        matched.extend(found.map(|(policy, _)| qualified(policy)));
+    }
+    matched
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use barque_api::Object;
+    use barque_store::{Draft, Key, Revision};
+    use serde_json::json;
+
+    use super::*;
+
+    fn record(name: &str, spec: Value, status: Value) -> Record {
+        let metadata = json!({"name": name, "uid": name, "labels": {"app": name}});
+        let object = Object::from_value(json!({"metadata": metadata, "spec": spec, "status": status})).unwrap();
+        Record::seal(Key::new(Arc::from("any"), "ns", name), &Draft::encode(&object), Revision(1))
+    }
+
+    fn node(name: &str, runtime: &str, status: &str, reason: &str) -> Record {
+        let condition = json!({"type": "NetworkUnavailable", "status": status, "reason": reason, "message": "a\nb"});
+        let status = json!({"nodeInfo": {"containerRuntimeVersion": runtime}, "conditions": [condition]});
+        record(name, json!({"podCIDRs": ["10.244.1.0/24"]}), status)
+    }
+
+    #[test]
+    fn a_half_migrated_cluster_shows_what_is_left() {
+        let nodes = [
+            node("new", "docker://28", "False", "PodNetworkReady"),
+            node("old", "docker://28", "False", "DockerNetwork"),
+            node("cni", "docker://28", "False", "ExternalCni"),
+            node("sim", "simulated://1", "False", ""),
+        ];
+        let placed = [
+            ("a", "new", "172.17.0.2"),
+            ("b", "old", "172.17.0.2"),
+            ("done", "old", "172.17.0.2"),
+            ("host", "old", "172.17.0.2"),
+            ("fake", "sim", "172.17.0.2"),
+            ("moved", "new", "10.244.1.2"),
+            ("external", "cni", "10.88.0.2"),
+        ];
+        let pods = placed.map(|(name, node, ip)| {
+            let status = json!({"phase": if name == "done" { "Succeeded" } else { "Running" }, "podIPs": [{"ip": ip}]});
+            record(name, json!({"nodeName": node, "hostNetwork": name == "host"}), status)
+        });
+        let policies =
+            placed.map(|(name, ..)| record(name, json!({"podSelector": {"matchLabels": {"app": name}}}), json!({})));
+        let with = |config| diagnose(&nodes.each_ref(), &pods.each_ref(), &policies.each_ref(), &config);
+        let status = with(PodNetworksConfig::vxlan());
+        assert_eq!(json!(status.unmigrated_pods), json!({"new": 1, "old": 1}));
+        let [duplicates, unenforced] = status.problems.as_slice() else { panic!("{status:?}") };
+        assert!(duplicates.contains(": 172.17.0.2 (ns/a, ns/b); recreate"), "{duplicates}");
+        assert!(unenforced.contains("not enforced: ns/a, ns/b; recreate"), "{unenforced}");
+        let before = with(PodNetworksConfig::default());
+        assert!(before.unmigrated_pods.is_empty() && before.problems[0].contains("set podNetworks.backend"));
+    }
+
+    #[test]
+    fn faulty_nodes_are_listed_up_to_a_limit() {
+        let mut nodes = vec![node("a", "docker://28", "False", "PeersUnreachable")];
+        nodes.extend((0..20).map(|n| node(&format!("n{n}"), "docker://28", "True", "NoVxlan")));
+        let problems = diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan()).problems;
+        assert_eq!(problems[0], "node a cannot reach all other nodes (PeersUnreachable): a b; see docs/networking.md");
+        assert!(problems[1].starts_with("node n0 has no working network"), "{problems:?}");
+        assert!(problems[MAX_NODE_LINES].starts_with("11 more nodes"), "{problems:?}");
+    }
+}
