@@ -25,6 +25,7 @@ pub mod server;
 pub mod suite;
 pub mod wait;
 pub mod watch;
+pub mod webhook_pod;
 
 pub use barque_prerequisites::missing;
 pub use client::{Client, ClientError, Response};

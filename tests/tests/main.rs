@@ -19,6 +19,7 @@ mod kubectl;
 mod lives;
 mod members;
 mod monitoring;
+mod reach;
 mod scheduling;
 mod upgrade;
 mod workloads;
