@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use rocksdb::{Env, LogLevel, Options};
+use rocksdb::{DB, Env, LogLevel, Options};
 
 use crate::disk::writes_directly;
+use crate::error::OpenError;
 
 /// Size at which RocksDB begins a new manifest.
 const MANIFEST_BYTES: usize = 1 << 20;
@@ -16,8 +17,23 @@ pub(crate) const READ_BYTES: usize = 1 << 20;
 /// of a busy store's writes was 1.4 to 1.8 times as long. With half of this,
 /// compactions fell behind.
 const PIECE_BYTES: usize = 256 << 10;
+/// Format of RocksDB's tables. RocksDB reports a later one as corruption, so a new
+/// default must not reach a master that is downgraded, or a peer in a snapshot.
+pub(crate) const TABLE_FORMAT: i32 = 7;
 /// Log and state.
 const DATABASES: i32 = 2;
+
+/// Opens a database without changing or locking any of its files.
+pub(crate) fn open_read_only(options: &Options, path: &Path) -> Result<DB, OpenError> {
+    let failed = |error| OpenError::database(path, error);
+    let db = DB::open_for_read_only(options, path, false).map_err(failed)?;
+    // RocksDB refuses these only when it opens for writing.
+    let families = DB::list_cf(options, path).map_err(failed)?;
+    if families.len() > 1 {
+        return Err(OpenError::undecodable(path, "the database", format!("it has the column families {families:?}")));
+    }
+    Ok(db)
+}
 
 /// The options that both begin with.
 pub(crate) fn options(path: &Path, write_buffer_bytes: usize) -> Options {

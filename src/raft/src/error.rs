@@ -5,8 +5,19 @@ use std::path::PathBuf;
 
 use barque_store::codec::CodecError;
 
-use crate::envelope::EnvelopeError;
+use crate::envelope::{self, EnvelopeError};
 use crate::features::TooNew;
+
+/// What RocksDB reports about files that have passed their checksums.
+const ROCKSDB_FORMAT_ERRORS: &[&str] = &[
+    "Column families not opened",
+    "does not match existing comparator",
+    "VersionEdit: unknown tag",
+    "custom field not supported",
+    "not supported in this build",
+    "not supported or not built-in",
+    "not linked with the binary",
+];
 
 /// Why a replica does not open. `Damaged` is final: the replica must be
 /// rebuilt from its peers, it never guesses.
@@ -52,6 +63,18 @@ pub enum OpenError {
         /// What is unknown.
         #[source]
         source: EnvelopeError,
+    },
+    /// Data is intact, but not in a format that this version reads. All masters are
+    /// likely to find the same, so none may discard its copy.
+    #[error("cannot decode {what} in {} (the data was kept: start the version that wrote it)", path.display())]
+    Undecodable {
+        /// Which value.
+        what: String,
+        /// Where.
+        path: PathBuf,
+        /// What the decoder reported.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A file operation failed.
     #[error("cannot {action} {}", path.display())]
@@ -124,13 +147,39 @@ impl OpenError {
         Self::Io { action, path: path.into(), source }
     }
 
-    /// Sorts what is wrong with a sealed value into damage, a missing key and a newer format.
+    pub(crate) fn undecodable(
+        path: impl Into<PathBuf>,
+        what: impl Into<String>,
+        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self::Undecodable { what: what.into(), path: path.into(), source: source.into() }
+    }
+
+    /// For a record of no known kind. The checksum covers the key, so it tells
+    /// another version's record from a corrupt one.
+    pub(crate) fn unknown_key(path: impl Into<PathBuf>, what: String, key: &[u8], stored: &[u8]) -> Self {
+        match envelope::content(key, stored) {
+            Ok(_) => Self::undecodable(path, what, "unknown kind of record"),
+            Err(source) => Self::value(path, what, source),
+        }
+    }
+
+    /// For a JSON file. These have no checksum: well-formed JSON counts as intact.
+    pub(crate) fn json(path: impl Into<PathBuf>, text: &str, source: serde_json::Error) -> Self {
+        match serde_json::from_str::<serde::de::IgnoredAny>(text) {
+            Ok(_) => Self::undecodable(path, "the JSON", source),
+            Err(_) => Self::damaged(path, source.to_string()),
+        }
+    }
+
+    /// Sorts what is wrong with a sealed value into damage, a missing key and an unknown format.
     pub(crate) fn value(path: impl Into<PathBuf>, what: String, source: EnvelopeError) -> Self {
         let path = path.into();
         match source {
             EnvelopeError::UnknownKey(_) => Self::MissingKey { what, path, source },
             EnvelopeError::Codec(CodecError::UnknownVersion(_)) => Self::Newer { what, path, source },
-            _ => Self::DamagedValue { what, path, source },
+            EnvelopeError::Codec(_) | EnvelopeError::Encryption => Self::undecodable(path, what, source),
+            EnvelopeError::Short(_) | EnvelopeError::Checksum => Self::DamagedValue { what, path, source },
         }
     }
 
@@ -138,6 +187,9 @@ impl OpenError {
     pub(crate) fn database(path: impl Into<PathBuf>, source: rocksdb::Error) -> Self {
         let path = path.into();
         let text = source.to_string();
+        if ROCKSDB_FORMAT_ERRORS.iter().any(|words| text.contains(words)) {
+            return Self::undecodable(path, "the database", source);
+        }
         let missing_piece = text.contains("No such file") || text.contains("does not exist");
         match source.kind() {
             rocksdb::ErrorKind::Corruption => Self::Damaged { what: text, path },
@@ -149,6 +201,12 @@ impl OpenError {
             }
             _ => Self::Database { path, source },
         }
+    }
+
+    /// Whether the data is intact, and needs another version to read it.
+    #[must_use]
+    pub fn is_unknown_format(&self) -> bool {
+        matches!(self, Self::Undecodable { .. } | Self::Newer { .. })
     }
 
     /// Whether the replica must be rebuilt.

@@ -6,7 +6,7 @@
 //! records of a masked CRC-32C, a length, a type and the content.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
@@ -32,7 +32,7 @@ pub fn check_manifest(database: &Path) -> Result<(), OpenError> {
         std::io::ErrorKind::NotFound => OpenError::damaged(&path, "the manifest is missing"),
         _ => OpenError::io("read", &path, error),
     })?;
-    match first_bad(&bytes) {
+    match first_corrupt(&path, &bytes)? {
         Some(Bad { at, cut_off: false }) => Err(OpenError::damaged(&path, format!("the record at {at} is not intact"))),
         _ => Ok(()),
     }
@@ -42,11 +42,9 @@ pub fn check_manifest(database: &Path) -> Result<(), OpenError> {
 /// recovery to a point in time would do. What is cut off is kept beside the
 /// database, in case it turns out not to be a torn end.
 pub fn cut_torn_ends(database: &Path) -> Result<(), OpenError> {
-    let list = || fs::read_dir(database)?.map(|item| item.map(|item| item.path())).collect::<Result<Vec<_>, _>>();
-    let files = list().map_err(|error| OpenError::io("list", database, error))?;
-    for path in files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+    for path in &write_ahead_logs(database)? {
         let bytes = fs::read(path).map_err(|error| OpenError::io("read", path, error))?;
-        let Some(Bad { at, .. }) = first_bad(&bytes) else { continue };
+        let Some(Bad { at, .. }) = first_corrupt(path, &bytes)? else { continue };
         warn!(path = %path.display(), at, of = bytes.len(), "cutting a torn end off");
         let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
         let kept = database.with_extension(format!("torn-{name}"));
@@ -59,6 +57,38 @@ pub fn cut_torn_ends(database: &Path) -> Result<(), OpenError> {
         cut().map_err(|error| OpenError::io("cut", path, error))?;
     }
     Ok(())
+}
+
+/// Checks that RocksDB can read the write-ahead logs without [`cut_torn_ends`].
+pub fn check_write_ahead_logs(database: &Path) -> Result<(), OpenError> {
+    for path in &write_ahead_logs(database)? {
+        let bytes = fs::read(path).map_err(|error| OpenError::io("read", path, error))?;
+        if let Some(Bad { at, .. }) = first_corrupt(path, &bytes)? {
+            return Err(OpenError::damaged(path, format!("the record at {at} is not intact")));
+        }
+    }
+    Ok(())
+}
+
+fn write_ahead_logs(database: &Path) -> Result<Vec<PathBuf>, OpenError> {
+    let list = || fs::read_dir(database)?.map(|item| item.map(|item| item.path())).collect::<Result<Vec<_>, _>>();
+    let mut files = list().map_err(|error| OpenError::io("list", database, error))?;
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    Ok(files)
+}
+
+/// As [`first_bad`], but a record of an unknown type with a right checksum is an error.
+fn first_corrupt(path: &Path, bytes: &[u8]) -> Result<Option<Bad>, OpenError> {
+    let Some(bad) = first_bad(bytes) else { return Ok(None) };
+    let record = &bytes[bad.at..];
+    if let Some(header) = record.first_chunk::<HEADER_BYTES>()
+        && let Some(summed) = record.get(6..HEADER_BYTES + usize::from(u16::from_le_bytes([header[4], header[5]])))
+        && !TYPES.contains(&header[6])
+        && header[..4] == masked(crc32c::crc32c(summed)).to_le_bytes()
+    {
+        return Err(OpenError::undecodable(path, format!("the record at {}", bad.at), "unknown record type"));
+    }
+    Ok(Some(bad))
 }
 
 /// A record that cannot be read.

@@ -34,7 +34,7 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 /// Whether some bytes are an entry, as the log and the peers encode it.
 #[must_use]
 pub fn is_entry(bytes: &[u8]) -> bool {
-    codec::decode::<Entry>(bytes).is_ok()
+    crate::format::decode::<Entry>(bytes).is_ok()
 }
 
 /// The term in which an entry was appended.

@@ -222,7 +222,7 @@ impl Vault {
     }
 
     fn decrypt(&self, key: &[u8], content: &[u8]) -> Result<Vec<u8>, EnvelopeError> {
-        let (head, sealed) = content.split_at_checked(HEAD_BYTES).ok_or(EnvelopeError::Short(content.len()))?;
+        let (head, sealed) = content.split_at_checked(HEAD_BYTES).ok_or(EnvelopeError::Encryption)?;
         let (id, rest) = head[1..].split_at(ID_BYTES);
         let (salt, counter) = rest.split_at(SALT_BYTES);
         let id: KeyId = id.try_into().expect("split there");

@@ -179,6 +179,7 @@ impl BackupError {
     fn part(at: Place, source: EnvelopeError) -> Self {
         match source {
             EnvelopeError::UnknownKey(_) => Self::MissingKey(source),
+            EnvelopeError::Codec(_) => Self::UnknownFormat,
             _ => Self::DamagedPart { at, source },
         }
     }

@@ -81,8 +81,7 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::damaged(Place::Header, "the checksum does not match"));
         }
         preamble.extend_from_slice(&sum);
-        let header = serde_json::from_slice(&json)
-            .map_err(|error| BackupError::damaged(Place::Header, format!("it cannot be understood: {error}")))?;
+        let header = serde_json::from_slice(&json).map_err(|_| BackupError::UnknownFormat)?;
         let mut digest = Context::new(&SHA256);
         digest.update(&preamble);
         let names = Names::new(&preamble);

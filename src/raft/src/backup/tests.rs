@@ -113,6 +113,14 @@ fn chunks(file: &[u8]) -> Vec<std::ops::Range<usize>> {
 }
 
 #[test]
+fn an_intact_chunk_in_another_format_is_not_called_damaged() {
+    let (_, preamble) = Writer::begin(header(), Vault::default());
+    let chunk = crate::envelope::seal(&Names::new(&preamble).chunk(0), &"another format");
+    let file = [&preamble[..], &(chunk.len() as u32).to_le_bytes(), &chunk].concat();
+    assert!(matches!(contents(&file, &Vault::default()), Err(BackupError::UnknownFormat)));
+}
+
+#[test]
 fn chunks_can_be_neither_moved_nor_left_out_nor_borrowed() {
     let vault = keys();
     let file = make(&items(500, 2_000), &vault);

@@ -100,7 +100,6 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
-    use barque_store::codec;
 
     use super::*;
     use crate::types::{Batch, LogId};
@@ -119,7 +118,7 @@ mod tests {
     fn an_entry_fits_into_its_size() {
         let last = LogId::new_term_index(u64::MAX, u64::MAX);
         for entry in [Entry::new_blank(last), Entry::new_normal(last, Batch::new(Vec::new()))] {
-            let taken = codec::encode(&entry).len();
+            let taken = crate::format::encode(&entry).len();
             assert!(taken <= size_of(&entry), "{taken} bytes for {entry}");
         }
     }

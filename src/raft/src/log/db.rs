@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use barque_faults::Bug;
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use rocksdb::{
     BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
@@ -13,8 +14,10 @@ use tracing::{info, warn};
 use crate::database;
 use crate::envelope;
 use crate::error::OpenError;
+use crate::format::Decoded;
 use crate::log::cache::size_of;
 use crate::log::tail::{Tail, TailMark};
+use crate::preflight::Scan;
 use crate::records;
 use crate::types::{Entry, LogId, Vote, term_of};
 use crate::vault::Vault;
@@ -35,6 +38,7 @@ const OPTIONS_UNWRITTEN: &str = "Unable to persist options";
 /// The vote, counted: so that the loss of one is seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteRow {
+    #[serde(with = "crate::format")]
     pub vote: Vote,
     pub count: u64,
 }
@@ -98,6 +102,7 @@ fn options(path: &Path, write_buffer_bytes: usize, purpose: Purpose) -> Options 
     options.set_compression_type(rocksdb::DBCompressionType::None);
     let mut table = BlockBasedOptions::default();
     table.set_block_size(BLOCK_BYTES);
+    table.set_format_version(database::TABLE_FORMAT);
     options.set_block_based_table_factory(&table);
     options
 }
@@ -126,12 +131,27 @@ pub(crate) fn open_database(path: &Path, write_buffer_bytes: usize, purpose: Pur
     DB::open(&options(path, write_buffer_bytes, purpose), path).map_err(|error| OpenError::database(path, error))
 }
 
+/// Checks every record without writing, and the transactions of the entries from
+/// `apply_from` on.
+pub(crate) fn scan(
+    path: &Path,
+    write_buffer_bytes: usize,
+    vault: &Vault,
+    apply_from: Option<u64>,
+) -> Result<Scan<Contents>, OpenError> {
+    records::check_manifest(path)?;
+    records::check_write_ahead_logs(path)?;
+    let db = database::open_read_only(&options(path, write_buffer_bytes, Purpose::Check), path)?;
+    Ok(Scan::new(&db, check(&db, path, vault, apply_from)?))
+}
+
 /// Opens the log, or makes a new one when nothing exists and `may_create`.
 pub(crate) fn open(
     paths: &Paths,
     write_buffer_bytes: usize,
     may_create: bool,
     vault: &Vault,
+    scan: Option<Scan<Contents>>,
 ) -> Result<(DB, Tail, Contents), OpenError> {
     let exists = paths.database.join("CURRENT").exists();
     if !exists && !may_create {
@@ -141,7 +161,10 @@ pub(crate) fn open(
     let tail = if exists { Tail::open(&paths.tail)? } else { Tail::create(&paths.tail)? };
     let purpose = if exists { Purpose::Check } else { Purpose::Create };
     let db = open_database(&paths.database, write_buffer_bytes, purpose)?;
-    let contents = check(&db, &paths.database, vault)?;
+    let contents = match scan.and_then(|scan| scan.if_current(&db)) {
+        Some(contents) => contents,
+        None => check(&db, &paths.database, vault, None)?,
+    };
     if exists {
         resume_compactions(&db, &paths.database)?;
     }
@@ -169,6 +192,11 @@ fn value<T: serde::de::DeserializeOwned>(path: &Path, key: &[u8], stored: &[u8])
 }
 
 fn named(key: &[u8]) -> String {
+    if let [ENTRY_PREFIX, index @ ..] = key
+        && let Ok(index) = <[u8; 8]>::try_from(index)
+    {
+        return format!("log entry {}", u64::from_be_bytes(index));
+    }
     format!("log record {:?}", String::from_utf8_lossy(key))
 }
 
@@ -202,7 +230,7 @@ fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn check(db: &DB, path: &Path, vault: &Vault) -> Result<Contents, OpenError> {
+fn check(db: &DB, path: &Path, vault: &Vault, apply_from: Option<u64>) -> Result<Contents, OpenError> {
     let mut contents = Contents::default();
     let mut first = None;
     let mut once = ReadOptions::default();
@@ -212,22 +240,27 @@ fn check(db: &DB, path: &Path, vault: &Vault) -> Result<Contents, OpenError> {
         let (key, stored) = item.map_err(|error| OpenError::database(path, error))?;
         match &*key {
             VOTE_KEY => contents.vote = Some(value(path, &key, &stored)?),
-            COMMITTED_KEY => contents.committed = Some(value(path, &key, &stored)?),
-            PURGED_KEY => contents.purged = Some(value(path, &key, &stored)?),
+            COMMITTED_KEY => contents.committed = Some(value::<Decoded<LogId>>(path, &key, &stored)?.0),
+            PURGED_KEY => contents.purged = Some(value::<Decoded<LogId>>(path, &key, &stored)?.0),
             [ENTRY_PREFIX, index @ ..] if index.len() == 8 => {
                 let index = u64::from_be_bytes(index.try_into().expect("eight bytes"));
-                let entry: Entry =
+                let Decoded::<Entry>(entry) =
                     vault.open(&key, &stored).map_err(|source| OpenError::value(path, named(&key), source))?;
                 let follows = contents.last.as_ref().is_none_or(|last| last.index + 1 == index);
                 if !follows || entry.index() != index {
                     return Err(OpenError::damaged(path, format!("entry {index} does not follow the one before it")));
+                }
+                if let EntryPayload::Normal(batch) = &entry.payload
+                    && apply_from.is_some_and(|from| index >= from)
+                {
+                    batch.take_txns().map_err(|source| OpenError::value(path, named(&key), source.into()))?;
                 }
                 first.get_or_insert(index);
                 contents.sizes.push(size_of(&entry));
                 contents.needs_renewal |= vault.would_renew(&stored);
                 contents.last = Some(entry.log_id());
             }
-            _ => return Err(OpenError::damaged(path, format!("unknown key {key:?}"))),
+            _ => return Err(OpenError::unknown_key(path, named(&key), &key, &stored)),
         }
     }
     let after_purged = contents.purged.as_ref().map_or(0, |purged| purged.index + 1);
@@ -254,7 +287,8 @@ fn check_tail(db: &DB, path: &Path, contents: &Contents, mark: TailMark, vault: 
         let key = entry_key(mark.next_index - 1);
         let stored = db.get(key).map_err(|error| OpenError::database(path, error))?;
         let stored = stored.ok_or_else(|| OpenError::damaged(path, "the last synced entry is gone"))?;
-        let entry: Entry = vault.open(&key, &stored).map_err(|source| OpenError::value(path, named(&key), source))?;
+        let Decoded::<Entry>(entry) =
+            vault.open(&key, &stored).map_err(|source| OpenError::value(path, named(&key), source))?;
         if term_of(&entry.log_id()) < mark.last_term {
             return Err(OpenError::damaged(path, "the last synced entry was replaced by an older one"));
         }
@@ -269,6 +303,7 @@ fn check_tail(db: &DB, path: &Path, contents: &Contents, mark: TailMark, vault: 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::Format;
     use crate::vault::KeyRing;
 
     /// Keeps out a log whose purged entries stay on the disk after a restart.
@@ -277,7 +312,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path());
         for _ in 0..2 {
-            drop(open(&paths, 1 << 20, true, &Vault::default()).expect("opened"));
+            drop(open(&paths, 1 << 20, true, &Vault::default(), None).expect("opened"));
         }
         let files = std::fs::read_dir(&paths.database).expect("listed").map(|item| item.expect("an item").path());
         let last = files.filter(|file| file.to_string_lossy().contains("OPTIONS-")).max().expect("recorded");
@@ -303,10 +338,10 @@ mod tests {
     fn entries_are_read_again_only_for_a_new_key() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path());
-        let opened = |vault: &Vault| open(&paths, 1 << 20, true, vault).expect("opened");
+        let opened = |vault: &Vault| open(&paths, 1 << 20, true, vault, None).expect("opened");
         let plain = Vault::default();
         let entry = <Entry as RaftEntry>::new_blank(LogId::new_term_index(1, 0));
-        opened(&plain).0.put(entry_key(0), plain.seal(&entry_key(0), &entry)).expect("written");
+        opened(&plain).0.put(entry_key(0), plain.seal(&entry_key(0), &entry.to_repr())).expect("written");
         let keyed = Vault::new(&KeyRing::parse(&KeyRing::new_line()).expect("a key"));
         assert_eq!([&plain, &keyed, &keyed].map(|vault| opened(vault).2.needs_renewal), [false, true, false]);
     }

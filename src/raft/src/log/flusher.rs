@@ -30,6 +30,7 @@ use tracing::{error, info, warn};
 
 use crate::envelope::seal;
 use crate::error::{chain, is_out_of_space};
+use crate::format::Format;
 use crate::log::LogShared;
 use crate::log::cache::size_of;
 use crate::log::db::{self, COMMITTED_KEY, PURGED_KEY, VOTE_KEY, VoteRow, entry_key};
@@ -221,7 +222,7 @@ impl Flusher {
                 for entry in &entries {
                     let key = entry_key(entry.index());
                     let bytes = size_of(entry);
-                    group.batch.put(key, self.shared.vault().seal_sized(&key, entry, bytes));
+                    group.batch.put(key, self.shared.vault().seal_sized(&key, &entry.to_repr(), bytes));
                     group.bytes += bytes;
                 }
                 if let Some(last) = entries.last() {
@@ -248,7 +249,7 @@ impl Flusher {
                 group.done.push(Done::Saved(done));
             }
             Command::Purge { from, upto } => {
-                group.batch.put(PURGED_KEY, seal(PURGED_KEY, &upto));
+                group.batch.put(PURGED_KEY, seal(PURGED_KEY, &upto.to_repr()));
                 // The mark must hold whether or not this write survives.
                 group.sync = true;
                 if upto.index >= from {
@@ -268,7 +269,7 @@ impl Flusher {
         if commit != self.written_commit
             && let Some(commit) = &commit
         {
-            group.batch.put(COMMITTED_KEY, seal(COMMITTED_KEY, commit));
+            group.batch.put(COMMITTED_KEY, seal(COMMITTED_KEY, &commit.to_repr()));
         }
         if group.batch.is_empty() {
             return;

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
-use barque_store::{aside, codec};
+use barque_store::aside;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
@@ -31,12 +31,14 @@ use tracing::trace;
 use crate::disk::DiskGuard;
 use crate::epoch::Epoch;
 use crate::error::{OpenError, io_error};
+use crate::format::{self, Decoded};
 use crate::log::cache::{Cache, size_of};
-use crate::log::db::{Paths, VoteRow, entry_key};
+use crate::log::db::{Contents, Paths, VoteRow, entry_key};
 use crate::log::flusher::Command;
 use crate::log::milestones::Milestones;
 use crate::measure::{Measured, Smoothed};
 use crate::options::Bounds;
+use crate::preflight::Scan;
 use crate::types::{Entry, LogId, TypeConfig, Vote, term_of};
 use crate::vault::Vault;
 
@@ -240,7 +242,7 @@ impl LogShared {
             if key.len() != 9 || *key >= entry_key(end)[..] || bytes >= max_bytes {
                 break;
             }
-            let entry: Entry = self.vault.open(&key, &stored).map_err(io_error)?;
+            let Decoded::<Entry>(entry) = self.vault.open(&key, &stored).map_err(io_error)?;
             if entry.index() != expected {
                 // What was purged meanwhile may be missing at the front.
                 let purged = entries.is_empty() && entry.index() <= self.memory.read().first_index();
@@ -271,8 +273,20 @@ impl LogStore {
         disk: Arc<DiskGuard>,
         may_create: bool,
     ) -> Result<Self, OpenError> {
+        Self::open_scanned(data_dir, bounds, vault, disk, may_create, None)
+    }
+
+    /// As [`LogStore::open`], without reading again what a scan has checked.
+    pub(crate) fn open_scanned(
+        data_dir: &Path,
+        bounds: &Bounds,
+        vault: Vault,
+        disk: Arc<DiskGuard>,
+        may_create: bool,
+        scan: Option<Scan<Contents>>,
+    ) -> Result<Self, OpenError> {
         let paths = Paths::new(data_dir);
-        let (database, tail, contents) = db::open(&paths, bounds.write_buffer_bytes, may_create, &vault)?;
+        let (database, tail, contents) = db::open(&paths, bounds.write_buffer_bytes, may_create, &vault, scan)?;
         let next = contents.last.as_ref().map_or(0, |last| last.index + 1);
         let mut milestones = Milestones::within(bounds.log_bytes);
         for (index, bytes) in (contents.first_index..).zip(contents.sizes) {
@@ -336,7 +350,7 @@ pub struct LogReader {
 
 /// A checksum, to compare the same entry of two logs.
 fn content_of(entry: &Entry) -> u32 {
-    crc32c::crc32c(&codec::encode(entry))
+    crc32c::crc32c(&format::encode(entry))
 }
 
 /// Whether the leader of a term needs an entry before it can do anything: its

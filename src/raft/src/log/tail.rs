@@ -61,14 +61,18 @@ impl Tail {
             io::ErrorKind::NotFound => OpenError::damaged(path, "the tail marker is missing"),
             _ => OpenError::io("open", path, error),
         })?;
-        let newest = SLOT_OFFSETS
+        let slots: Vec<_> = SLOT_OFFSETS
             .iter()
             .filter_map(|offset| {
                 let mut slot = [0; SLOT_BYTES];
                 file.read_exact_at(&mut slot, *offset).ok()?;
-                decode(&slot)
+                is_intact(&slot).then_some(slot)
             })
-            .max_by_key(|(sequence, _)| *sequence);
+            .collect();
+        if slots.iter().any(|slot| decode(slot).is_none()) {
+            return Err(OpenError::undecodable(path, "the tail marker", "unknown magic number"));
+        }
+        let newest = slots.iter().filter_map(decode).max_by_key(|(sequence, _)| *sequence);
         let (sequence, mark) = newest.ok_or_else(|| OpenError::damaged(path, "the tail marker is unreadable"))?;
         Ok(Self { file: Arc::new(file), sequence, mark })
     }
@@ -118,10 +122,13 @@ fn encode(sequence: u64, mark: TailMark) -> [u8; SLOT_BYTES] {
     out
 }
 
+fn is_intact(slot: &[u8; SLOT_BYTES]) -> bool {
+    slot[40..] == crc32c::crc32c(&slot[..40]).to_le_bytes()
+}
+
 fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, TailMark)> {
     let number = |at: usize| u64::from_le_bytes(slot[at * 8..at * 8 + 8].try_into().expect("eight bytes"));
-    let sum = u32::from_le_bytes(slot[40..].try_into().expect("four bytes"));
-    if number(0) != MAGIC || sum != crc32c::crc32c(&slot[..40]) {
+    if number(0) != MAGIC || !is_intact(slot) {
         return None;
     }
     Some((number(1), TailMark { next_index: number(2), last_term: number(3), votes: number(4) }))

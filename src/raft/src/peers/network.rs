@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::error::chain;
+use crate::format::{self, Decoded, Format};
 use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
 use crate::peers::link::{Client, Link};
@@ -110,14 +111,24 @@ pub(crate) fn envelope<T: Serialize>(value: &T) -> Envelope {
     Envelope { payload: codec::encode(value).into() }
 }
 
-/// As [`envelope`], with room for all entries from the start.
+/// As [`envelope`], for a message of openraft.
+pub(crate) fn raft_envelope<T: Format>(value: &T) -> Envelope {
+    envelope(&value.to_repr())
+}
+
+/// As [`raft_envelope`], with room for all entries from the start.
 fn append_envelope(request: &AppendEntriesRequest<C>) -> Envelope {
     let bytes = request.entries.iter().map(size_of).sum::<usize>() + APPEND_OVERHEAD;
-    Envelope { payload: codec::encode_sized(request, bytes).into() }
+    Envelope { payload: codec::encode_sized(&request.to_repr(), bytes).into() }
 }
 
 pub(crate) fn content<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
     codec::decode(&envelope.payload).map_err(|error| Status::invalid_argument(chain(&error)))
+}
+
+/// As [`content`], for a message of openraft.
+pub(crate) fn raft_content<T: Format>(envelope: &Envelope) -> Result<T, Status> {
+    content(envelope).map(|Decoded(value)| value)
 }
 
 fn rpc_error(status: &Status) -> RPCError<C> {
@@ -196,7 +207,7 @@ impl PeerNetwork {
                 };
                 let result = match reply {
                     Ok(None) => return None,
-                    Ok(Some(reply)) => content::<StreamAppendResult<C>>(&reply),
+                    Ok(Some(reply)) => raft_content::<StreamAppendResult<C>>(&reply),
                     Err(status) => Err(status),
                 };
                 match result {
@@ -236,7 +247,7 @@ impl RaftNetworkV2<C> for PeerNetwork {
             return Err(unreachable("not connected"));
         }
         let reply = self.link.append(append_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        content(&reply).map_err(|status| rpc_error(&status))
+        raft_content(&reply).map_err(|status| rpc_error(&status))
     }
 
     fn stream_append<S>(
@@ -256,16 +267,16 @@ impl RaftNetworkV2<C> for PeerNetwork {
 
     async fn vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.vote(envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        let reply: VoteResponse<C> = content(reply.get_ref()).map_err(|status| rpc_error(&status))?;
+        let reply = client.vote(raft_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
+        let reply: VoteResponse<C> = raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))?;
         self.ends.voted(self.link.peer(), &rpc, &reply);
         Ok(reply)
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.pre_vote(envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        content(reply.get_ref()).map_err(|status| rpc_error(&status))
+        let reply = client.pre_vote(raft_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
+        raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
     async fn full_snapshot(
@@ -294,8 +305,8 @@ impl RaftNetworkV2<C> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.transfer_leader(envelope(&req)).await.map_err(|status| rpc_error(&status))?;
-        content(reply.get_ref()).map_err(|status| rpc_error(&status))
+        let reply = client.transfer_leader(raft_envelope(&req)).await.map_err(|status| rpc_error(&status))?;
+        raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -318,7 +329,7 @@ impl PeerNetwork {
             .map_err(|error| StreamingError::Unreachable(Unreachable::from_string(chain(&error))))?;
         let _transfer = early.unwrap_or_else(|| self.retention.transfer());
         let (pieces, stream) = mpsc::channel(SNAPSHOT_PIECES_AHEAD);
-        let header = codec::encode(&(vote, snapshot.meta.clone()));
+        let header = format::encode(&(vote, snapshot.meta.clone()));
         let dir = snapshot.snapshot;
         let reading = tokio::task::spawn_blocking(move || {
             let header = SnapshotChunk { body: Some(ChunkBody::Header(header.into())) };
@@ -335,7 +346,7 @@ impl PeerNetwork {
                 _ => RPCError::Unreachable(Unreachable::from_string(format!("{status}{cause}"))),
             })
         })?;
-        content(reply.get_ref()).map_err(|status| StreamingError::from(rpc_error(&status)))
+        raft_content(reply.get_ref()).map_err(|status| StreamingError::from(rpc_error(&status)))
     }
 }
 

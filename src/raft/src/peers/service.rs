@@ -30,10 +30,11 @@ use tracing::{info, warn};
 
 use crate::epoch::Epoch;
 use crate::error::chain;
+use crate::format;
 use crate::peers::candidacy;
 use crate::peers::line;
 use crate::peers::link::{LEAN, MAX_MESSAGE_BYTES};
-use crate::peers::network::{content, envelope};
+use crate::peers::network::{content, envelope, raft_content, raft_envelope};
 use crate::peers::suspicion;
 use crate::peers::tls::Recognized;
 use crate::peers::together;
@@ -122,10 +123,10 @@ fn has_hole(rpc: &AppendEntriesRequest<C>) -> bool {
 #[must_use]
 pub fn is_request(bytes: &[u8]) -> bool {
     [
-        codec::decode::<AppendEntriesRequest<C>>(bytes).is_ok(),
-        codec::decode::<VoteRequest<C>>(bytes).is_ok(),
-        codec::decode::<TransferLeaderRequest<C>>(bytes).is_ok(),
-        codec::decode::<(Vote, SnapshotMeta)>(bytes).is_ok(),
+        format::decode::<AppendEntriesRequest<C>>(bytes).is_ok(),
+        format::decode::<VoteRequest<C>>(bytes).is_ok(),
+        format::decode::<TransferLeaderRequest<C>>(bytes).is_ok(),
+        format::decode::<(Vote, SnapshotMeta)>(bytes).is_ok(),
         codec::decode::<ForwardRequest>(bytes).is_ok(),
         codec::decode::<(u64, Order)>(bytes).is_ok(),
     ]
@@ -178,9 +179,9 @@ impl PeerService {
 
     async fn take_append(&self, sender: MasterId, request: &Envelope) -> Result<Envelope, Status> {
         barque_faults::reach(Place::PeerAppend);
-        let rpc: AppendEntriesRequest<C> = content(request)?;
+        let rpc: AppendEntriesRequest<C> = raft_content(request)?;
         may_follow(&self.core, sender, &rpc)?;
-        Ok(envelope(&self.append_answer(rpc).await?))
+        Ok(raft_envelope(&self.append_answer(rpc).await?))
     }
 
     async fn take_forwarded(
@@ -265,7 +266,7 @@ impl PeerService {
         let Some(Body::Header(header)) = first else {
             return Err(invalid("a snapshot starts with its header"));
         };
-        let (vote, meta): (Vote, SnapshotMeta) = codec::decode(&header).map_err(|error| invalid(&chain(&error)))?;
+        let (vote, meta): (Vote, SnapshotMeta) = format::decode(&header).map_err(|error| invalid(&chain(&error)))?;
         speaks_for(&self.core, sender, &vote)?;
         self.core.compare_committed(&vote, meta.last_log_id);
         self.core.takes_part()?;
@@ -318,7 +319,7 @@ impl Peers for PeerService {
         let sender = self.sender(&request)?;
         let core = Arc::clone(&self.core);
         let incoming = request.into_inner().map(move |message| {
-            let rpc: AppendEntriesRequest<C> = content(&message?)?;
+            let rpc: AppendEntriesRequest<C> = raft_content(&message?)?;
             may_follow(&core, sender, &rpc)?;
             barque_faults::reach(Place::PeerAppend);
             Ok::<_, Status>(rpc)
@@ -338,7 +339,7 @@ impl Peers for PeerService {
             futures::future::ready(accepted)
         });
         let answers = together::answers(self.core.raft.stream_append(accepted)).map(|answer| match answer {
-            Ok(result) => Ok(envelope(&result)),
+            Ok(result) => Ok(raft_envelope(&result)),
             Err(error) => Err(fatal(&error)),
         });
         Ok(Response::new(answers.boxed()))
@@ -347,37 +348,37 @@ impl Peers for PeerService {
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         barque_faults::reach(Place::PeerVote);
         let sender = self.sender(&request)?;
-        let rpc: VoteRequest<C> = content(request.get_ref())?;
+        let rpc: VoteRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, &rpc.vote)?;
         self.core.elects_whom(sender, end_of_log(&rpc)).await?;
         let answer = self.core.raft.vote(rpc).await.map_err(|error| fatal(&error))?;
-        Ok(Response::new(envelope(&answer)))
+        Ok(Response::new(raft_envelope(&answer)))
     }
 
     async fn pre_vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         barque_faults::reach(Place::PeerPreVote);
         let sender = self.sender(&request)?;
-        let rpc: VoteRequest<C> = content(request.get_ref())?;
+        let rpc: VoteRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, &rpc.vote)?;
         self.core.elects_whom(sender, end_of_log(&rpc)).await?;
         let answer = self.core.raft.pre_vote(rpc).await.map_err(|error| fatal(&error))?;
-        Ok(Response::new(envelope(&answer)))
+        Ok(Response::new(raft_envelope(&answer)))
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Envelope>, Status> {
         let sender = self.sender(&request)?;
         let answer = self.receive_snapshot(request.into_inner(), sender).await?;
-        Ok(Response::new(envelope(&answer)))
+        Ok(Response::new(raft_envelope(&answer)))
     }
 
     async fn transfer_leader(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         barque_faults::reach(Place::PeerTransfer);
         let sender = self.sender(&request)?;
-        let rpc: TransferLeaderRequest<C> = content(request.get_ref())?;
+        let rpc: TransferLeaderRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, rpc.from_leader())?;
         self.core.elects()?;
         let answer = candidacy::stand(&self.core, rpc).await.map_err(|error| fatal(&error))?;
-        Ok(Response::new(envelope(&answer)))
+        Ok(Response::new(raft_envelope(&answer)))
     }
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
@@ -459,7 +460,7 @@ mod tests {
     /// Keeps the fuzz target of these messages from trying something else.
     #[test]
     fn requests_are_known_by_their_content() {
-        let wish = codec::encode(&VoteRequest::<C>::new(Vote::new(3, 1), None));
+        let wish = format::encode(&VoteRequest::<C>::new(Vote::new(3, 1), None));
         assert!(is_request(&wish));
         assert!(!is_request(&wish[..2]));
     }

@@ -76,8 +76,7 @@ pub(crate) fn finish(data_dir: &Path) -> Result<(), OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(OpenError::io("read", path, error)),
     };
-    let mut journal: Journal =
-        serde_json::from_str(&text).map_err(|error| OpenError::damaged(&path, error.to_string()))?;
+    let mut journal: Journal = serde_json::from_str(&text).map_err(|error| OpenError::json(&path, &text, error))?;
     let (staging, aside) = (data_dir.join(STAGING), data_dir.join(&journal.aside));
     if journal.step == Step::MoveAside {
         move_all(data_dir, &aside).map_err(|error| OpenError::io("move data to", &aside, error))?;

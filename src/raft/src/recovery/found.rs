@@ -14,6 +14,7 @@ use super::{RecoveryError, exchange};
 use crate::envelope::seal;
 use crate::epoch::Epoch;
 use crate::error::OpenError;
+use crate::format::Format;
 use crate::log::db as log_db;
 use crate::log::db::{PURGED_KEY, Paths, Purpose, VOTE_KEY, VoteRow};
 use crate::log::tail::{Tail, TailMark};
@@ -116,7 +117,7 @@ pub(super) fn lay_down(dir: &Path, foundation: Foundation, vault: &Vault) -> Res
     let mut batch = WriteBatch::default();
     let row = VoteRow { vote: Vote::new(epoch.first_term(), master.0), count: 1 };
     batch.put(VOTE_KEY, seal(VOTE_KEY, &row));
-    batch.put(PURGED_KEY, seal(PURGED_KEY, &applied));
+    batch.put(PURGED_KEY, seal(PURGED_KEY, &applied.to_repr()));
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
     log.write_opt(batch, &synced).and_then(|()| log.flush()).map_err(failed)?;

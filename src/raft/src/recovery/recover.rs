@@ -15,9 +15,11 @@ use super::{Plan, RecoveryError};
 use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::features;
+use crate::format::Decoded;
 use crate::log::db as log_db;
 use crate::log::db::{Contents, Paths};
 use crate::options::{Member, Options};
+use crate::preflight;
 use crate::state::{db as state_db, settle};
 use crate::store::identity;
 use crate::types::{Entry, LogId, Membership, term_of};
@@ -205,13 +207,15 @@ fn read(options: &Options) -> Result<Survivor, RecoveryError> {
     if identity::claim(options)? {
         return Err(RecoveryError::Empty { path: dir.clone() });
     }
+    let scans = preflight::run(options)?;
     let path = dir.join("state");
     settle(&path)?;
     let state = state_db::open(&path, options.bounds.write_buffer_bytes, &options.vault)?;
-    let state_db::Loaded { meta, restored, .. } = state_db::load(&state, &path, &options.vault)?;
+    let state_db::Loaded { meta, restored, .. } = state_db::load_scanned(&state, &path, &options.vault, scans.state)?;
     drop(state);
     let paths = Paths::new(dir);
-    let (log, _tail, contents) = log_db::open(&paths, options.bounds.write_buffer_bytes, false, &options.vault)?;
+    let (log, _tail, contents) =
+        log_db::open(&paths, options.bounds.write_buffer_bytes, false, &options.vault, scans.log)?;
 
     let mut replica = Replica::new(options.limits.clone());
     replica.restore(restored);
@@ -235,7 +239,9 @@ fn read(options: &Options) -> Result<Survivor, RecoveryError> {
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(batch) => {
-                let txns = batch.take_txns().map_err(|error| OpenError::damaged(&paths.database, error.to_string()))?;
+                let txns = batch
+                    .take_txns()
+                    .map_err(|error| OpenError::value(&paths.database, format!("entry {}", id.index), error.into()))?;
                 replica.apply(Term(term_of(&id)), &txns);
                 changes = describe(&txns);
             }
@@ -290,7 +296,7 @@ fn each_entry(
         let key = log_db::entry_key(index);
         let stored = log.get(key).map_err(|error| OpenError::database(&paths.database, error))?;
         let stored = stored.ok_or_else(|| OpenError::damaged(&paths.database, format!("entry {index} is missing")))?;
-        let entry = vault.open(&key, &stored);
+        let entry = vault.open(&key, &stored).map(|Decoded::<Entry>(entry)| entry);
         each(entry.map_err(|source| OpenError::value(&paths.database, format!("entry {index}"), source))?)?;
     }
     Ok(())

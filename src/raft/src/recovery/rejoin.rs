@@ -76,7 +76,7 @@ pub(crate) fn noted(data_dir: &Path) -> Result<Option<Note>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(OpenError::io("read", path, error)),
     };
-    serde_json::from_str(&text).map(Some).map_err(|error| OpenError::damaged(&path, error.to_string()))
+    serde_json::from_str(&text).map(Some).map_err(|error| OpenError::json(&path, &text, error))
 }
 
 /// Writes down that the owner of a data directory has to go into an epoch.

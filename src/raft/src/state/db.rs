@@ -21,6 +21,7 @@ use tracing::info;
 use crate::database;
 use crate::envelope::{self, seal};
 use crate::error::OpenError;
+use crate::preflight::Scan;
 use crate::records;
 use crate::state::digest::Digest;
 use crate::state::ranges;
@@ -42,8 +43,10 @@ const BLOCK_BYTES: usize = 64 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     /// The last applied entry.
+    #[serde(with = "crate::format")]
     pub applied: Option<LogId>,
     /// The last applied membership.
+    #[serde(with = "crate::format")]
     pub membership: Membership,
     /// The store's revision.
     pub revision: Revision,
@@ -196,6 +199,7 @@ fn options(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Options {
     options.set_compression_type(compression);
     let mut table = BlockBasedOptions::default();
     table.set_block_size(BLOCK_BYTES);
+    table.set_format_version(database::TABLE_FORMAT);
     // No block is read twice.
     table.disable_cache();
     options.set_block_based_table_factory(&table);
@@ -347,7 +351,7 @@ impl Part {
                 let resource = String::from_utf8_lossy(resource);
                 self.floors.insert(Arc::from(&*resource), value(path, key, stored)?);
             }
-            _ => return Err(OpenError::damaged(path, format!("unknown key {key:?}"))),
+            _ => return Err(OpenError::unknown_key(path, named(key), key, stored)),
         }
         Ok(())
     }
@@ -363,6 +367,23 @@ impl Part {
         self.needs_renewal |= next.needs_renewal;
         self
     }
+}
+
+/// As [`load`], without opening the database for writing.
+pub(crate) fn scan(path: &Path, write_buffer_bytes: usize, vault: &Vault) -> Result<Scan<Loaded>, OpenError> {
+    records::check_manifest(path)?;
+    let db = database::open_read_only(&options(path, write_buffer_bytes, vault), path)?;
+    Ok(Scan::new(&db, load(&db, path, vault)?))
+}
+
+/// As [`load`], without reading again what a scan has checked.
+pub(crate) fn load_scanned(
+    db: &DB,
+    path: &Path,
+    vault: &Vault,
+    scan: Option<Scan<Loaded>>,
+) -> Result<Loaded, OpenError> {
+    scan.and_then(|scan| scan.if_current(db)).map_or_else(|| load(db, path, vault), Ok)
 }
 
 /// Reads and checks everything.

@@ -32,6 +32,7 @@ use tracing::{info, trace, warn};
 use crate::disk::DiskGuard;
 use crate::error::{OpenError, io_error, is_out_of_space};
 use crate::features;
+use crate::preflight::Scan;
 use crate::retention::Retention;
 use crate::state::awaited::Awaited;
 use crate::state::changes::{Changes, Increment};
@@ -341,6 +342,20 @@ impl StateMachine {
         hollow: bool,
         reads: u32,
     ) -> Result<Self, OpenError> {
+        Self::open_scanned(data_dir, limits, vault, disk, write_buffer_bytes, hollow, reads, None)
+    }
+
+    /// As [`StateMachine::open`], without reading again what a scan has checked.
+    pub(crate) fn open_scanned(
+        data_dir: &Path,
+        limits: Limits,
+        vault: Vault,
+        disk: Arc<DiskGuard>,
+        write_buffer_bytes: usize,
+        hollow: bool,
+        reads: u32,
+        scan: Option<Scan<Loaded>>,
+    ) -> Result<Self, OpenError> {
         let path = data_dir.join("state");
         settle(&path)?;
         let snapshots = data_dir.join("snapshots");
@@ -349,7 +364,7 @@ impl StateMachine {
         remove(&snapshots).map_err(|error| OpenError::io("remove", &snapshots, error))?;
         fs::create_dir_all(&snapshots).map_err(|error| OpenError::io("create", &snapshots, error))?;
         let db = db::open(&path, write_buffer_bytes, &vault)?;
-        let Loaded { meta, restored, needs_renewal } = db::load(&db, &path, &vault)?;
+        let Loaded { meta, restored, needs_renewal } = db::load_scanned(&db, &path, &vault, scan)?;
         let mut replica = Replica::new(limits);
         replica.restore(restored);
         features::check(replica.state(), reads)
@@ -424,7 +439,10 @@ impl StateMachine {
             EntryPayload::Blank => Reply::default(),
             EntryPayload::Normal(_) if self.shared.hollow => Reply::default(),
             EntryPayload::Normal(batch) => {
-                let txns = batch.take_txns().map_err(io_error)?;
+                let txns = batch.take_txns().map_err(|source| {
+                    let log = self.shared.database.path.with_file_name("log");
+                    io_error(OpenError::value(log, format!("log entry {}", id.index), source.into()))
+                })?;
                 let mut applied = self.replica.apply(Term(term_of(&id)), &txns);
                 if applied.events.iter().any(|event| features::is_level(event.record.key())) {
                     features::check(self.replica.state(), self.shared.reads).map_err(io_error)?;

@@ -68,7 +68,7 @@ const COMMITTED: &str = "barque-committed";
 
 /// An order on its way to the leader.
 #[derive(Serialize, Deserialize)]
-struct Forwarded {
+pub(crate) struct Forwarded {
     wait_ms: u64,
     order: Order,
 }

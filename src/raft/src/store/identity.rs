@@ -36,7 +36,7 @@ pub fn claim(options: &Options) -> Result<bool, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
         Err(error) => return Err(OpenError::io("read", path, error)),
     };
-    let found: Identity = serde_json::from_str(&text).map_err(|error| OpenError::damaged(&path, error.to_string()))?;
+    let found: Identity = serde_json::from_str(&text).map_err(|error| OpenError::json(&path, &text, error))?;
     if found.master != options.id.0 || found.cluster != options.cluster_id {
         return Err(OpenError::ForeignData {
             path: dir.clone(),

@@ -49,8 +49,10 @@ use crate::options::{Bounds, Member, Options, Placement, Timings, staggered};
 use crate::peers::links::Links;
 use crate::peers::network::Network;
 use crate::peers::service::PeerService;
+use crate::preflight::{self, Scan};
 use crate::recovery::exchange;
 use crate::recovery::rejoin::{self, Heard as HeardOfPeers, Superseded};
+use crate::state::db::Loaded;
 use crate::state::{StateMachine, StateShared};
 use crate::store::administer::Order;
 use crate::store::beginning::{Beginning, Stage, older_copy};
@@ -272,8 +274,8 @@ impl RaftStore {
             witness: options.witness,
         };
         let opened = tokio::task::spawn_blocking(move || {
-            let (disk, log, epoch, beginning) = open_log(&opening, space, &heard)?;
-            let state = StateMachine::open(
+            let (disk, log, epoch, beginning, state_scan) = open_log(&opening, space, &heard)?;
+            let state = StateMachine::open_scanned(
                 &opening.data_dir,
                 opening.limits.clone(),
                 opening.vault.clone(),
@@ -281,6 +283,7 @@ impl RaftStore {
                 opening.bounds.write_buffer_bytes,
                 opening.witness,
                 opening.reads,
+                state_scan,
             )?;
             let applied = state.shared().summary().applied;
             log.shared().know_committed(applied);
@@ -676,19 +679,22 @@ impl RaftStore {
 }
 
 /// Opens the log, or a new one when what is there belongs to an older epoch
-/// than one that was heard of.
+/// than one that was heard of. Also returns the scan of the state that goes with it.
 fn open_log(
     options: &Options,
     space: SpaceProbe,
     heard: &HeardOfPeers,
-) -> Result<(Arc<DiskGuard>, LogStore, Epoch, Beginning), OpenError> {
+) -> Result<(Arc<DiskGuard>, LogStore, Epoch, Beginning, Option<Scan<Loaded>>), OpenError> {
     let dir = &options.data_dir;
     exchange::finish(dir)?;
     rejoin::refuse_noted_damage(dir)?;
     let is_new = identity::claim(options)?;
+    let mut scans = preflight::run(options)?;
     let disk = Arc::new(DiskGuard::new(dir, options.bounds.disk_reserve_bytes, space));
-    let open = |is_new| LogStore::open(dir, &options.bounds, options.vault.clone(), Arc::clone(&disk), is_new);
-    let log = open(is_new)?;
+    let open = |is_new, scan| {
+        LogStore::open_scanned(dir, &options.bounds, options.vault.clone(), Arc::clone(&disk), is_new, scan)
+    };
+    let log = open(is_new, scans.log.take())?;
     let own = log.shared().epoch();
     let next = log.shared().next_index();
     let is_empty = next == 0;
@@ -712,11 +718,12 @@ fn open_log(
         Some(later) => {
             drop(log);
             rejoin::set_aside(dir, later)?;
-            open(true)?
+            scans.state = None;
+            open(true, None)?
         }
     };
     let next = log.shared().next_index();
-    Ok((disk, log, later.unwrap_or(own), Beginning::new(next, is_anew, complete_at)))
+    Ok((disk, log, later.unwrap_or(own), Beginning::new(next, is_anew, complete_at), scans.state))
 }
 
 /// Data that end before what this master has acknowledged are an older copy,

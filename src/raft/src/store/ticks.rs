@@ -4,6 +4,7 @@
 //! being woken for that is most of what an idle master does. But a leader has only
 //! one timer, for heartbeats, which is kept here; and a follower's cannot run out
 //! while it hears of its leader. So Raft ticks only on a master that misses one.
+//! `tests/it/ticks.rs` checks what this assumes of openraft.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,4 +17,6 @@ mod rebuild;
 mod recovery;
 mod steady;
 mod suite;
+mod ticks;
+mod undecodable;
 mod writes;

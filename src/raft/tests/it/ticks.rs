@@ -1,0 +1,164 @@
+//! What `store/ticks.rs` assumes of openraft, checked on a bare Raft node whose peers
+//! agree to everything. A slow machine cannot fail these: all times are lower bounds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_raft::disk::{DiskGuard, system_probe};
+use barque_raft::log::LogStore;
+use barque_raft::state::StateMachine;
+use barque_raft::state::snapshot::SnapshotDir;
+use barque_raft::types::Batch;
+use barque_raft::{Bounds, FEATURE_LEVEL, PeerNode, TypeConfig as C, Vault};
+use barque_store::Limits;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotOf, VoteOf};
+use openraft::{Config, EntryPayload, Membership, OptionalSend, ServerState, Vote};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::group::{PATIENCE, eventually, put};
+
+const ELECTION_MIN_MS: u64 = 100;
+/// Long enough for every timer of the node to have expired.
+const ALL_TIMERS: Duration = Duration::from_millis(8 * ELECTION_MIN_MS);
+
+#[derive(Default)]
+struct Seen {
+    first_vote_request: Option<Instant>,
+    heartbeats: usize,
+}
+
+#[derive(Clone, Default)]
+struct Peer {
+    seen: Arc<Mutex<Seen>>,
+    for_heartbeats: bool,
+}
+
+impl RaftNetworkFactory<C> for Peer {
+    type Network = Self;
+
+    async fn new_client(&mut self, _target: u64, _node: &PeerNode) -> Self {
+        self.clone()
+    }
+
+    async fn new_heartbeat_client(&mut self, _target: u64, _node: &PeerNode) -> Self {
+        Self { for_heartbeats: true, ..self.clone() }
+    }
+}
+
+impl RaftNetworkV2<C> for Peer {
+    type SnapshotData = SnapshotDir;
+
+    async fn append_entries(
+        &mut self,
+        _rpc: AppendEntriesRequest<C>,
+        _option: RPCOption,
+    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+        self.seen.lock().heartbeats += usize::from(self.for_heartbeats);
+        Ok(AppendEntriesResponse::Success)
+    }
+
+    async fn vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+        self.seen.lock().first_vote_request.get_or_insert_with(Instant::now);
+        Ok(VoteResponse::new(rpc.vote, None, true))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<C>,
+        _snapshot: SnapshotOf<C, SnapshotDir>,
+        _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        Ok(SnapshotResponse::new(vote))
+    }
+}
+
+struct Node {
+    raft: openraft::Raft<C, StateMachine>,
+    seen: Arc<Mutex<Seen>>,
+    _dir: TempDir,
+}
+
+impl Node {
+    /// Node 1 as a follower of node 2, with its ticks turned off.
+    async fn follower() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(DiskGuard::new(dir.path(), 1, system_probe()));
+        let log = LogStore::open(dir.path(), &Bounds::default(), Vault::default(), Arc::clone(&disk), true).unwrap();
+        let state =
+            StateMachine::open(dir.path(), Limits::default(), Vault::default(), disk, 1 << 20, false, FEATURE_LEVEL);
+        let config = Config {
+            heartbeat_interval: ELECTION_MIN_MS / 4,
+            election_timeout_min: ELECTION_MIN_MS,
+            election_timeout_max: 2 * ELECTION_MIN_MS,
+            ..Config::default()
+        };
+        let (config, peer) = (Arc::new(config.validate().unwrap()), Peer::default());
+        let raft = openraft::Raft::new(1, config, peer.clone(), log, state.unwrap()).await.unwrap();
+        let node = Self { raft, seen: peer.seen, _dir: dir };
+        node.raft.runtime_config().tick(false);
+        let nodes = BTreeMap::from([1_u64, 2].map(|id| (id, PeerNode::default())));
+        let payload = EntryPayload::Membership(Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap());
+        node.append(1, vec![EntryOf::<C> { log_id: LogIdOf::<C>::new_term_index(1, 0), payload }]).await;
+        node
+    }
+
+    async fn append(&self, term: u64, entries: Vec<EntryOf<C>>) {
+        let vote = Vote::new_committed(term, 2);
+        let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: None };
+        assert!(self.raft.append_entries(request).await.unwrap().is_success());
+    }
+
+    /// Woken only by the server metrics, as the loop in `store/ticks.rs` is.
+    async fn becomes(&self, state: ServerState) {
+        let mut server = self.raft.server_metrics();
+        while server.borrow_watched().state != state {
+            timeout(PATIENCE, server.changed()).await.unwrap().unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_campaigns_only_with_ticks_and_after_the_election_timeout() {
+    let node = Node::follower().await;
+    sleep(ALL_TIMERS).await;
+    assert_eq!(node.seen.lock().first_vote_request, None);
+
+    // A heartbeat resets the timer even while nothing looks at it.
+    let heard = Instant::now();
+    node.append(1, Vec::new()).await;
+    node.raft.runtime_config().tick(true);
+    let campaigned = eventually("an election", || node.seen.lock().first_vote_request).await;
+    assert!(campaigned - heard >= Duration::from_millis(ELECTION_MIN_MS));
+    node.raft.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_needs_ticks_for_nothing_but_heartbeats() {
+    let node = Node::follower().await;
+    node.raft.trigger().elect(false).await.unwrap();
+    node.becomes(ServerState::Leader).await;
+    sleep(ALL_TIMERS).await;
+    assert_eq!(node.seen.lock().heartbeats, 0);
+    node.raft.trigger().heartbeat().await.unwrap();
+    eventually("the triggered heartbeat", || (node.seen.lock().heartbeats > 0).then_some(())).await;
+
+    // Triggered heartbeats renew the lease, without which a write is refused.
+    let write = async {
+        while node.raft.client_write(Batch::new(vec![put("a", "x")])).await.is_err() {
+            node.raft.trigger().heartbeat().await.unwrap();
+        }
+    };
+    timeout(PATIENCE, write).await.unwrap();
+
+    tokio::join!(node.becomes(ServerState::Follower), node.append(9, Vec::new()));
+    node.raft.shutdown().await.unwrap();
+    assert!(node.raft.trigger().heartbeat().await.is_err(), "this ends the loop");
+}
