@@ -1,5 +1,6 @@
 //! The arguments of `barque dev`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use barque_agent::options::SESSIONS_PER_CONNECTION;
@@ -26,12 +27,16 @@ pub struct DevArgs {
     #[arg(long, env = "BARQUE_DEV_WITNESSES", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=2))]
     pub witnesses: u16,
     /// Zones of the masters in turn, then of learners and witnesses; and of the
-    /// nodes in turn.
+    /// nodes in turn. With --hosts: zones of the hosts in turn, each a routed subnet.
     #[arg(long, env = "BARQUE_DEV_ZONES", value_delimiter = ',')]
     pub zones: Vec<String>,
-    /// Number of agents on the local Docker engine.
-    #[arg(long, env = "BARQUE_DEV_AGENTS", default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=16))]
-    pub agents: u16,
+    /// Number of agents on Docker: by default 1, or one for each of --hosts.
+    #[arg(long, env = "BARQUE_DEV_AGENTS", value_parser = clap::value_parser!(u16).range(0..=16))]
+    pub agents: Option<u16>,
+    /// Spread masters and agents over this many hosts, each with its own network,
+    /// processes and Docker engine. Needs root.
+    #[arg(long, env = "BARQUE_DEV_HOSTS", conflicts_with = "isolated", value_parser = clap::value_parser!(u16).range(1..=16))]
+    pub hosts: Option<u16>,
     /// Number of simulated nodes, all in one further process, or in one for each
     /// zone.
     #[arg(long, env = "BARQUE_DEV_SIMULATED_NODES", default_value_t = 0)]
@@ -67,6 +72,13 @@ pub struct DevArgs {
     pub run: Option<String>,
 }
 
+impl DevArgs {
+    /// The number of agents on Docker, with the default filled in.
+    pub fn agents(&self) -> u16 {
+        self.agents.or(self.hosts).unwrap_or(1)
+    }
+}
+
 /// What `barque dev` does besides starting.
 #[derive(Debug, Subcommand)]
 pub enum DevAction {
@@ -78,8 +90,28 @@ pub enum DevAction {
         #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
         dir: PathBuf,
     },
+    /// Run a command on a host of a running `barque dev --hosts`.
+    Exec {
+        /// The host: h1, h2, ...
+        host: String,
+        /// The program and its arguments.
+        #[arg(last = true, required = true)]
+        command: Vec<OsString>,
+        /// The directory of the running cluster.
+        #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
+        dir: PathBuf,
+    },
+    /// Copy images from this machine's Docker to the hosts of a running `barque dev --hosts`.
+    Load {
+        /// Their names.
+        #[arg(required = true)]
+        images: Vec<String>,
+        /// The directory of the running cluster.
+        #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
+        dir: PathBuf,
+    },
     /// Pull the cable of masters: they reach each other, nothing else reaches
-    /// them, and nobody is told.
+    /// them, and nobody is told. With --hosts this partitions the members' hosts.
     Unplug {
         /// Their names, as in cluster.json.
         #[arg(required = true)]

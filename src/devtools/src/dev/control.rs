@@ -1,12 +1,14 @@
 //! The socket by which `barque dev restart`, `unplug` and `plug` reach the
 //! running `barque dev`: one line with a name in, or with `unplug` or `plug` and
-//! names with commas in between; one line with the answer out.
+//! names with commas in between; one line with the answer out. The request
+//! `list hosts` is answered with JSON.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_netns::Network;
+use barque_netns::bed::Bed;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Mutex;
@@ -14,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::DevError;
+use super::hosts::DevHost;
 use super::layout::{Layout, Member};
 use super::process::Processes;
 
@@ -21,6 +24,8 @@ use super::process::Processes;
 const MAX_REQUEST: u64 = 256;
 /// How long a request may take to arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The request for the cluster's hosts.
+const LIST_HOSTS: &str = "list hosts";
 
 fn socket(dir: &Path) -> PathBuf {
     dir.join("control.sock")
@@ -60,8 +65,13 @@ async fn answer(
     let members: Result<Vec<&Member>, &str> =
         names.split(',').map(|name| layout.members.iter().find(|member| member.name == name).ok_or(name)).collect();
     let done = match members.as_deref() {
+        _ if request.trim() == LIST_HOSTS => Ok(serde_json::to_string(&layout.hosts).expect("plain data")),
         Ok([member]) if order.is_empty() => processes.lock().await.start(member).map(|pid| pid.to_string()),
-        Ok(members) => pull(order, members, network).map(|()| "done".to_owned()),
+        Ok(members) => match &layout.bed {
+            Some(bed) => partition(order, members, bed),
+            None => pull(order, members, network),
+        }
+        .map(|()| "done".to_owned()),
         Err(name) => Err(DevError::Unknown {
             name: (*name).to_owned(),
             known: layout.members.iter().map(|m| m.name.as_str()).collect::<Vec<_>>().join(", "),
@@ -87,6 +97,22 @@ fn pull(order: &str, members: &[&Member], network: Option<&Network>) -> Result<(
         "plug" => Ok(network.plug(&names)?),
         _ => Err(DevError::Refused(format!("{order:?} is not understood"))),
     }
+}
+
+/// Partitions the hosts of members, or ends that.
+fn partition(order: &str, members: &[&Member], bed: &Bed) -> Result<(), DevError> {
+    let hosts: Vec<&str> = members.iter().filter_map(|member| Some(member.host.as_ref()?.name.as_str())).collect();
+    match order {
+        "unplug" => Ok(bed.partition(&hosts)?),
+        "plug" => Ok(bed.heal(&hosts)?),
+        _ => Err(DevError::Refused(format!("{order:?} is not understood"))),
+    }
+}
+
+/// The hosts of the running `barque dev` of a directory; none without `--hosts`.
+pub async fn hosts(dir: &Path) -> Result<Vec<DevHost>, DevError> {
+    let answer = ask(dir, LIST_HOSTS).await?;
+    serde_json::from_str(&answer).map_err(|error| DevError::Refused(format!("unreadable list of hosts: {error}")))
 }
 
 /// Asks the running `barque dev` of a directory to start a member again.

@@ -13,11 +13,14 @@ use barque_config::{
     ServicesConfig, TlsConfig,
 };
 use barque_netns::Network;
+use barque_netns::bed::Bed;
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::files;
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_raft::MemberRole;
 
+use super::hosts::{self, DevHost};
+use super::pod_network::PodNetwork;
 use super::{DevError, network};
 use crate::dev::args::DevArgs;
 
@@ -60,6 +63,8 @@ pub struct Member {
     pub nodes: Vec<String>,
     /// The network namespace that it runs in, if not the machine's own.
     pub space: Option<String>,
+    /// The host that it runs on, if not the machine itself.
+    pub host: Option<DevHost>,
     /// Its zone, or that of its nodes; "" for none.
     pub zone: String,
 }
@@ -84,6 +89,12 @@ pub struct Layout {
     pub administrator: CertificatePaths,
     /// The first master's certificate: masters answer only each other.
     pub master: CertificatePaths,
+    /// With `--hosts`: the hosts.
+    pub hosts: Vec<DevHost>,
+    /// With `--hosts`: their test bed.
+    pub bed: Option<Bed>,
+    /// What was decided about the Pod network.
+    pub pod_network: PodNetwork,
 }
 
 /// The cluster's directory, as an absolute path.
@@ -122,7 +133,7 @@ impl Layout {
         now: Timestamp,
     ) -> Result<(Self, Option<Network>), DevError> {
         let dir = directory(args)?;
-        let overlay = args.config.as_deref().map(Overlay::read).transpose()?.unwrap_or_default();
+        let mut overlay = args.config.as_deref().map(Overlay::read).transpose()?.unwrap_or_default();
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
         let keys = directory.join(ENCRYPTION_KEYS);
@@ -138,13 +149,23 @@ impl Layout {
             _ => MemberRole::Witness,
         };
         let names: Vec<String> = (1..=total).map(|id| format!("m{id}")).collect();
+        let (bed, hosts) = hosts::boot(&dir, args)?;
+        let pod_network = PodNetwork::settle(&dir, args, with_docker, containers_reach.is_some(), &mut overlay)?;
+        // Masters take the hosts in turn, and so do agents; both count from 1.
+        let host_of = |number: u16| hosts.iter().cycle().nth(usize::from(number - 1));
+        let zone_of = |number: u16| match host_of(number) {
+            Some(host) => host.zone.as_ref(),
+            None => args.zones.iter().cycle().nth(usize::from(number - 1)),
+        };
         let network = args.isolated.then(|| network::build(&dir, &names)).transpose()?;
         let shared = containers_reach.unwrap_or(LOOPBACK);
         let host = network.as_ref().map_or(shared, |network| IpAddr::V4(network.host()));
         // With a network of its own each master has the usual ports.
-        let address = |id: u16, usual: u16, shared: IpAddr, offset: u16| match &network {
-            Some(network) => Ok(SocketAddr::new(network.address(&format!("m{id}")).into(), usual)),
-            None => Ok::<_, DevError>(SocketAddr::new(shared, port(offset)?)),
+        let address = |id: u16, usual: u16, shared: IpAddr, offset: u16| match (host_of(id), &network) {
+            // Further masters of a host take the next pairs of ports.
+            (Some(host), _) => Ok(SocketAddr::new(host.address, usual + (id - 1) / hosts.len() as u16 * 2)),
+            (None, Some(network)) => Ok(SocketAddr::new(network.address(&format!("m{id}")).into(), usual)),
+            (None, None) => Ok::<_, DevError>(SocketAddr::new(shared, port(offset)?)),
         };
         let masters: Vec<_> = (1..=total)
             .map(|id| {
@@ -152,7 +173,7 @@ impl Layout {
                     id: u64::from(id),
                     name: format!("m{id}"),
                     address: address(id, CLUSTER_PORT, LOOPBACK, total + id)?.to_string(),
-                    zone: args.zones.iter().cycle().nth(usize::from(id - 1)).cloned().unwrap_or_default(),
+                    zone: zone_of(id).cloned().unwrap_or_default(),
                     role: role(id),
                 })
             })
@@ -164,27 +185,31 @@ impl Layout {
             let cluster = address(id, CLUSTER_PORT, LOOPBACK, total + id)?;
             let mut member = prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, now)?;
             member.space = network.as_ref().map(|network| network.space(&master.name));
+            member.host = host_of(id).cloned();
             members.push(member);
         }
         let serving = masters.iter().filter(|m| m.role != MemberRole::Witness);
         let addresses: Vec<_> = serving.map(|m| m.address.clone()).collect();
         if with_docker {
-            for index in 1..=args.agents {
+            for index in 1..=args.agents() {
                 let name = format!("node-{index}");
-                let zone = args.zones.iter().cycle().nth(usize::from(index - 1));
+                let (zone, on) = (zone_of(index), host_of(index));
+                let host = on.map_or(host, |on| on.address);
                 let config = agent_config(&dir, &name, &addresses, host, RuntimeOptions::default(), zone);
-                members.push(prepare_agent(config, &authority, &overlay, vec![name], now)?);
+                members.push(prepare_agent(config, &authority, &overlay, on, vec![name], now)?);
             }
         }
-        let stand_in = if with_docker { 0 } else { u32::from(args.agents) };
+        let stand_in = if with_docker { 0 } else { u32::from(args.agents()) };
         let mut groups_of_nodes = groups("node", stand_in, &args.zones);
         groups_of_nodes.extend(groups("sim", args.simulated_nodes, &args.zones));
         for ((name, count, zone), process) in groups_of_nodes.into_iter().zip(0..) {
+            let on = hosts.iter().find(|on| on.zone.as_ref() == zone).or(hosts.first());
+            let host = on.map_or(host, |on| on.address);
             let mut config = agent_config(&dir, &name, &addresses, host, simulated(count, process), zone);
             config.max_pods = args.simulated_max_pods;
             config.sessions_per_connection = args.simulated_sharing.into();
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
-            members.push(prepare_agent(config, &authority, &overlay, nodes, now)?);
+            members.push(prepare_agent(config, &authority, &overlay, on, nodes, now)?);
         }
 
         let administrator = CertificatePaths::new(&directory, "admin");
@@ -194,6 +219,7 @@ impl Layout {
         endpoints
             .extend(members.iter().filter_map(|m| Some(Endpoint { context: m.name.clone(), url: m.url.clone()? })));
         kubeconfig::write(&kubeconfig, &endpoints, &authority.certificate_pem, &administrator)?;
+        give_to_sudo_user(&kubeconfig);
         let master = CertificatePaths::new(&members[0].data_dir.join("pki"), "master");
         let cluster_id = barque_pki::cluster_id(&authority.certificate_pem);
         let authority = directory.join("ca.crt");
@@ -207,8 +233,22 @@ impl Layout {
             kubeconfig,
             administrator,
             master,
+            hosts,
+            bed,
+            pod_network,
         };
         Ok((layout, network))
+    }
+}
+
+/// Lets the user who ran `sudo barque dev` read a file from their own shell.
+fn give_to_sudo_user(path: &Path) {
+    let id = |variable: &str| std::env::var(variable).ok()?.parse::<u32>().ok();
+    if let Some(user) = id("SUDO_UID")
+        && nix::unistd::geteuid().is_root()
+        && let Err(error) = std::os::unix::fs::lchown(path, Some(user), id("SUDO_GID"))
+    {
+        eprintln!("only root can read {}: {error}", path.display());
     }
 }
 
@@ -298,6 +338,7 @@ fn prepare_master(
         api_address: serves.then_some(api),
         nodes: Vec::new(),
         space: None,
+        host: None,
         zone: master.zone.clone(),
     })
 }
@@ -335,6 +376,7 @@ fn prepare_agent(
     options: Options,
     authority: &Authority,
     overlay: &Overlay,
+    on: Option<&DevHost>,
     nodes: Vec<String>,
     now: Timestamp,
 ) -> Result<Member, DevError> {
@@ -361,6 +403,7 @@ fn prepare_agent(
         api_address: None,
         nodes,
         space: None,
+        host: on.cloned(),
         zone,
     })
 }

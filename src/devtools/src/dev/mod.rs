@@ -3,11 +3,15 @@
 
 pub mod args;
 mod control;
+mod host_commands;
+mod hosts;
 mod layout;
 mod network;
 mod observe;
+mod pod_network;
 mod process;
 mod proxy;
+mod remembered;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_config::ConfigError;
 use barque_netns::NetworkError;
+use barque_netns::bed::BedError;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;
@@ -132,6 +137,9 @@ pub enum DevError {
     /// Networks of their own.
     #[error("masters cannot have networks of their own: {0}")]
     Network(#[from] NetworkError),
+    /// The hosts of `--hosts`.
+    #[error(transparent)]
+    Hosts(#[from] BedError),
     /// The command that the cluster was started for failed.
     #[error("{line}: {status}")]
     Command {
@@ -159,12 +167,17 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
             println!("{name} runs with pid {}", control::restart(dir, name).await?);
             return Ok(());
         }
+        Some(DevAction::Exec { host, command, dir }) => return host_commands::exec(dir, host, command).await,
+        Some(DevAction::Load { images, dir }) => return host_commands::load(dir, images).await,
         Some(DevAction::Unplug { names, dir }) => return control::unplug(dir, names).await,
         Some(DevAction::Plug { names, dir }) => return control::plug(dir, names).await,
     }
     let world = World::system();
-    let with_docker = args.agents > 0 && barque_agent::docker_available(DOCKER_SOCKET).await;
-    let containers_reach = if with_docker { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
+    hosts::check(&args)?;
+    let on_hosts = args.hosts.is_some();
+    let with_docker = args.agents() > 0 && (on_hosts || barque_agent::docker_available(DOCKER_SOCKET).await);
+    let containers_reach =
+        if with_docker && !on_hosts { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
     let _held = Layout::claim(&args)?;
     let (layout, network) = Layout::prepare(&args, with_docker, containers_reach, world.now())?;
     let (layout, network) = (Arc::new(layout), network.map(Arc::new));
@@ -251,11 +264,18 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
         println!("{:<8} {:<9} {:<24} {pid:>8}", seen.name, seen.role, seen.url);
     }
     println!();
-    if args.agents > 0 && !with_docker {
+    if args.agents() > 0 && !with_docker {
         println!(
             "There is no Docker engine at {DOCKER_SOCKET}: the {} node(s) are simulated, no container really runs.",
-            args.agents
+            args.agents()
         );
+    }
+    if !layout.hosts.is_empty() {
+        introduce_hosts(layout);
+    } else if with_docker && !pod_network::may_change_rules() {
+        println!("Without root and nftables, Pods run on Docker's bridge and lack Services, DNS and NetworkPolicy.");
+    } else if let Some(why) = layout.pod_network.off_because {
+        println!("Pods run on Docker's bridge and lack NetworkPolicy. The Pod network is off: {why}.");
     }
     println!("All masters:  https://{}", layout.proxy);
     println!("Kubeconfig:   {}", layout.kubeconfig.display());
@@ -270,6 +290,22 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     println!("barque dev: ready");
 }
 
+fn introduce_hosts(layout: &Layout) {
+    println!("{:<8} {:<16} {:<12} MEMBERS", "HOST", "ADDRESS", "ZONE");
+    for host in &layout.hosts {
+        let here = layout.members.iter().filter(|member| member.host.as_ref().is_some_and(|on| on.name == host.name));
+        let names: Vec<&str> = here.map(|member| member.name.as_str()).collect();
+        let zone = host.zone.as_deref().unwrap_or("-");
+        println!("{:<8} {:<16} {zone:<12} {}", host.name, host.address, names.join(", "));
+    }
+    let dir = layout.dir.display();
+    println!();
+    println!("The hosts reach no registry. As root:");
+    println!("  barque dev load --dir {dir} IMAGE...           # copy images from this machine's Docker");
+    println!("  barque dev exec --dir {dir} h1 -- docker ps    # run a command on a host");
+    println!();
+}
+
 /// Stops agents first, so that they can report, then removes their
 /// containers, then stops the masters: followers before the leader would only
 /// cause elections, so all at once.
@@ -277,10 +313,21 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
     let of = |program| layout.members.iter().filter(|m| m.program == program).collect::<Vec<_>>();
     let mut processes = processes.lock().await;
     processes.stop(&of(Program::Agent)).await;
-    if layout.has_docker
-        && let Err(error) = barque_agent::remove_cluster_containers_at(DOCKER_SOCKET, &layout.cluster_id).await
-    {
-        eprintln!("the cluster's containers could not be removed: {error}");
+    let mut engines: Vec<PathBuf> =
+        layout.hosts.iter().filter(|host| host.docker).map(|host| host.handle().docker_socket()).collect();
+    if layout.has_docker && layout.hosts.is_empty() {
+        engines.push(DOCKER_SOCKET.into());
+        // On a host, the DNS process ends with the host.
+        for agent in of(Program::Agent) {
+            barque_agent::services::dns::stop(&agent.data_dir);
+        }
+    }
+    for socket in engines {
+        if let Err(error) =
+            barque_agent::remove_cluster_containers_at(&socket.to_string_lossy(), &layout.cluster_id).await
+        {
+            eprintln!("the cluster's containers could not be removed: {error}");
+        }
     }
     processes.stop(&of(Program::Server)).await;
 }

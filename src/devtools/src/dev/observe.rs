@@ -42,6 +42,9 @@ pub struct Seen {
     pub url: String,
     /// Its data.
     pub data_dir: PathBuf,
+    /// With `--hosts`: where it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
 }
 
 /// See the module's documentation.
@@ -118,6 +121,7 @@ impl Observer {
                     pid,
                     url: member.url.clone().unwrap_or_default(),
                     data_dir: member.data_dir.clone(),
+                    host: member.host.as_ref().map(|host| host.name.clone()),
                 });
             }
         }
@@ -189,6 +193,13 @@ impl Observer {
             for node in page["items"].as_array().into_iter().flatten() {
                 listed += 1;
                 let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+                let name = node["metadata"]["name"].as_str().unwrap_or_default();
+                if let Some(broken) =
+                    conditions.clone().find(|c| c["type"] == "NetworkUnavailable" && c["status"] == "True")
+                    && self.layout.members.iter().any(|member| member.name == name)
+                {
+                    return Err(format!("the network of {name} is unavailable: {}", broken["message"]));
+                }
                 if conditions.any(|c| c["type"] == "Ready" && c["status"] == "True") {
                     ready.extend(node["metadata"]["name"].as_str().map(str::to_owned));
                 }

@@ -27,6 +27,8 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub struct Processes {
     children: HashMap<String, Child>,
+    /// The machine's PIDs of members on hosts. Their pid files hold the hosts' PIDs.
+    hosted: HashMap<String, u32>,
 }
 
 impl Processes {
@@ -47,6 +49,14 @@ impl Processes {
             Program::Server => "server",
             Program::Agent => "agent",
         };
+        if let Some(host) = &member.host {
+            // It need not watch this process: its host ends with it.
+            let mut daemon = std::process::Command::new(executable);
+            daemon.args([command, "--config"]).arg(&member.config).env_remove(PARENT_VARIABLE);
+            let pid = host.handle().spawn(&daemon, &member.data_dir.join(LOG_FILE))?;
+            self.hosted.insert(member.name.clone(), pid);
+            return Ok(pid);
+        }
         let mut program = match &member.space {
             None => Command::new(executable),
             Some(space) => {
@@ -76,6 +86,9 @@ impl Processes {
     /// The pid of a member, if it runs: a child, or a process that somebody
     /// else started with the same configuration.
     pub fn pid(&mut self, member: &Member) -> Option<u32> {
+        if let Some(host) = &member.host {
+            return self.hosted.get(&member.name).copied().filter(|pid| host.handle().runs(*pid));
+        }
         if let Some(child) = self.children.get_mut(&member.name)
             && matches!(child.try_wait(), Ok(None))
         {

@@ -12,7 +12,7 @@ use barque_process::errors;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::faults::{Master, Means};
+use super::victims::{Master, Means};
 use super::{DrillError, Fault};
 
 /// The containers of all members.

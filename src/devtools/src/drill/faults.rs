@@ -1,11 +1,10 @@
-//! Whom a fault hits, and how it is brought on and ended.
+//! How a fault is brought on and ended.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::remote::Remote;
 use barque_process::errors;
-use barque_raft::majority;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -16,134 +15,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::docker::Docker;
+use super::victims::{Master, Means, Target};
 use super::{DrillArgs, DrillError, Fault};
 use crate::dev::{self, DevError};
-
-/// A master as the cluster describes it.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Master {
-    /// Its name.
-    pub name: String,
-    /// Where clients reach it.
-    pub url: String,
-    /// Its zone.
-    #[serde(default)]
-    pub zone: String,
-    /// What it is at the moment.
-    pub role: String,
-    /// Whether it votes.
-    pub voter: bool,
-    /// Whether it answers.
-    pub reachable: bool,
-    /// Entries that it lacks.
-    pub lag: Option<u64>,
-}
-
-impl Master {
-    /// Whether clients can ask it.
-    pub fn serves(&self) -> bool {
-        self.reachable && self.role != "witness" && !self.url.is_empty()
-    }
-}
-
-/// The cluster at a moment.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Cluster {
-    /// Its term.
-    pub term: u64,
-    /// Who leads.
-    pub leader: Option<String>,
-    /// All members.
-    pub members: Vec<Master>,
-}
-
-/// For one look: a connection to a master that was cut off may hang.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries that a member may lack and still count as settled.
-const SMALL_LAG: u64 = 1_000;
-
-impl Cluster {
-    /// Asks how it is.
-    ///
-    /// # Errors
-    /// When nobody answers.
-    pub async fn look(entry: &Remote) -> Result<Self, RemoteError> {
-        let answer = entry.json(Method::GET, "/barque/v1/cluster", None).await?;
-        serde_json::from_value(answer)
-            .map_err(|error| RemoteError::Answer { server: entry.server().to_owned(), problem: error.to_string() })
-    }
-
-    /// Why a fault now would be careless.
-    pub fn unfit(&self) -> Option<String> {
-        if self.leader.is_none() {
-            return Some("nobody leads".to_owned());
-        }
-        let down: Vec<_> = self.members.iter().filter(|member| !member.reachable).map(|member| &*member.name).collect();
-        if !down.is_empty() {
-            return Some(format!("{} cannot be reached", down.join(", ")));
-        }
-        // Members tell it soon after their start.
-        let hidden = self.members.iter().find(|member| member.role != "witness" && member.url.is_empty());
-        if let Some(hidden) = hidden {
-            return Some(format!("{} has not said yet where clients reach it", hidden.name));
-        }
-        let behind = self.members.iter().find(|member| member.lag.is_some_and(|lag| lag > SMALL_LAG));
-        behind.map(|member| format!("{} is {} entries behind", member.name, member.lag.unwrap_or_default()))
-    }
-
-    /// Waits until everybody is there again.
-    ///
-    /// # Errors
-    /// When that takes longer than the deadline.
-    pub async fn settled(entry: &Remote, deadline: Duration) -> Result<Self, DrillError> {
-        let end = Instant::now() + deadline;
-        loop {
-            let look = tokio::time::timeout(LOOK_TIMEOUT, Self::look(entry)).await;
-            let problem = match look.unwrap_or_else(|_| Err(entry.silent())) {
-                Ok(cluster) => match cluster.unfit() {
-                    None => return Ok(cluster),
-                    Some(problem) => problem,
-                },
-                Err(error) => error.to_string(),
-            };
-            if Instant::now() > end {
-                return Err(DrillError::Unfit(problem));
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    /// Whom a fault hits.
-    ///
-    /// # Errors
-    /// When there is nobody, or the cluster would not survive it.
-    pub fn victims(&self, fault: Fault) -> Result<Vec<Master>, DrillError> {
-        let leads = |member: &&Master| Some(&member.name) == self.leader.as_ref();
-        let leader = self.members.iter().find(leads).ok_or_else(|| DrillError::Unfit("nobody leads".to_owned()))?;
-        let victims: Vec<Master> = match fault.target() {
-            Target::Follower => {
-                let others: Vec<_> = self.members.iter().filter(|member| !leads(member) && member.voter).collect();
-                let other = others.get(rand::random::<u32>() as usize % others.len().max(1));
-                vec![(*other.ok_or_else(|| DrillError::Unfit("there is no follower".to_owned()))?).clone()]
-            }
-            Target::Zone => self.members.iter().filter(|member| member.zone == leader.zone).cloned().collect(),
-            Target::Leader => vec![leader.clone()],
-        };
-        let voters = self.members.iter().filter(|member| member.voter).count();
-        let lost = victims.iter().filter(|member| member.voter).count();
-        if fault.means().removes() && voters - lost < majority(voters) {
-            let names: Vec<_> = victims.iter().map(|victim| victim.name.as_str()).collect();
-            return Err(DrillError::Unfit(format!(
-                "without {} only {} of {voters} voters are left, and nothing can be decided",
-                names.join(", "),
-                voters - lost
-            )));
-        }
-        Ok(victims)
-    }
-}
 
 /// A line of `cluster.json`.
 #[derive(Deserialize)]
@@ -153,6 +27,7 @@ struct Listed {
     #[serde(default)]
     zone: String,
     pid: Option<i32>,
+    host: Option<String>,
 }
 
 impl Listed {
@@ -167,88 +42,6 @@ impl Listed {
 /// The processes that a fault hits, those of nodes last.
 fn hit(all: Vec<Listed>, fault: Fault, victims: &[Master]) -> Vec<Listed> {
     all.into_iter().filter(|member| member.falls(fault, victims)).collect()
-}
-
-/// What is done to a master.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Means {
-    /// SIGKILL.
-    Kill,
-    /// SIGSTOP, later SIGCONT.
-    Pause,
-    /// Its cable is pulled.
-    Cut,
-    /// It stands still most of the time.
-    Slow,
-    /// SIGTERM.
-    Stop,
-    /// It hands over.
-    Transfer,
-    /// Whatever a command does.
-    Command,
-}
-
-/// To which masters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
-    /// The leader.
-    Leader,
-    /// Another voter.
-    Follower,
-    /// All members in the leader's zone, and its nodes.
-    Zone,
-}
-
-impl Means {
-    /// Whether it goes on until it is ended.
-    pub fn lasts(self) -> bool {
-        matches!(self, Self::Pause | Self::Cut | Self::Slow | Self::Command)
-    }
-
-    /// Whether the others must do without the victims.
-    fn removes(self) -> bool {
-        !matches!(self, Self::Slow | Self::Transfer)
-    }
-
-    /// What a person is told to do, and to do at the end.
-    fn told(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Kill => ("kill -9", "start"),
-            Self::Pause => ("pause (kill -STOP)", "wake (kill -CONT)"),
-            Self::Cut => ("pull the cable of", "put the cable back into"),
-            Self::Slow => ("slow down (tc qdisc add dev DEVICE root netem delay 200ms)", "free (tc qdisc del)"),
-            Self::Stop | Self::Transfer | Self::Command => ("stop", "start"),
-        }
-    }
-}
-
-impl Fault {
-    /// What is done.
-    pub fn means(self) -> Means {
-        match self {
-            Self::KillLeader | Self::KillFollower | Self::KillZone => Means::Kill,
-            Self::PauseLeader | Self::PauseFollower | Self::PauseZone => Means::Pause,
-            Self::CutLeader | Self::CutFollower | Self::CutZone => Means::Cut,
-            Self::SlowLeader | Self::SlowFollower | Self::SlowZone => Means::Slow,
-            Self::StopLeader => Means::Stop,
-            Self::Transfer => Means::Transfer,
-            Self::CommandLeader => Means::Command,
-        }
-    }
-
-    /// Whether somebody else must lead afterwards.
-    pub fn replaces_leader(self) -> bool {
-        self.target() != Target::Follower && !matches!(self.means(), Means::Slow | Means::Command)
-    }
-
-    /// To whom.
-    pub fn target(self) -> Target {
-        match self {
-            Self::KillFollower | Self::PauseFollower | Self::CutFollower | Self::SlowFollower => Target::Follower,
-            Self::KillZone | Self::PauseZone | Self::CutZone | Self::SlowZone => Target::Zone,
-            _ => Target::Leader,
-        }
-    }
 }
 
 /// A slow master stands still for so long ...
@@ -378,7 +171,7 @@ impl Injector {
             }
             (Means::Cut, Place::Dev(dir)) => {
                 let nodes = pids(&nodes(dir, fault, victims)?)?;
-                dev_done(dev::unplug(dir, &names(victims)).await)?;
+                dev_done(dev::unplug(dir, &partitioned(dir, fault, victims)?).await)?;
                 signal(&nodes, Signal::SIGSTOP)?;
             }
             (Means::Kill | Means::Stop | Means::Pause | Means::Slow, Place::Dev(dir)) => {
@@ -420,7 +213,7 @@ impl Injector {
                 signal(&pids(&processes(dir, fault, victims)?)?, Signal::SIGCONT)
             }
             (Means::Cut, Place::Dev(dir)) => {
-                let plugged = dev_done(dev::plug(dir, &names(victims)).await);
+                let plugged = dev_done(dev::plug(dir, &partitioned(dir, fault, victims)?).await);
                 signal(&pids(&nodes(dir, fault, victims)?)?, Signal::SIGCONT)?;
                 plugged
             }
@@ -438,26 +231,46 @@ fn dev_done(result: Result<(), DevError>) -> Result<(), DrillError> {
     result.map_err(|error| DrillError::Fault(errors::chain(&error)))
 }
 
-fn names(victims: &[Master]) -> Vec<String> {
-    victims.iter().map(|victim| victim.name.clone()).collect()
+/// The members to partition. A host goes as a whole, so it must have no other
+/// master: the check for a remaining quorum has not counted that one.
+fn partitioned(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<String>, DrillError> {
+    let (cut, spared): (Vec<_>, Vec<_>) =
+        listed(dir, victims)?.into_iter().partition(|member| member.falls(fault, victims));
+    let shares_host = |other: &Listed| other.host.is_some() && cut.iter().any(|member| member.host == other.host);
+    if let Some(other) = spared.iter().find(|other| other.role != "agent" && shares_host(other)) {
+        return Err(DrillError::Fault(format!(
+            "{} would be partitioned too: give each master its own host",
+            other.name
+        )));
+    }
+    Ok(cut
+        .into_iter()
+        .filter(|member| member.role != "agent" || member.host.is_some())
+        .map(|member| member.name)
+        .collect())
 }
 
 fn processes(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<Listed>, DrillError> {
+    Ok(hit(listed(dir, victims)?, fault, victims))
+}
+
+/// All of `cluster.json`, which must name the victims.
+fn listed(dir: &Path, victims: &[Master]) -> Result<Vec<Listed>, DrillError> {
     let path = dir.join("cluster.json");
     let wrong = |problem: String| DrillError::Fault(format!("{}: {problem}", path.display()));
     let text = std::fs::read_to_string(&path).map_err(|error| wrong(error.to_string()))?;
     let all: Vec<Listed> = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     match victims.iter().find(|victim| all.iter().all(|member| member.name != victim.name)) {
         Some(stranger) => Err(wrong(format!("there is no {}", stranger.name))),
-        None => Ok(hit(all, fault, victims)),
+        None => Ok(all),
     }
 }
 
-/// Nodes have no cables of their own. One that stands still is as silent as one
+/// Nodes without hosts have no cables. One that stands still is as silent as one
 /// that is cut off, and its containers go on as well.
 fn nodes(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<Listed>, DrillError> {
     let all = processes(dir, fault, victims)?;
-    Ok(all.into_iter().filter(|member| member.role == "agent").collect())
+    Ok(all.into_iter().filter(|member| member.role == "agent" && member.host.is_none()).collect())
 }
 
 /// All processes are found before the first is hit: victims of one fault fall

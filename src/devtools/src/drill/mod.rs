@@ -6,6 +6,7 @@ mod docker;
 mod faults;
 mod load;
 mod report;
+mod victims;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,13 +17,14 @@ use std::time::Duration;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_history::{gaps, register, revisions, watches};
 use clap::{Args, ValueEnum};
-use faults::{Cluster, Injector};
+use faults::Injector;
 use load::Load;
 use report::{Report, Round};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use victims::Cluster;
 
 /// A round ends when a write was acknowledged; this is how long it may take.
 const ROUND_DEADLINE: Duration = Duration::from_mins(1);
@@ -75,7 +77,7 @@ pub struct DrillArgs {
     #[command(flatten)]
     pub remote: RemoteArgs,
     /// Directory of a `barque dev` on this machine, to whose masters the drill
-    /// does everything itself (cables can be pulled if it is `--isolated`).
+    /// does everything itself (cables can be pulled with `--isolated` or `--hosts`).
     /// Without it and `--docker` the drill says whom to hit, and waits for Enter.
     #[arg(long)]
     pub dir: Option<PathBuf>,

@@ -1,0 +1,48 @@
+//! `barque dev exec` and `barque dev load`: access to the hosts of a running cluster.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+
+use barque_netns::bed::BedError;
+
+use super::hosts::DevHost;
+use super::{DevError, control};
+
+async fn running(dir: &Path) -> Result<Vec<DevHost>, DevError> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(BedError::NotRoot.into());
+    }
+    let hosts = control::hosts(dir).await?;
+    if hosts.is_empty() {
+        return Err(DevError::Refused(format!("the cluster in {} was started without --hosts", dir.display())));
+    }
+    Ok(hosts)
+}
+
+/// Replaces this process with a command on a host. Returns only on failure.
+pub async fn exec(dir: &Path, name: &str, command: &[OsString]) -> Result<(), DevError> {
+    let hosts = running(dir).await?;
+    let host = hosts.iter().find(|host| host.name == name).ok_or_else(|| {
+        let known: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+        DevError::Refused(format!("there is no host {name:?}; there are: {}", known.join(", ")))
+    })?;
+    let (program, arguments) = command.split_first().ok_or_else(|| DevError::Refused("no command given".to_owned()))?;
+    let source = host.handle().command(program).args(arguments).exec();
+    Err(DevError::Start { name: "nsenter".to_owned(), source })
+}
+
+/// Copies images from the machine's Docker engine to those of the hosts.
+pub async fn load(dir: &Path, images: &[String]) -> Result<(), DevError> {
+    let mut hosts = running(dir).await?;
+    hosts.retain(|host| host.docker);
+    if hosts.is_empty() {
+        return Err(DevError::Refused("no host runs Docker: the cluster has --agents 0".to_owned()));
+    }
+    let images: Vec<&str> = images.iter().map(String::as_str).collect();
+    for host in hosts {
+        host.handle().load_images(&images)?;
+        println!("{}: loaded {} image(s)", host.name, images.len());
+    }
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! Choices that a cluster's first start makes and later starts must repeat.
+
+use std::path::Path;
+
+use barque_process::files;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::DevError;
+
+/// Whether no cluster has been configured in the directory yet.
+pub fn is_new(dir: &Path) -> bool {
+    !dir.join("m1").join("server.yaml").exists()
+}
+
+/// Reads a choice, if one was made.
+pub fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DevError> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    let parsed = serde_json::from_str(&files::read_text(path)?);
+    parsed.map(Some).map_err(|error| DevError::Refused(format!("{}: {error}", path.display())))
+}
+
+/// Records a choice.
+pub fn write(path: &Path, choice: &impl Serialize) -> Result<(), DevError> {
+    Ok(files::write(path, &serde_json::to_vec(choice).expect("plain data"))?)
+}

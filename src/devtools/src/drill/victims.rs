@@ -1,0 +1,219 @@
+//! What a fault does, and which masters it hits.
+
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_raft::majority;
+use reqwest::Method;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::{DrillError, Fault};
+
+/// A master as the cluster describes it.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Master {
+    /// Its name.
+    pub name: String,
+    /// Where clients reach it.
+    pub url: String,
+    /// Its zone.
+    #[serde(default)]
+    pub zone: String,
+    /// What it is at the moment.
+    pub role: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it answers.
+    pub reachable: bool,
+    /// Entries that it lacks.
+    pub lag: Option<u64>,
+}
+
+impl Master {
+    /// Whether clients can ask it.
+    pub fn serves(&self) -> bool {
+        self.reachable && self.role != "witness" && !self.url.is_empty()
+    }
+}
+
+/// The cluster at a moment.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cluster {
+    /// Its term.
+    pub term: u64,
+    /// Who leads.
+    pub leader: Option<String>,
+    /// All members.
+    pub members: Vec<Master>,
+}
+
+/// For one look: a connection to a master that was cut off may hang.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Entries that a member may lack and still count as settled.
+const SMALL_LAG: u64 = 1_000;
+
+impl Cluster {
+    /// Asks how it is.
+    ///
+    /// # Errors
+    /// When nobody answers.
+    pub async fn look(entry: &Remote) -> Result<Self, RemoteError> {
+        let answer = entry.json(Method::GET, "/barque/v1/cluster", None).await?;
+        serde_json::from_value(answer)
+            .map_err(|error| RemoteError::Answer { server: entry.server().to_owned(), problem: error.to_string() })
+    }
+
+    /// Why a fault now would be careless.
+    pub fn unfit(&self) -> Option<String> {
+        if self.leader.is_none() {
+            return Some("nobody leads".to_owned());
+        }
+        let down: Vec<_> = self.members.iter().filter(|member| !member.reachable).map(|member| &*member.name).collect();
+        if !down.is_empty() {
+            return Some(format!("{} cannot be reached", down.join(", ")));
+        }
+        // Members tell it soon after their start.
+        let hidden = self.members.iter().find(|member| member.role != "witness" && member.url.is_empty());
+        if let Some(hidden) = hidden {
+            return Some(format!("{} has not said yet where clients reach it", hidden.name));
+        }
+        let behind = self.members.iter().find(|member| member.lag.is_some_and(|lag| lag > SMALL_LAG));
+        behind.map(|member| format!("{} is {} entries behind", member.name, member.lag.unwrap_or_default()))
+    }
+
+    /// Waits until everybody is there again.
+    ///
+    /// # Errors
+    /// When that takes longer than the deadline.
+    pub async fn settled(entry: &Remote, deadline: Duration) -> Result<Self, DrillError> {
+        let end = Instant::now() + deadline;
+        loop {
+            let look = tokio::time::timeout(LOOK_TIMEOUT, Self::look(entry)).await;
+            let problem = match look.unwrap_or_else(|_| Err(entry.silent())) {
+                Ok(cluster) => match cluster.unfit() {
+                    None => return Ok(cluster),
+                    Some(problem) => problem,
+                },
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() > end {
+                return Err(DrillError::Unfit(problem));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Whom a fault hits.
+    ///
+    /// # Errors
+    /// When there is nobody, or the cluster would not survive it.
+    pub fn victims(&self, fault: Fault) -> Result<Vec<Master>, DrillError> {
+        let leads = |member: &&Master| Some(&member.name) == self.leader.as_ref();
+        let leader = self.members.iter().find(leads).ok_or_else(|| DrillError::Unfit("nobody leads".to_owned()))?;
+        let victims: Vec<Master> = match fault.target() {
+            Target::Follower => {
+                let others: Vec<_> = self.members.iter().filter(|member| !leads(member) && member.voter).collect();
+                let other = others.get(rand::random::<u32>() as usize % others.len().max(1));
+                vec![(*other.ok_or_else(|| DrillError::Unfit("there is no follower".to_owned()))?).clone()]
+            }
+            Target::Zone => self.members.iter().filter(|member| member.zone == leader.zone).cloned().collect(),
+            Target::Leader => vec![leader.clone()],
+        };
+        let voters = self.members.iter().filter(|member| member.voter).count();
+        let lost = victims.iter().filter(|member| member.voter).count();
+        if fault.means().removes() && voters - lost < majority(voters) {
+            let names: Vec<_> = victims.iter().map(|victim| victim.name.as_str()).collect();
+            return Err(DrillError::Unfit(format!(
+                "without {} only {} of {voters} voters are left, and nothing can be decided",
+                names.join(", "),
+                voters - lost
+            )));
+        }
+        Ok(victims)
+    }
+}
+
+/// What is done to a master.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Means {
+    /// SIGKILL.
+    Kill,
+    /// SIGSTOP, later SIGCONT.
+    Pause,
+    /// Its cable is pulled.
+    Cut,
+    /// It stands still most of the time.
+    Slow,
+    /// SIGTERM.
+    Stop,
+    /// It hands over.
+    Transfer,
+    /// Whatever a command does.
+    Command,
+}
+
+/// To which masters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// The leader.
+    Leader,
+    /// Another voter.
+    Follower,
+    /// All members in the leader's zone, and its nodes.
+    Zone,
+}
+
+impl Means {
+    /// Whether it goes on until it is ended.
+    pub fn lasts(self) -> bool {
+        matches!(self, Self::Pause | Self::Cut | Self::Slow | Self::Command)
+    }
+
+    /// Whether the others must do without the victims.
+    fn removes(self) -> bool {
+        !matches!(self, Self::Slow | Self::Transfer)
+    }
+
+    /// What a person is told to do, and to do at the end.
+    pub(super) fn told(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Kill => ("kill -9", "start"),
+            Self::Pause => ("pause (kill -STOP)", "wake (kill -CONT)"),
+            Self::Cut => ("pull the cable of", "put the cable back into"),
+            Self::Slow => ("slow down (tc qdisc add dev DEVICE root netem delay 200ms)", "free (tc qdisc del)"),
+            Self::Stop | Self::Transfer | Self::Command => ("stop", "start"),
+        }
+    }
+}
+
+impl Fault {
+    /// What is done.
+    pub fn means(self) -> Means {
+        match self {
+            Self::KillLeader | Self::KillFollower | Self::KillZone => Means::Kill,
+            Self::PauseLeader | Self::PauseFollower | Self::PauseZone => Means::Pause,
+            Self::CutLeader | Self::CutFollower | Self::CutZone => Means::Cut,
+            Self::SlowLeader | Self::SlowFollower | Self::SlowZone => Means::Slow,
+            Self::StopLeader => Means::Stop,
+            Self::Transfer => Means::Transfer,
+            Self::CommandLeader => Means::Command,
+        }
+    }
+
+    /// Whether somebody else must lead afterwards.
+    pub fn replaces_leader(self) -> bool {
+        self.target() != Target::Follower && !matches!(self.means(), Means::Slow | Means::Command)
+    }
+
+    /// To whom.
+    pub fn target(self) -> Target {
+        match self {
+            Self::KillFollower | Self::PauseFollower | Self::CutFollower | Self::SlowFollower => Target::Follower,
+            Self::KillZone | Self::PauseZone | Self::CutZone | Self::SlowZone => Target::Zone,
+            _ => Target::Leader,
+        }
+    }
+}
