@@ -46,12 +46,13 @@ ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
 DRILL := $(HOME)/.cache/barque/drill
+PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
 
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install clients dev test lint check fix bench bench-targets bench-kubernetes instructions conformance commands kubernetes differential interoperability drill drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install clients dev test lint check fix bench bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -115,10 +116,16 @@ fix: ## Format, and apply what clippy can mend
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-conformance: build ## Run Kubernetes' own conformance tests on Docker (FOCUS="sig-apps" SKIP="Serial"), as root
-	@$(call need,golang-1.19-go debootstrap)
-	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --agents 2 --base-port 27443 \
-	  --run 'python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
+conformance-suite: ## Build Kubernetes' conformance tests and their images, as root
+	@$(call need,golang-1.19-go debootstrap busybox-static)
+	$(SUDO) python3 -B tests/tools/conformance.py $(CONFORMANCE) --prepare
+
+conformance: HOSTS ?= 3
+# The suite needs two nodes.
+conformance: NODES = $(if $(filter 1,$(HOSTS)),2,$(HOSTS))
+conformance: build conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1), as root
+	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --hosts $(HOSTS) --agents $(NODES) --base-port 27443 \
+	  --run 'xargs $(BARQUE) dev load <$(CONFORMANCE)/images && NODES=$(NODES) python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
 
 commands: build ## Run Kubernetes' own tests of kubectl against a cluster without nodes (FOCUS="apply|diff")
 	@$(call need,curl file jq openssl)
@@ -148,7 +155,13 @@ jepsen: packages ## Put a cluster under faults and check its promises (ARGS="--s
 	@mkdir -p $(CARGO_TARGET_DIR)/faults && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
 	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque $(OUT)/barque-jepsen $(ARGS)
 
-drill: build ## Drill five masters in three zones on Docker, with real partitions (ARGS="--faults cut-zone --rounds 10"), as root
+drill: HOSTS ?= 5
+# Fewer than three hosts survive neither a partition nor the loss of a zone.
+drill: FAULTS = $(if $(filter 1 2,$(HOSTS)),$(PROCESS_FAULTS),$(DRILL_FAULTS))
+drill: build ## Drill five hosts in three zones, with real partitions and containers (ARGS="--faults cut-zone --rounds 10" HOSTS=3), as root
+	$(SUDO) sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) $(HOSTS) --pods 12 $(or $(ARGS),--rounds 3 --faults $(FAULTS))
+
+drill-docker: build ## The same with masters in Docker containers, and simulated nodes
 	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
 
 drill-dev: build ## The same in network namespaces, without Docker: a zone is cut off as a whole, and its nodes fall with it

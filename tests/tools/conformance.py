@@ -1,6 +1,10 @@
 """Runs Kubernetes' own conformance tests against a cluster.
 
     python3 tests/tools/conformance.py DIRECTORY KUBECONFIG [FOCUS [SKIP]]
+    python3 tests/tools/conformance.py DIRECTORY --prepare
+
+--prepare only builds the suite and the images, and lists the images' names in
+DIRECTORY/images, for `barque dev load`. Finished steps are not repeated.
 
 The newest complete source of Kubernetes that Debian carries is that of 1.20,
 whose suite has 311 conformance tests; what has left the API since fails and is
@@ -9,6 +13,7 @@ stamp. Images that the tests pull are made here and given their names, as no
 registry has to be reached: the test server is built from source, the small web
 servers are busybox. FOCUS and SKIP are regular expressions over names of tests;
 without FOCUS all run, four at a time as far as they can run beside others.
+The environment variable NODES is the number of the cluster's nodes (default 2).
 
 Needs root, Docker, and Debian's golang-1.19-go, debootstrap and busybox-static.
 The exit code is 1 when a test fails that is not expected to.
@@ -29,11 +34,20 @@ SOURCE = "pool/main/k/kubernetes/kubernetes_1.20.5+really1.20.2.orig.tar.gz"
 SOURCE_SHA256 = "b83c0780efb182d928dc63d46488a847f161f04e40a94b96bf5247dd671ecdfc"
 GO = "/usr/lib/go-1.19/bin/go"
 PACKAGES = "curl,dnsutils,iproute2,netcat-openbsd,iperf,procps"
+# The suite mostly waits for the cluster: build it without optimization, inlining or debug information.
+QUICK_BUILD = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 
 AGNHOST = "k8s.gcr.io/e2e-test-images/agnhost:2.21"
 OLD = "gcr.io/kubernetes-e2e-test-images"
 HTTPD = "/usr/local/apache2/htdocs"
 NGINX = "/usr/share/nginx/html"
+IMAGES = [
+    AGNHOST,
+    "k8s.gcr.io/pause:3.2",
+    "docker.io/library/busybox:1.29",
+    *(f"docker.io/library/{name}-alpine" for name in ("httpd:2.4.38", "httpd:2.4.39", "nginx:1.14", "nginx:1.15")),
+    *(f"{OLD}/{name}:1.0" for name in ("kitten", "nautilus", "nonroot", "nonewprivs")),
+]
 
 # Names of tests that fail, and why.
 EXPECTED = {
@@ -54,10 +68,11 @@ class Suite:
             "GO111MODULE": "off",
             "GOFLAGS": "",
             "CGO_ENABLED": "0",
+            "GOGC": "400",
         }
 
-    def go(self, *arguments: str) -> None:
-        subprocess.run([GO, *arguments], cwd=self.source, env=self.environment, check=True)
+    def go(self, verb: str, *arguments: str) -> None:
+        subprocess.run([GO, verb, *QUICK_BUILD, *arguments], cwd=self.source, env=self.environment, check=True)
 
     def fetch(self) -> None:
         if self.source.exists():
@@ -98,15 +113,28 @@ class Suite:
         self.go("build", "-o", f"{self.directory}/agnhost", "./test/images/agnhost")
         self.go("build", "-o", f"{self.directory}/nnp", "./test/images/nonewprivs")
         self.go("build", "-o", f"{self.directory}/ginkgo", "./vendor/github.com/onsi/ginkgo/ginkgo")
-        self.go("test", "-c", "-o", f"{self.directory}/e2e.part", "./test/e2e")
+        self.go("test", "-c", "-vet=off", "-o", f"{self.directory}/e2e.part", "./test/e2e")
         (self.directory / "e2e.part").rename(self.directory / "e2e.test")
 
+    def debian(self) -> pathlib.Path:
+        """The root file system of the test server's image."""
+        root, part = self.directory / "debian", self.directory / "debian.part"
+        if not root.exists():
+            subprocess.run(["rm", "-rf", "--one-file-system", part], check=True)
+            subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", part, POOL], check=True)
+            # Every host gets a copy of the image.
+            unused = ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale", "usr/share/man")
+            subprocess.run(["rm", "-rf", *(part / path for path in unused)], check=True)
+            part.rename(root)
+        return root
+
     def images(self) -> None:
-        if subprocess.run(["docker", "image", "inspect", f"{OLD}/nonewprivs:1.0"], capture_output=True).returncode == 0:
+        (self.directory / "images").write_text("".join(f"{name}\n" for name in IMAGES))
+        if subprocess.run(["docker", "image", "inspect", *IMAGES], capture_output=True).returncode == 0:
             return
         with tempfile.TemporaryDirectory(dir=self.directory) as scratch:
             root = pathlib.Path(scratch, "agnhost")
-            subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", root, POOL], check=True)
+            subprocess.run(["cp", "-al", self.debian(), root], check=True)
             (root / "uploads").mkdir()
             (root / "agnhost-2").symlink_to("agnhost")
             subprocess.run(["cp", self.directory / "agnhost", root], check=True)
@@ -135,7 +163,7 @@ class Suite:
         """What failed, by the names of tests; nothing for those that passed."""
         report = self.directory / "report"
         subprocess.run(["rm", "-rf", report], check=True)
-        options = {"kubeconfig": kubeconfig, "provider": "skeleton", "report-dir": report, "disable-log-dump": "true", "num-nodes": "2"}
+        options = {"kubeconfig": kubeconfig, "provider": "skeleton", "report-dir": report, "disable-log-dump": "true", "num-nodes": os.environ.get("NODES", "2")}
         arguments = [f"{self.directory}/e2e.test", "--", *(f"-{name}={value}" for name, value in options.items())]
         serial, conformance = r"\[Serial\]", r"\[Conformance\]"
         if focus:
@@ -187,6 +215,8 @@ def main() -> None:
     suite.fetch()
     suite.build()
     suite.images()
+    if kubeconfig == "--prepare":
+        return
     outcomes = suite.run(kubeconfig, focus, skip)
     surprises = 0
     for name, failure in sorted(outcomes.items()):
