@@ -7,12 +7,13 @@ use std::path::Path;
 use barque_api::k8s_openapi::api::core::v1::{Container, PodSpec, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::sysctls::dotted;
+use barque_dns::ResolvConf;
 use bollard::models::{
     ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, Mount, MountBindOptions,
     MountBindOptionsPropagationEnum, MountType, MountVolumeOptions, PortBinding, PortMap,
 };
 
-use super::{claims, hosts, labels, volumes};
+use super::{claims, hosts, labels, resolv, volumes};
 use crate::options::DockerOptions;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::expand::expand;
@@ -168,37 +169,8 @@ struct Dns {
 }
 
 fn dns(site: &Site, desired: &Desired) -> Dns {
-    let spec = desired.spec();
-    let mut servers: Vec<String> = Vec::new();
-    let mut searches: Vec<String> = Vec::new();
-    let mut options: Vec<String> = Vec::new();
-    let of_cluster = match spec.dns_policy.as_deref().unwrap_or("ClusterFirst") {
-        // Pods on the node's network have its names, unless they say this.
-        "ClusterFirstWithHostNet" => true,
-        policy => policy == "ClusterFirst" && !desired.host_network(),
-    };
-    if of_cluster && !site.cluster_dns.is_empty() {
-        let domain = &site.cluster_domain;
-        servers = site.cluster_dns.iter().map(ToString::to_string).collect();
-        searches = vec![format!("{}.svc.{domain}", desired.namespace()), format!("svc.{domain}"), domain.clone()];
-        options = vec!["ndots:5".to_owned()];
-    }
-    if let Some(config) = &spec.dns_config {
-        let add = |list: &mut Vec<String>, more: Option<&Vec<String>>| {
-            for item in more.into_iter().flatten() {
-                if !list.contains(item) {
-                    list.push(item.clone());
-                }
-            }
-        };
-        add(&mut servers, config.nameservers.as_ref());
-        add(&mut searches, config.searches.as_ref());
-        for option in config.options.iter().flatten() {
-            let name = option.name.as_deref().unwrap_or_default();
-            options.retain(|held| held.split(':').next() != Some(name));
-            options.push(option.value.as_ref().map_or_else(|| name.to_owned(), |value| format!("{name}:{value}")));
-        }
-    }
+    // The engine fills in the host's settings for whatever is empty.
+    let ResolvConf { nameservers: servers, searches, options } = resolv::compose(site, desired, ResolvConf::default());
     let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
     // "." keeps the engine from adding the host's search path.
     let searches = if servers.is_empty() { some(searches) } else { some(searches).or_else(|| Some(vec![".".into()])) };

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::create::{self, Parts, Source};
 use super::engine::{Engine, is_status, message};
 use super::worker::{Answer, Worker};
-use super::{hosts, labels, volumes};
+use super::{hosts, labels, resolv, volumes};
 use crate::pods::backoff::CONFIG;
 use crate::pods::env::environment;
 use crate::pods::model::*;
@@ -126,13 +126,29 @@ impl Worker {
             image_user: present.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default(),
         };
         let site = self.shared.site.read().clone();
-        let body = match create::container(&site, desired, container, &parts) {
+        let mut body = match create::container(&site, desired, container, &parts) {
             Ok(body) => body,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
                 return Ok(());
             }
         };
+        let sandbox_config = engine.docker.inspect_container(&sandbox.id, None).await?.host_config;
+        if resolv::is_needed(&site, &sandbox_config.and_then(|config| config.network_mode).unwrap_or_default()) {
+            match resolv::prepare(&engine.data_dir, &site, desired, &sandbox.id).await {
+                Ok((file, warnings)) => {
+                    resolv::mount(&mut body, &file);
+                    for warning in warnings {
+                        self.tell(desired, "Warning", "DNSConfigForming", &warning, "");
+                    }
+                }
+                Err(error) => {
+                    let problem = format!("cannot prepare resolv.conf: {error}");
+                    self.start_failed(desired, &path, name, "CreateContainerError", problem);
+                    return Ok(());
+                }
+            }
+        }
         let id = match engine.create(&labels::container_name(desired, name, restarts), body).await {
             Ok(id) => id,
             Err(error) => {

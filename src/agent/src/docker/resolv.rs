@@ -1,0 +1,219 @@
+//! The resolv.conf that the containers of a Pod share, composed by the kubelet's rules.
+
+use std::collections::HashSet;
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use barque_dns::ResolvConf;
+use bollard::models::{ContainerCreateBody, Mount};
+
+use super::create::{Site, bind_file};
+use super::volumes::pod_dir;
+use crate::pods::model::Desired;
+use crate::services::dns::address_for;
+
+/// Where systemd-resolved lists the servers behind its stub on loopback.
+const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
+const RESOLVED_STUB: &str = "127.0.0.53";
+const MAX_NAMESERVERS: usize = 3;
+const MAX_SEARCHES: usize = 32;
+const MAX_SEARCH_LINE_BYTES: usize = 2_048;
+const MAX_DOMAIN_BYTES: usize = 253;
+
+/// Whether a sandbox on this Docker network needs our file. Docker's own stays on a
+/// user-defined network, where its embedded server resolves the names of other
+/// containers, and on nodes without cluster DNS, where the engine may be rootless.
+pub fn is_needed(site: &Site, network: &str) -> bool {
+    network == "none" || (matches!(network, "host" | "bridge" | "default") && !site.cluster_dns.is_empty())
+}
+
+/// Writes the file once for each sandbox, so that an init container's edits stay.
+/// Returns its path, and warnings about what had to be left out.
+pub async fn prepare(
+    data_dir: &Path,
+    site: &Site,
+    desired: &Desired,
+    sandbox_id: &str,
+) -> io::Result<(PathBuf, Vec<String>)> {
+    let directory = pod_dir(data_dir, desired.uid()).join("resolv");
+    let path = directory.join(sandbox_id);
+    if tokio::fs::try_exists(&path).await? {
+        return Ok((path, Vec::new()));
+    }
+    let mut host = ResolvConf::read(Path::new(ResolvConf::PATH))?;
+    if !desired.host_network() {
+        host.nameservers = reachable(host.nameservers, Path::new(RESOLVED_UPSTREAMS), address_for(data_dir).into())?;
+    }
+    let mut conf = compose(site, desired, host);
+    let warnings = enforce_limits(&mut conf);
+    if tokio::fs::try_exists(&directory).await? {
+        tokio::fs::remove_dir_all(&directory).await?;
+    }
+    tokio::fs::create_dir_all(&directory).await?;
+    let staged = directory.join("new");
+    tokio::fs::write(&staged, conf.to_string()).await?;
+    tokio::fs::set_permissions(&staged, std::fs::Permissions::from_mode(0o644)).await?;
+    tokio::fs::rename(staged, &path).await?;
+    Ok((path, warnings))
+}
+
+/// Mounts the file, unless the container has a volume in its place.
+pub fn mount(body: &mut ContainerCreateBody, file: &Path) {
+    let host = body.host_config.get_or_insert_default();
+    let mounts = host.mounts.get_or_insert_default();
+    if mounts.iter().all(|mount| mount.target.as_deref().map(Path::new) != Some(Path::new(ResolvConf::PATH))) {
+        mounts.push(Mount { read_only: host.readonly_rootfs, ..bind_file(file, ResolvConf::PATH) });
+    }
+}
+
+/// The host's servers as a Pod with its own network namespace can use them. If all are
+/// on loopback or scoped to an interface, the node's DNS server relays to them.
+fn reachable(mut servers: Vec<String>, resolved_upstreams: &Path, relay: IpAddr) -> io::Result<Vec<String>> {
+    if servers == [RESOLVED_STUB] {
+        servers = ResolvConf::read(resolved_upstreams)?.nameservers;
+    }
+    servers.retain(|server| server.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified()));
+    Ok(if servers.is_empty() { vec![relay.to_string()] } else { servers })
+}
+
+/// Applies `dnsPolicy` and `dnsConfig` to the host's configuration. Pure.
+pub fn compose(site: &Site, desired: &Desired, host: ResolvConf) -> ResolvConf {
+    let spec = desired.spec();
+    let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
+    let cluster_first = policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && !desired.host_network());
+    let mut conf = if policy == "None" { ResolvConf::default() } else { host };
+    if cluster_first && !site.cluster_dns.is_empty() {
+        let domain = &site.cluster_domain;
+        conf.nameservers = site.cluster_dns.iter().map(ToString::to_string).collect();
+        conf.searches
+            .splice(..0, [format!("{}.svc.{domain}", desired.namespace()), format!("svc.{domain}"), domain.clone()]);
+        conf.options = vec!["ndots:5".to_owned()];
+    }
+    if let Some(config) = &spec.dns_config {
+        conf.nameservers.extend(config.nameservers.iter().flatten().cloned());
+        conf.searches.extend(config.searches.iter().flatten().cloned());
+        for option in config.options.iter().flatten() {
+            let name = option.name.as_deref().unwrap_or_default();
+            match option.value.as_deref() {
+                None | Some("") => conf.set_option(name),
+                Some(value) => conf.set_option(&format!("{name}:{value}")),
+            }
+        }
+    }
+    for list in [&mut conf.nameservers, &mut conf.searches] {
+        let mut seen = HashSet::new();
+        list.retain(|item| seen.insert(item.clone()));
+    }
+    conf
+}
+
+/// Removes what resolvers cannot take, and says what that was.
+fn enforce_limits(conf: &mut ResolvConf) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if conf.nameservers.len() > MAX_NAMESERVERS {
+        conf.nameservers.truncate(MAX_NAMESERVERS);
+        warnings.push(format!("Too many nameservers; using only: {}", conf.nameservers.join(" ")));
+    }
+    let searches = conf.searches.len();
+    conf.searches.retain(|domain| domain.trim_end_matches('.').len() <= MAX_DOMAIN_BYTES);
+    conf.searches.truncate(MAX_SEARCHES);
+    while conf.searches.join(" ").len() > MAX_SEARCH_LINE_BYTES {
+        conf.searches.pop();
+    }
+    if conf.searches.len() < searches {
+        warnings.push(format!("The search list is too long; using only: {}", conf.searches.join(" ")));
+    }
+    // The API accepts any text as an option.
+    for option in conf.options.extract_if(.., |option| option.contains(char::is_control)) {
+        warnings.push(format!("Option {option:?} has a control character and is left out"));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::options::DockerOptions;
+    use crate::pods::testing::desired;
+
+    const HOST: &str = "search corp cluster.local\nnameserver 192.0.2.1\noptions ndots:1 rotate\n";
+    const CLUSTER: &str =
+        "search ns.svc.cluster.local svc.cluster.local cluster.local corp\nnameserver 10.96.0.10\noptions ndots:5\n";
+
+    fn site() -> Site {
+        Site {
+            cluster: "c1".into(),
+            node: "n1".into(),
+            docker: DockerOptions::default(),
+            cluster_dns: vec![IpAddr::from([10, 96, 0, 10])],
+            cluster_domain: "cluster.local".into(),
+            memory: 0,
+        }
+    }
+
+    #[test]
+    fn policies_and_merging() {
+        let config = json!({"nameservers": ["192.0.2.1"], "searches": ["x", "corp"],
+            "options": [{"name": "ndots", "value": "2"}, {"name": "edns0", "value": ""}]});
+        for (mut spec, expected) in [
+            (json!({}), CLUSTER),
+            (json!({"hostNetwork": true}), HOST),
+            (json!({"hostNetwork": true, "dnsPolicy": "ClusterFirstWithHostNet"}), CLUSTER),
+            (json!({"dnsPolicy": "Default"}), HOST),
+            (
+                json!({"dnsPolicy": "Default", "dnsConfig": config}),
+                "search corp cluster.local x\nnameserver 192.0.2.1\noptions rotate ndots:2 edns0\n",
+            ),
+            (
+                json!({"dnsPolicy": "None", "dnsConfig": config}),
+                "search x corp\nnameserver 192.0.2.1\noptions ndots:2 edns0\n",
+            ),
+        ] {
+            spec["containers"] = json!([]);
+            assert_eq!(
+                compose(&site(), &desired(spec.clone()), ResolvConf::parse(HOST)).to_string(),
+                expected,
+                "{spec}"
+            );
+        }
+    }
+
+    #[test]
+    fn limits_are_enforced_with_warnings() {
+        for (domain_bytes, kept) in [(10, 32), (200, 10), (254, 0)] {
+            let mut conf = ResolvConf {
+                nameservers: vec!["192.0.2.1".into(); 4],
+                searches: vec!["a".repeat(domain_bytes); 40],
+                options: vec!["edns0".into(), "a\nb".into()],
+            };
+            assert_eq!(enforce_limits(&mut conf).len(), 3);
+            assert_eq!((conf.nameservers.len(), conf.searches.len(), conf.options.len()), (3, kept, 1));
+            assert!(enforce_limits(&mut conf).is_empty());
+        }
+    }
+
+    #[test]
+    fn loopback_servers_are_replaced() {
+        let resolved = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&resolved, HOST).unwrap();
+        for (host, expected) in
+            [("127.0.0.53", "192.0.2.1"), ("::1 192.0.2.7", "192.0.2.7"), ("127.0.0.1", "169.254.32.1")]
+        {
+            let servers = host.split(' ').map(str::to_owned).collect();
+            assert_eq!(reachable(servers, resolved.path(), IpAddr::from([169, 254, 32, 1])).unwrap(), [expected]);
+        }
+    }
+
+    #[test]
+    fn user_defined_networks_and_own_mounts_are_left_alone() {
+        assert_eq!(["none", "bridge", "mine"].map(|network| is_needed(&site(), network)), [true, true, false]);
+        let mut body = ContainerCreateBody::default();
+        mount(&mut body, Path::new("/first"));
+        mount(&mut body, Path::new("/second"));
+        assert_eq!(body.host_config.unwrap().mounts.unwrap(), [bind_file(Path::new("/first"), ResolvConf::PATH)]);
+    }
+}

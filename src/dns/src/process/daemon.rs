@@ -1,0 +1,146 @@
+//! The inside of the DNS process.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UnixListener;
+use tokio::sync::{SetOnce, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::control::{self, Connection, FileId, OWN_BINARY, Request, Response, SOCKET, Status};
+use super::{Error, ZONE_FILE};
+use crate::server::ACCEPT_BACKOFF;
+use crate::{Records, Sockets, Upstreams, serve};
+
+/// How often the process checks that the control socket is still its own.
+const OWNERSHIP_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_CONTROL_CONNECTIONS: usize = 16;
+
+struct Daemon {
+    directory: PathBuf,
+    sockets: Sockets,
+    status: Status,
+    /// Unset until a zone is loaded. Queries wait in the sockets rather than get a wrong NXDOMAIN.
+    records: SetOnce<watch::Sender<Arc<Records>>>,
+    drain: CancellationToken,
+}
+
+/// Serves the zone in `directory` on the inherited sockets, until a successor has
+/// taken over, the directory is removed, or [`stop`](super::stop) is called.
+pub async fn run(directory: &Path) -> Result<(), Error> {
+    let sockets = inherited_sockets().map_err(Error::NoSockets)?;
+    // Signals to the agent's process group must not reach this process. Fails only if it has its own already.
+    let _ = nix::unistd::setsid();
+    let binary = FileId::of(OWN_BINARY).map_err(Error::file("inspect", OWN_BINARY))?;
+    let daemon = Arc::new(Daemon {
+        directory: directory.to_owned(),
+        sockets: sockets.try_clone().map_err(Error::Listen)?,
+        status: Status { address: sockets.address(), binary },
+        records: SetOnce::new(),
+        drain: CancellationToken::new(),
+    });
+    if directory.join(ZONE_FILE).exists()
+        && let Err(error) = daemon.reload().await
+    {
+        warn!(error = error.with_cause(), "waiting for the agent to write a new zone");
+    }
+    let (listener, own) = take_control(directory).map_err(Error::file("create a control socket in", directory))?;
+    info!(address = %sockets.address(), pid = std::process::id(), "DNS process started");
+    let serving = async {
+        let Some(records) = daemon.drain.run_until_cancelled(daemon.records.wait()).await else { return Ok(()) };
+        serve(sockets, records.subscribe(), Upstreams::host(), daemon.drain.clone()).await.map_err(Error::Listen)
+    };
+    tokio::select! {
+        result = serving => result,
+        () = daemon.watch_ownership(own) => Ok(()),
+        () = daemon.accept(listener) => Ok(()),
+    }
+}
+
+fn inherited_sockets() -> io::Result<Sockets> {
+    let (udp, tcp) = (io::stdin().as_fd().try_clone_to_owned()?, io::stdout().as_fd().try_clone_to_owned()?);
+    Sockets::new(udp.into(), tcp.into())
+}
+
+fn take_control(directory: &Path) -> io::Result<(UnixListener, FileId)> {
+    let handle = File::open(directory)?;
+    let staged = control::short_path(&handle, "control.new");
+    // A crash may have left one; if it cannot be removed, `bind` says so.
+    let _ = std::fs::remove_file(&staged);
+    let listener = UnixListener::bind(&staged)?;
+    let id = FileId::of(&staged)?;
+    std::fs::rename(staged, directory.join(SOCKET))?;
+    Ok((listener, id))
+}
+
+impl Daemon {
+    /// Starts draining when the control socket is another process's, and returns when there is none.
+    async fn watch_ownership(&self, own: FileId) {
+        loop {
+            match FileId::of(self.directory.join(SOCKET)) {
+                Ok(current) if current != own => self.drain.cancel(),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+                // A failing disk is no reason to stop answering.
+                _ => {}
+            }
+            sleep(OWNERSHIP_INTERVAL).await;
+        }
+    }
+
+    async fn accept(self: &Arc<Self>, listener: UnixListener) {
+        let mut tasks = JoinSet::new();
+        loop {
+            let accepted = listener.accept().await;
+            while tasks.try_join_next().is_some() {}
+            match accepted {
+                Ok((stream, _)) if tasks.len() < MAX_CONTROL_CONNECTIONS => {
+                    tasks.spawn(Arc::clone(self).handle(Connection::new(stream)));
+                }
+                _ => sleep(ACCEPT_BACKOFF).await,
+            }
+        }
+    }
+
+    async fn handle(self: Arc<Self>, mut connection: Connection) -> io::Result<()> {
+        loop {
+            let request: Request = connection.receive().await?;
+            let result = match &request {
+                Request::Status => Ok(()),
+                Request::Reload => self.reload().await,
+                Request::Upgrade(program) => self.start_successor(program).await,
+            };
+            let response: Response = result.map(|()| self.status).map_err(|error| error.with_cause());
+            connection.send(&response).await?;
+            if matches!(request, Request::Upgrade(_)) && response.is_ok() {
+                self.drain.cancel();
+            }
+        }
+    }
+
+    async fn start_successor(&self, program: &Path) -> Result<(), Error> {
+        control::spawn(program, &self.directory, self.sockets.try_clone().map_err(Error::Listen)?).await
+    }
+
+    async fn reload(&self) -> Result<(), Error> {
+        let path = self.directory.join(ZONE_FILE);
+        let records = Arc::new(load(path.clone()).await.map_err(Error::file("load", path))?);
+        if let Some(current) = self.records.get() {
+            current.send_replace(records);
+        } else {
+            // Fails only if another request has just loaded the same file.
+            let _ = self.records.set(watch::Sender::new(records));
+        }
+        Ok(())
+    }
+}
+
+async fn load(path: PathBuf) -> io::Result<Records> {
+    spawn_blocking(move || Ok(Records::new(serde_json::from_slice(&std::fs::read(path)?)?))).await?
+}

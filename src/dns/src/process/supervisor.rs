@@ -1,0 +1,165 @@
+//! The agent's side: adopts, starts, upgrades and stops the DNS process, and writes its zone.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read as _};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::control::{self, Connection, FileId, OWN_BINARY, POLL_INTERVAL, Request, Response, SOCKET, Status};
+use super::{Error, ZONE_FILE};
+use crate::{Sockets, Zone};
+
+/// A process that takes longer to respond is hung.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Manages the DNS process of a directory. Dropping it leaves the process running.
+pub struct Supervisor {
+    directory: PathBuf,
+    address: SocketAddrV4,
+}
+
+impl Supervisor {
+    /// Adopts the directory's process, upgrading it to the running binary, or starts one on `ip`.
+    pub async fn start(directory: &Path, ip: Ipv4Addr) -> Result<Self, Error> {
+        let directory = std::path::absolute(directory).map_err(Error::file("resolve", directory))?;
+        if let Ok(mut connection) = Connection::open(&directory).await
+            && let Ok(status) = call(&mut connection, Request::Status).await
+            && *status.address.ip() == ip
+        {
+            info!(address = %status.address, pid = connection.peer(), "adopted the DNS process");
+            if FileId::of(OWN_BINARY).ok() != Some(status.binary)
+                && let Err(error) = call(&mut connection, Request::Upgrade(own_program())).await
+            {
+                warn!(error = error.with_cause(), "cannot upgrade the DNS process");
+            }
+            return Ok(Self { directory, address: status.address });
+        }
+        let sockets = Sockets::stable(ip).map_err(Error::Listen)?;
+        let supervisor = Self { directory, address: sockets.address() };
+        supervisor.spawn(sockets).await?;
+        Ok(supervisor)
+    }
+
+    /// Where the process listens. A restarted one listens there too.
+    pub fn address(&self) -> SocketAddrV4 {
+        self.address
+    }
+
+    /// Keeps a process serving the latest zone, until the sender of the zones is dropped.
+    pub async fn run(self, mut zones: watch::Receiver<Arc<Zone>>) {
+        let mut backoff = POLL_INTERVAL;
+        loop {
+            let started = Instant::now();
+            let Err(error) = self.supervise(&mut zones).await else { return };
+            warn!(error = error.with_cause(), "cluster DNS failed; retrying");
+            backoff = if started.elapsed() > MAX_BACKOFF { POLL_INTERVAL } else { (backoff * 2).min(MAX_BACKOFF) };
+            sleep(backoff).await;
+        }
+    }
+
+    async fn supervise(&self, zones: &mut watch::Receiver<Arc<Zone>>) -> Result<(), Error> {
+        let mut connection = match Connection::open(&self.directory).await {
+            Ok(connection) => connection,
+            Err(_) => {
+                self.spawn(Sockets::bind(self.address, true).map_err(Error::Listen)?).await?;
+                Connection::open(&self.directory).await.map_err(Error::Control)?
+            }
+        };
+        zones.mark_changed();
+        loop {
+            tokio::select! {
+                changed = zones.changed() => {
+                    if changed.is_err() {
+                        return Ok(());
+                    }
+                    let (zone, started) = (Arc::clone(&zones.borrow_and_update()), Instant::now());
+                    let path = self.directory.join(ZONE_FILE);
+                    write(path.clone(), zone).await.map_err(Error::file("write", path))?;
+                    call(&mut connection, Request::Reload).await?;
+                    // Lets a burst of changes coalesce; the larger the zone, the longer.
+                    sleep(started.elapsed()).await;
+                }
+                _ = timeout(HEALTH_INTERVAL, connection.closed()) => {
+                    call(&mut connection, Request::Status).await?;
+                }
+            }
+        }
+    }
+
+    async fn spawn(&self, sockets: Sockets) -> Result<(), Error> {
+        // Private, since the control socket runs programs. Not recursive: a removed data directory stays removed.
+        match DirBuilder::new().mode(0o700).create(&self.directory) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result.map_err(Error::file("create", &self.directory))?,
+        }
+        control::spawn(&own_program(), &self.directory, sockets).await
+    }
+}
+
+/// Sends a request. A process that does not respond is killed, to free its port for the next one.
+async fn call(connection: &mut Connection, request: Request) -> Result<Status, Error> {
+    let extra = if matches!(request, Request::Upgrade(_)) { control::START_TIMEOUT } else { Duration::ZERO };
+    let exchange = async {
+        connection.send(&request).await?;
+        connection.receive::<Response>().await
+    };
+    match timeout(REQUEST_TIMEOUT + extra, exchange).await {
+        Ok(response) => response.map_err(Error::Control)?.map_err(Error::Reported),
+        Err(elapsed) => {
+            if let Some(pid) = connection.peer()
+                && kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok()
+            {
+                warn!(pid, "killed the hung DNS process");
+                let _ = timeout(STOP_TIMEOUT, connection.closed()).await;
+            }
+            Err(Error::Control(elapsed.into()))
+        }
+    }
+}
+
+/// A path by which another process can run this very binary; its usual one, if that still leads to it.
+fn own_program() -> PathBuf {
+    let usual = std::env::current_exe().ok().filter(|path| FileId::of(path).ok() == FileId::of(OWN_BINARY).ok());
+    usual.unwrap_or_else(|| format!("/proc/{}/exe", std::process::id()).into())
+}
+
+/// Replaces the file atomically. It is not synced: after a reboot the agent writes it again.
+async fn write(path: PathBuf, zone: Arc<Zone>) -> io::Result<()> {
+    spawn_blocking(move || {
+        let staged = path.with_extension("new");
+        std::fs::write(&staged, serde_json::to_vec(&*zone)?)?;
+        std::fs::rename(staged, path)
+    })
+    .await?
+}
+
+/// Stops the directory's process, if there is one, and waits for that. Blocks.
+pub fn stop(directory: &Path) -> io::Result<()> {
+    let connected = File::open(directory).and_then(|handle| UnixStream::connect(control::short_path(&handle, SOCKET)));
+    let mut stream = match connected {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
+            return Ok(());
+        }
+        result => result?,
+    };
+    std::fs::remove_file(directory.join(SOCKET))?;
+    stream.set_read_timeout(Some(STOP_TIMEOUT))?;
+    match stream.read_exact(&mut [0]) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::ErrorKind::TimedOut.into()),
+        _ => Ok(()),
+    }
+}
