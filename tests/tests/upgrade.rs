@@ -133,13 +133,24 @@ async fn running(cluster: &Cluster, namespace: &str) -> BTreeSet<String> {
     .await
 }
 
-/// From the last release, if there is one here, or else from this version as
-/// it is while it holds back. Keeps out: writes and Pods that an upgrade
-/// costs, formats that an older member cannot read, an upgrade that cannot be
-/// taken back half way.
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_and_agents_are_upgraded_one_by_one_under_load() {
-    let previous = process::previous_barque();
+    let Some(previous) = process::previous_barque() else {
+        barque_prerequisites::not_run("no earlier version to upgrade from: run `make previous`");
+        return;
+    };
+    roll(Some(previous)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_under_load_raises_the_feature_level() {
+    roll(None).await;
+}
+
+/// From an earlier program, or else from this one held at the first feature level.
+/// Keeps out: writes and Pods that an upgrade costs, formats that an older member
+/// cannot read, an upgrade that cannot be taken back half way.
+async fn roll(previous: Option<PathBuf>) {
     let old = Version { program: previous.clone().unwrap_or_else(process::barque), arguments: &[] };
     let new = Version { program: process::barque(), arguments: &["--set", "storage.maxFeatureLevel=null"] };
     println!("from {} to {}", old.program.display(), new.program.display());

@@ -2,6 +2,8 @@
 
 mod codec;
 pub mod fingerprint;
+#[cfg(test)]
+mod release_tests;
 
 /// Package `barque.v1`.
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used)]

@@ -1,0 +1,143 @@
+//! A master starts on a release's data directory or backup, and serves what that release served.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use barque_tests::kubeconfig::Kubeconfig;
+use barque_tests::ports::PortRange;
+use barque_tests::{Client, eventually};
+use http::Method;
+use serde::Deserialize;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use super::{barque, command, entries, read, releases};
+
+#[derive(Deserialize)]
+struct Expected {
+    level: u32,
+    lists: BTreeMap<String, Vec<Value>>,
+    watch: String,
+    events: Vec<Value>,
+    retries: Vec<Retry>,
+}
+
+/// A write with an idempotency key.
+#[derive(Deserialize)]
+struct Retry {
+    key: String,
+    body: Value,
+    response: Value,
+}
+
+struct Fixture {
+    dir: TempDir,
+    ports: PortRange,
+    client: Client,
+    expected: Expected,
+}
+
+impl Fixture {
+    async fn unpack(archive: &Path) -> Self {
+        println!("{}", archive.display());
+        let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
+        let home = dir.path();
+        assert!(Command::new("tar").arg("-xzmf").arg(archive).current_dir(home).status().await.unwrap().success());
+        fs::write(home.join("server.yaml"), read(home, "server.yaml").replace("/srv/barque/", "")).unwrap();
+
+        // The data is bound to its CA, which is trusted beside a new one as during a
+        // rotation. It verifies no certificate, so it may have expired.
+        let old_ca = read(home, "pki/ca.crt");
+        fs::remove_file(home.join("pki/ca.crt")).unwrap();
+        let kubeconfig = format!("kubeconfig --server https://127.0.0.1:{}", ports.base());
+        for what in ["init", "master --id 1 --address 127.0.0.1", "front-proxy", &kubeconfig] {
+            barque(home, &format!("certs {what} --dir pki")).await.unwrap();
+        }
+        fs::write(home.join("pki/ca.crt"), read(home, "pki/ca.crt") + &old_ca).unwrap();
+
+        let client = Client::new(&Kubeconfig::read(&home.join("kubeconfig")).unwrap().access(None).unwrap());
+        let expected = serde_json::from_str(&read(home, "expected.json")).unwrap();
+        Self { dir, ports, client, expected }
+    }
+
+    /// Without controllers, which would change objects.
+    fn arguments(&self) -> String {
+        let [api, cluster] = [0, 1].map(|offset| format!("127.0.0.1:{}", self.ports.base() + offset));
+        format!(
+            "--config server.yaml --tls-certificate pki/master-1.crt --tls-key pki/master-1.key --log-level warn \
+             --api-listen {api} --cluster-listen {cluster} --cluster-advertise {cluster} --set duties=[sessions]"
+        )
+    }
+
+    async fn start(&self, more: &str) -> Child {
+        let mut master = command(self.dir.path(), &format!("server {} {more}", self.arguments())).spawn().unwrap();
+        let ready = eventually("the master is ready", || async {
+            let response = self.client.get("/readyz").await.map_err(|error| error.to_string())?;
+            if response.status == 200 { Ok(()) } else { Err(response.text()) }
+        });
+        tokio::select! {
+            () = ready => {}
+            status = master.wait() => panic!("the master ended: {status:?}"),
+        }
+        master
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.client.get(path).await.unwrap().expect(200).json()
+    }
+
+    async fn check_objects(&self) {
+        for (path, items) in &self.expected.lists {
+            assert_eq!(self.get(path).await["items"].as_array().unwrap(), items, "{path}");
+        }
+        for retry in &self.expected.retries {
+            let request = self.client.request(Method::POST, "/api/v1/namespaces/default/configmaps");
+            let response = request.header("idempotency-key", &retry.key).json(&retry.body).send().await.unwrap();
+            assert_eq!(response.expect(201).json(), retry.response);
+        }
+    }
+
+    async fn check_history(&self) {
+        eventually("a watch replays the history", || async {
+            let text = self.client.get(&format!("{}&timeoutSeconds=1", self.expected.watch)).await.unwrap().text();
+            let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+            if events == self.expected.events { Ok(()) } else { Err(text) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn data_directories_open_with_all_objects_and_history() {
+    for archive in releases().iter().flat_map(|release| entries(&release.join("masters"))) {
+        let fixture = Fixture::unpack(&archive).await;
+        // Held at its feature level first, and then free to rise.
+        for more in [format!("--set storage.maxFeatureLevel={}", fixture.expected.level), String::new()] {
+            let mut master = fixture.start(&more).await;
+            eventually("the feature level is the highest allowed", || async {
+                let status = fixture.get("/barque/v1/cluster").await;
+                if status["featureLevel"] == status["members"][0]["featureLevel"] { Ok(()) } else { Err(status) }
+            })
+            .await;
+            fixture.check_objects().await;
+            fixture.check_history().await;
+            master.kill().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn backups_restore_with_all_objects() {
+    for archive in releases().iter().flat_map(|release| entries(&release.join("masters"))) {
+        let fixture = Fixture::unpack(&archive).await;
+        let home = fixture.dir.path();
+        fs::remove_dir_all(home.join("data")).unwrap();
+        barque(home, "cluster backup verify backup --encryption-keys pki/encryption.keys").await.unwrap();
+        barque(home, &format!("restore --from backup {}", fixture.arguments())).await.unwrap();
+        let mut master = fixture.start("").await;
+        fixture.check_objects().await;
+        master.kill().await.unwrap();
+    }
+}
