@@ -1,1 +1,29 @@
-//! Node networking.
+//! Node networking: Pod interfaces, routes between nodes, Services and
+//! NetworkPolicy.
+//!
+//! The core is pure. On the leader, [`policy`] and [`records`] reduce API objects
+//! to what nodes need. On a node, [`topology`] turns those records into routes and
+//! [`rules`] turns them into an nftables table. [`NodeNetwork`] is the shell that
+//! applies both and repairs drift. Everything it sets up lives in the kernel, so
+//! traffic does not depend on the agent or the masters.
+
+pub mod attachments;
+pub mod cni;
+mod endpoints;
+mod error;
+pub mod firewall;
+mod kernel;
+mod node;
+pub mod policy;
+pub mod probe;
+pub mod ranges;
+pub mod records;
+pub mod rules;
+pub mod services;
+#[cfg(test)]
+mod tests;
+pub mod topology;
+
+pub use error::NetworkError;
+pub use kernel::nft::check;
+pub use node::{Config, Inputs, NodeNetwork, remove_cluster};

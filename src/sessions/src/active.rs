@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use barque_network::records::Settings;
 use barque_runtime::events::EventFilter;
 use barque_runtime::{DutyContext, Event, EventKind, Key, Revision, Snapshot, Term};
 use barque_store::aside;
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::index::{AssignmentIndex, PODS};
 use crate::liveness::LivenessTable;
 use crate::metrics::{SessionMetrics, count};
+use crate::network::NetworkIndex;
 use crate::sent::{Common, Wanted};
 use crate::usage::UsageTable;
 
@@ -46,6 +48,7 @@ pub struct Active {
     /// Leadership has ended.
     pub closed: CancellationToken,
     index: Mutex<AssignmentIndex>,
+    network: Mutex<NetworkIndex>,
     sessions: Mutex<HashMap<Arc<str>, Arc<Handle>>>,
     next_id: AtomicU64,
     metrics: Arc<SessionMetrics>,
@@ -53,13 +56,14 @@ pub struct Active {
 
 impl Active {
     /// Starts to lead; gives the revision up to which the index is complete.
-    pub fn start(context: DutyContext, metrics: Arc<SessionMetrics>) -> (Self, Revision) {
+    pub fn start(context: DutyContext, network: Settings, metrics: Arc<SessionMetrics>) -> (Self, Revision) {
         let snapshot = context.store.view().snapshot();
         let active = Self {
             context,
             events: EventFilter::default(),
             closed: CancellationToken::new(),
             index: Mutex::new(aside(|| AssignmentIndex::from_snapshot(&snapshot))),
+            network: Mutex::new(NetworkIndex::new(network)),
             sessions: Mutex::default(),
             next_id: AtomicU64::new(1),
             metrics,
@@ -99,9 +103,13 @@ impl Active {
         let snapshot = self.context.store.view().snapshot();
         // Without the history the Pods are looked up, until the index is rebuilt.
         let _ = self.catch_up_pods(&mut index, &snapshot);
-        let own = index.wanted(node, &snapshot);
+        let mut own = index.wanted(node, &snapshot);
         drop(index);
         let common = if session.serves_services {
+            let mut network = self.network.lock();
+            self.catch_up_network(&mut network, &snapshot);
+            own.extend(network.records(&own));
+            drop(network);
             let changes = known.and_then(|known| self.changed_services(known, &snapshot));
             let all = || SERVICES.iter().flat_map(|resource| snapshot.list(resource, None)).cloned().collect();
             changes.map_or_else(|| Common::All(all()), Common::Changes)
@@ -127,7 +135,12 @@ impl Active {
     /// Follows the store until leadership is lost.
     pub async fn follow(&self, mut seen: Revision, liveness: &LivenessTable, usage: &UsageTable) {
         let view = Arc::clone(self.context.store.view());
-        let resources: Vec<&str> = AssignmentIndex::RESOURCES.into_iter().chain([NODES]).chain(SERVICES).collect();
+        let resources: Vec<&str> = AssignmentIndex::RESOURCES
+            .into_iter()
+            .chain([NODES])
+            .chain(SERVICES)
+            .chain(NetworkIndex::RESOURCES)
+            .collect();
         let mut revisions = view.subscribe_to(&resources);
         loop {
             revisions.mark_unchanged();
@@ -159,8 +172,10 @@ impl Active {
             self.each_change(resource, seen, target, |_| services_changed = true)?;
         }
         if services_changed {
-            let sessions = self.sessions.lock();
-            sessions.values().filter(|handle| handle.serves_services).for_each(|handle| handle.wake.notify_one());
+            self.wake_networked();
+        }
+        if let Some(mut network) = Some(self.network.lock()).filter(|network| network.is_in_use()) {
+            self.catch_up_network(&mut network, &snapshot);
         }
         self.each_change(NODES, seen, target, |event| {
             if event.kind == EventKind::Deleted {
@@ -183,6 +198,22 @@ impl Active {
         }
         index.pods_at = known.max(snapshot.revision());
         Some(())
+    }
+
+    fn catch_up_network(&self, network: &mut NetworkIndex, snapshot: &Snapshot) {
+        let history = |resource: &str, after: Revision| {
+            let mut events = Vec::new();
+            self.each_change(resource, after, snapshot.revision(), |event| events.push(Arc::clone(event)))?;
+            Some(events)
+        };
+        if network.refresh(snapshot, &history) {
+            self.wake_networked();
+        }
+    }
+
+    fn wake_networked(&self) {
+        let sessions = self.sessions.lock();
+        sessions.values().filter(|handle| handle.serves_services).for_each(|handle| handle.wake.notify_one());
     }
 
     fn wake(&self, nodes: &BTreeSet<Arc<str>>) {

@@ -15,6 +15,7 @@ mod identity;
 mod index;
 mod liveness;
 mod metrics;
+mod network;
 pub mod node;
 mod options;
 mod references;

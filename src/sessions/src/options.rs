@@ -37,6 +37,8 @@ pub struct SessionOptions {
     /// Heartbeats per second that all agents together may send, unless their
     /// period would be too long for that.
     pub heartbeats_per_second: u32,
+    /// The network settings that nodes are sent.
+    pub network: barque_network::records::Settings,
 }
 
 impl Default for SessionOptions {
@@ -55,6 +57,7 @@ impl Default for SessionOptions {
             min_heartbeat_period: Duration::from_secs(1),
             max_heartbeat_period: Duration::from_secs(5),
             heartbeats_per_second: 2_000,
+            network: barque_network::records::Settings::default(),
         }
     }
 }

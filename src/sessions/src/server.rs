@@ -308,7 +308,7 @@ impl Duty for SessionDuty {
         };
         barque_faults::reach(Place::SessionTakeOver);
         let term = context.token.term();
-        let (active, seen) = Active::start(context, Arc::clone(&inner.metrics));
+        let (active, seen) = Active::start(context, inner.options.network.clone(), Arc::clone(&inner.metrics));
         let active = Arc::new(active);
         let spell = Spell { inner, active: Arc::clone(&active) };
         inner.liveness.lead(true);

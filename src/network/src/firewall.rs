@@ -1,0 +1,179 @@
+//! Keeps a node's nftables table equal to its [`Ruleset`].
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use crate::NetworkError;
+use crate::kernel::nft::{self, Generation};
+use crate::kernel::{conntrack, iptables, sysctl};
+use crate::rules::base::{self, Base};
+use crate::rules::{Fragment, Owner, Ruleset, Site, identifier, listing, services};
+use crate::services::Services;
+use crate::topology::Plan;
+
+/// How often callers should [`Firewall::verify`].
+pub const VERIFY_PERIOD: Duration = Duration::from_secs(3);
+/// A table that the kernel refused is not offered again sooner than this.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Firewall {
+    table: String,
+    site: Site,
+    base: Base,
+    services: Arc<Services>,
+    ruleset: Ruleset,
+    /// Whether the kernel has what was last committed.
+    installed: bool,
+    retry_at: Instant,
+    generation: Generation,
+    /// The generation if nobody else has changed any table since ours was verified.
+    expected: Option<u32>,
+}
+
+impl Firewall {
+    /// The table of a node of a cluster. Nothing is written before [`Self::apply`].
+    pub fn new(cluster: &str, site: Site) -> Self {
+        let mut firewall = Self {
+            table: format!("{}{}", table_prefix(cluster), identifier(&site.node)),
+            site,
+            base: Base::default(),
+            services: Arc::default(),
+            ruleset: Ruleset::default(),
+            installed: false,
+            retry_at: Instant::now(),
+            generation: Generation::open(),
+            expected: None,
+        };
+        firewall.set_base(None, Vec::new());
+        firewall
+    }
+
+    pub(crate) fn set_base(&mut self, plan: Option<Plan>, rejected: Vec<ipnet::IpNet>) {
+        let masquerade_bridge = sysctl::get("bridge/bridge-nf-call-iptables") != Some(1);
+        let reserved = self.reserved();
+        self.base = Base { plan, rejected, masquerade_bridge };
+        self.ruleset.put(Owner::Base, base::fragment(&self.site, &self.base));
+        if reserved != self.reserved() {
+            let services = std::mem::take(&mut self.services);
+            self.set_services(&services);
+        }
+    }
+
+    fn reserved(&self) -> Vec<ipnet::IpNet> {
+        self.base.plan.iter().flat_map(|plan| &plan.cluster_cidrs).chain(&self.base.rejected).copied().collect()
+    }
+
+    /// Takes in the Services; only those that changed are rendered.
+    pub fn set_services(&mut self, all: &Arc<Services>) {
+        if Arc::ptr_eq(all, &self.services) {
+            return;
+        }
+        let reserved = self.reserved();
+        for (name, offer) in all.changes_since(&self.services) {
+            let fragment = offer.map(|offer| services::fragment(&self.site, &reserved, offer));
+            self.ruleset.put(Owner::Service(Arc::clone(name)), fragment.unwrap_or_default());
+        }
+        self.services = Arc::clone(all);
+        // New Pods on the bridge are about to become endpoints.
+        if let Some(bridge) = &self.site.bridge
+            && let Err(error) = sysctl::hairpin(&Path::new("/sys/class/net").join(bridge).join("brif"))
+        {
+            debug!(%error, bridge, "cannot enable hairpin mode");
+        }
+    }
+
+    pub(crate) fn put(&mut self, owner: Owner, fragment: Fragment) {
+        self.ruleset.put(owner, fragment);
+    }
+
+    /// Writes what changed, in one transaction.
+    pub async fn apply(&mut self) -> Result<(), NetworkError> {
+        // Cleared while a write is under way, in case the caller is cancelled.
+        let updated = std::mem::take(&mut self.installed) && self.update().await;
+        if !updated {
+            tokio::time::sleep_until(self.retry_at).await;
+            self.replace().await.inspect_err(|_| self.retry_at = Instant::now() + RETRY)?;
+        }
+        self.installed = true;
+        let (before, now) = self.ruleset.commit();
+        let now = if updated { now } else { self.ruleset.udp() };
+        if before != now {
+            conntrack::delete(move |flow| flow.is_stale(&before, &now)).await;
+        }
+        Ok(())
+    }
+
+    async fn update(&mut self) -> bool {
+        let commands = self.ruleset.update(&self.table);
+        if commands.is_empty() {
+            return true;
+        }
+        self.expected = self.expected.map(|generation| generation.wrapping_add(1));
+        nft::apply(&commands)
+            .await
+            .inspect_err(|error| warn!(%error, "nftables update failed; replacing the table"))
+            .is_ok()
+    }
+
+    async fn replace(&mut self) -> Result<(), NetworkError> {
+        let commands = self.ruleset.replacement(&self.table);
+        let affinity = listing::affinity(&self.list().await, &self.ruleset, &self.table);
+        self.expected = self.generation.read().map(|generation| generation.wrapping_add(1));
+        if affinity.is_empty() || nft::apply(&format!("{commands}{affinity}")).await.is_err() {
+            nft::apply(&commands).await?;
+        }
+        if let Err(error) = sysctl::keep_half_closed("netfilter/nf_conntrack_tcp_timeout_close_wait") {
+            debug!(%error, "half-closed connections to Services time out after a minute");
+        }
+        Ok(())
+    }
+
+    /// Empty if the table is missing.
+    async fn list(&self) -> String {
+        nft::list(&["table", "inet", &self.table]).await.unwrap_or_default()
+    }
+
+    /// Like [`Self::apply`], and restores what others removed from nftables or iptables.
+    pub async fn verify(&mut self) -> Result<(), NetworkError> {
+        self.apply().await?;
+        let generation = self.generation.read();
+        if generation.is_none() || generation != self.expected {
+            self.installed = listing::agrees(&self.list().await, &self.ruleset);
+            self.expected = generation;
+            if !self.installed {
+                warn!(table = self.table, "the nftables table was changed by another program; restoring it");
+                self.apply().await?;
+            }
+        }
+        iptables::ensure("iptables").await?;
+        if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
+            iptables::ensure("ip6tables").await?;
+        }
+        Ok(())
+    }
+}
+
+fn table_prefix(cluster: &str) -> String {
+    format!("barque-{}-", identifier(cluster))
+}
+
+/// Removes the tables of all of a cluster's agents on this machine.
+pub(crate) async fn remove(cluster: &str) -> Result<(), NetworkError> {
+    let listing = nft::list(&["tables"]).await?;
+    let prefix = format!(" {}", table_prefix(cluster));
+    let (ours, others): (Vec<_>, Vec<_>) = listing.lines().partition(|table| table.contains(&prefix));
+    for table in &ours {
+        nft::apply(&format!("delete {table}\n")).await?;
+    }
+    if ours.is_empty() || others.iter().any(|table| table.contains(" barque-")) {
+        Ok(())
+    } else {
+        iptables::remove().await
+    }
+}

@@ -1,0 +1,231 @@
+//! Reconciles the tunnel device and the routes to other nodes with a [`Plan`]. Only
+//! what differs is written, so a restart disturbs no traffic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use futures::TryStreamExt as _;
+use nix::errno::Errno;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use rtnetlink::packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use rtnetlink::packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
+};
+use rtnetlink::{LinkUnspec, LinkVxlan};
+
+use super::netlink::{Netlink, Route, address_of, failed, unless};
+use super::sysctl;
+use crate::NetworkError;
+use crate::topology::{PeerRoute, Plan, Tag, Tunnel, gateway};
+
+const LOOPBACK: u32 = 1;
+
+/// Puts an address on the loopback device. Host scope keeps the kernel from
+/// choosing it as the source of other traffic.
+pub async fn own_address(netlink: &Netlink, tag: Tag, address: Ipv4Addr) -> Result<(), NetworkError> {
+    let edit = |message: &mut AddressMessage| {
+        message.header.scope = AddressScope::Host;
+        message.attributes.push(AddressAttribute::Label(tag.label()));
+    };
+    netlink.add_address(LOOPBACK, address.into(), edit).await
+}
+
+/// Removes a cluster's addresses from the loopback device: one, or all.
+pub async fn remove_addresses(netlink: &Netlink, tag: Tag, only: Option<IpAddr>) -> Result<(), NetworkError> {
+    for address in netlink.addresses().await? {
+        let wanted = only.is_none() || only == address_of(&address).map(|it| it.addr());
+        if wanted && address.attributes.contains(&AddressAttribute::Label(tag.label())) {
+            let deleted = netlink.handle.address().del(address).execute().await;
+            unless(Errno::EADDRNOTAVAIL, deleted.map_err(failed("delete an address")))?;
+        }
+    }
+    Ok(())
+}
+
+/// Applies a plan; without one, removes the cluster's tunnel and routes.
+pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Result<(), NetworkError> {
+    if plan.is_none_or(|plan| plan.tunnel.is_none()) {
+        netlink.delete_link(&tag.tunnel()).await?;
+    }
+    let mut wanted = BTreeMap::new();
+    if let Some(plan) = plan {
+        sysctl::forward(plan.pod_cidrs.iter().any(|range| range.addr().is_ipv6()), &plan.uplink.name)?;
+        for own in plan.pod_cidrs.iter().map(gateway) {
+            if let IpAddr::V4(own) = own {
+                own_address(netlink, tag, own).await?;
+            }
+        }
+        let tunnel = match &plan.tunnel {
+            Some(tunnel) => Some(ensure_tunnel(netlink, tag, plan, tunnel).await?),
+            None => None,
+        };
+        let metric = tag.number();
+        // Unused Pod addresses must not follow the default route.
+        wanted.extend(
+            plan.cluster_cidrs
+                .iter()
+                .map(|&to| (to, Route { to, interface: None, gateway: None, source: None, metric })),
+        );
+        for route in &plan.routes {
+            // With this source, replies to the node take the Pod network too. For
+            // IPv6 the kernel picks the tunnel's address by itself.
+            let source = plan.pod_cidrs.iter().map(gateway).find(|own| own.is_ipv4() && route.range.addr().is_ipv4());
+            let interface = if route.tunnel.is_some() { tunnel } else { Some(plan.uplink.index) };
+            wanted.insert(
+                route.range,
+                Route { to: route.range, interface, gateway: Some(next_hop(route)), source, metric },
+            );
+        }
+    }
+    let found: BTreeSet<Route> =
+        netlink.routes(true).await?.into_iter().filter(|it| it.metric == tag.number()).collect();
+    // One bad route must not keep the others from being written.
+    let mut result = Ok(());
+    for route in wanted.values().filter(|route| !found.contains(route)) {
+        result = result.and(netlink.put_route(route).await);
+    }
+    for route in found.iter().filter(|route| !wanted.contains_key(&route.to)) {
+        result = result.and(netlink.delete_route(route).await);
+    }
+    result
+}
+
+/// In the tunnel, a next hop only selects a permanent neighbour entry.
+fn next_hop(route: &PeerRoute) -> IpAddr {
+    match route.tunnel {
+        None => route.node,
+        Some(_) if route.range.addr().is_ipv4() => route.range.network(),
+        Some(mac) => {
+            Ipv6Addr::from(0xfe80 << 112 | mac.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte))).into()
+        }
+    }
+}
+
+fn vxlan_options(link: &LinkMessage) -> impl Iterator<Item = &InfoVxlan> {
+    let infos =
+        link.attributes.iter().filter_map(|it| if let LinkAttribute::LinkInfo(all) = it { Some(all) } else { None });
+    infos
+        .flatten()
+        .filter_map(|it| if let LinkInfo::Data(InfoData::Vxlan(all)) = it { Some(all) } else { None })
+        .flatten()
+}
+
+/// Names the usual reasons why a VXLAN device cannot be created or brought up.
+fn explain(error: NetworkError, port: u16) -> NetworkError {
+    match error {
+        _ if error.is(Errno::EOPNOTSUPP) => NetworkError::NoVxlan,
+        _ if error.is(Errno::EADDRINUSE) => NetworkError::PortInUse(port),
+        _ => error,
+    }
+}
+
+async fn ensure_tunnel(netlink: &Netlink, tag: Tag, plan: &Plan, tunnel: &Tunnel) -> Result<u32, NetworkError> {
+    let name = tag.tunnel();
+    let builder = LinkVxlan::new(&name, tag.number()).port(tunnel.port).learning(false).address(tunnel.mac.to_vec());
+    // With checksums, receivers can use GRO on the tunnel's packets.
+    let wanted = match plan.address {
+        IpAddr::V4(address) => builder.local(address).udp_csum(true).build(),
+        IpAddr::V6(address) => builder.local6(address).build(),
+    };
+    let found = netlink.link(&name).await?.filter(|link| {
+        link.attributes.contains(&LinkAttribute::Address(tunnel.mac.to_vec()))
+            && vxlan_options(&wanted).all(|option| vxlan_options(link).any(|it| it == option))
+    });
+    if found.is_none() {
+        netlink.delete_link(&name).await?;
+        let created = netlink.handle.link().add(wanted).execute().await;
+        created.map_err(|error| explain(failed(format!("create {name}"))(error), tunnel.port))?;
+    }
+    let index = netlink.index(&name).await?;
+    let is_up = |link: LinkMessage| {
+        link.header.flags.contains(LinkFlags::Up) && link.attributes.contains(&LinkAttribute::Mtu(tunnel.mtu))
+    };
+    if !found.is_some_and(is_up) {
+        let raised =
+            netlink.handle.link().set(LinkUnspec::new_with_index(index).mtu(tunnel.mtu).up().build()).execute().await;
+        raised.map_err(|error| explain(failed(format!("bring {name} up"))(error), tunnel.port))?;
+    }
+    for own in plan.pod_cidrs.iter().map(gateway) {
+        if own.is_ipv6() {
+            sysctl::set(&format!("ipv6/conf/{name}/disable_ipv6"), 0)?;
+        }
+        netlink.add_address(index, own, |_| ()).await?;
+    }
+    for family in [AddressFamily::Bridge, AddressFamily::Inet, AddressFamily::Inet6] {
+        let entries = plan.routes.iter().filter_map(|route| {
+            let applies =
+                family == AddressFamily::Bridge || route.range.addr().is_ipv4() == (family == AddressFamily::Inet);
+            let address = if family == AddressFamily::Bridge { route.node } else { next_hop(route) };
+            Some((address, route.tunnel.filter(|_| applies)?))
+        });
+        neighbours(netlink, index, family, entries.collect()).await?;
+    }
+    Ok(index)
+}
+
+/// Reconciles a device's permanent neighbours or, for the bridge family, its
+/// forwarding database.
+async fn neighbours(
+    netlink: &Netlink,
+    index: u32,
+    family: AddressFamily,
+    mut missing: BTreeSet<(IpAddr, [u8; 6])>,
+) -> Result<(), NetworkError> {
+    let neighbours = netlink.handle.neighbours();
+    let found = neighbours.get().set_address_family(family).execute().try_collect::<Vec<_>>().await;
+    for mut entry in found.map_err(failed("list neighbours"))? {
+        let is_permanent = family == AddressFamily::Bridge || entry.header.state == NeighbourState::Permanent;
+        if entry.header.ifindex == index && is_permanent && pair(&entry).is_some_and(|pair| !missing.remove(&pair)) {
+            entry.attributes.retain(|it| {
+                matches!(it, NeighbourAttribute::Destination(_) | NeighbourAttribute::LinkLayerAddress(_))
+            });
+            unless(Errno::ENOENT, neighbours.del(entry).execute().await.map_err(failed("delete a neighbour")))?;
+        }
+    }
+    for (address, mac) in missing {
+        let request = match family {
+            AddressFamily::Bridge => neighbours.add_bridge(index, &mac).destination(address).flags(NeighbourFlags::Own),
+            _ => neighbours.add(index, address).link_layer_address(&mac),
+        };
+        request.replace().execute().await.map_err(failed(format!("add the neighbour {address}")))?;
+    }
+    Ok(())
+}
+
+fn pair(entry: &NeighbourMessage) -> Option<(IpAddr, [u8; 6])> {
+    let (mut address, mut mac) = (None, None);
+    for attribute in &entry.attributes {
+        match attribute {
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => address = Some((*v4).into()),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(v6)) => address = Some((*v6).into()),
+            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
+                let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+                address = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok();
+            }
+            NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes[..].try_into().ok(),
+            _ => {}
+        }
+    }
+    address.zip(mac)
+}
+
+#[cfg(test)]
+mod tests {
+    use rtnetlink::packet_route::link::InfoKind;
+
+    use super::*;
+
+    /// The kernel treats VXLAN without its module like any unknown kind of link.
+    #[tokio::test]
+    async fn a_kernel_without_the_link_type_is_named_as_the_cause() {
+        let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+        if !barque_prerequisites::check(isolated, "root") {
+            return;
+        }
+        let mut link = LinkUnspec::new_with_name("x").build();
+        link.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Other("absent".into()))]));
+        let error = Netlink::open().unwrap().handle.link().add(link).execute().await.unwrap_err();
+        assert!(matches!(explain(failed("create x")(error), 8472), NetworkError::NoVxlan));
+    }
+}

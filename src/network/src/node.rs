@@ -1,0 +1,275 @@
+//! One node's network: applies the cluster's objects to the kernel, and adds and
+//! deletes sandboxes as a CNI plugin would.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use barque_api::k8s_openapi::api::core::v1::Pod;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+
+use crate::NetworkError;
+use crate::attachments::{self, Attachment, Attachments};
+use crate::cni::CniOptions;
+use crate::firewall::{self, Firewall};
+use crate::kernel::netlink::Netlink;
+use crate::kernel::{conntrack, routes, veth};
+use crate::policy::{self, PodFacts};
+use crate::records::Policy;
+use crate::rules::pods::{self, Isolation};
+use crate::rules::{Fragment, Owner, Site};
+use crate::services::Services;
+use crate::topology::{Plan, Tag, Topology, gateway};
+
+/// What is fixed while the agent runs.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The cluster's id.
+    pub cluster: String,
+    /// Directory for the network's state.
+    pub dir: PathBuf,
+    /// The node's address.
+    pub address: IpAddr,
+    /// The node's part in its rules.
+    pub site: Site,
+    /// External plugins that create Pod interfaces instead of Barque.
+    pub cni: Option<CniOptions>,
+    /// Pods join a Docker network of the operator's choice.
+    pub docker_network: bool,
+}
+
+/// What a node's assignment says about its network, besides the Services.
+#[derive(Debug, Clone, Default)]
+pub struct Inputs {
+    /// Settings and nodes.
+    pub topology: Arc<Topology>,
+    /// The policies that select Pods of this node.
+    pub policies: Vec<Arc<Policy>>,
+    /// The node's Pods by uid.
+    pub pods: BTreeMap<String, Arc<Pod>>,
+}
+
+/// The network in effect. It is stored, so that running Pods keep it across a
+/// restart even while the leader's settings are missing or unusable.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Effective {
+    topology: Arc<Topology>,
+    plan: Option<Arc<Plan>>,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct NodeNetwork {
+    config: Config,
+    tag: Tag,
+    inputs: watch::Receiver<Arc<Inputs>>,
+    services: watch::Receiver<Arc<Services>>,
+    attachments: parking_lot::Mutex<Attachments>,
+    effective: parking_lot::Mutex<Effective>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    firewall: Firewall,
+    /// Whether the last reconciliation of routes and devices succeeded.
+    healthy: bool,
+    /// What the fragments of policies and sandboxes were rendered from.
+    inputs: Arc<Inputs>,
+    sandboxes: Vec<(Attachment, Isolation)>,
+}
+
+impl NodeNetwork {
+    /// Loads the stored state. The kernel is left as it is until [`Self::sync`].
+    pub fn open(
+        config: Config,
+        inputs: watch::Receiver<Arc<Inputs>>,
+        services: watch::Receiver<Arc<Services>>,
+    ) -> Result<Self, NetworkError> {
+        let firewall = Firewall::new(&config.cluster, config.site.clone());
+        Ok(Self {
+            tag: Tag::of(&config.cluster),
+            inputs,
+            services,
+            attachments: Attachments::open(&config.dir)?.into(),
+            effective: attachments::read::<Effective>(&config.dir.join("effective.json"))?.unwrap_or_default().into(),
+            state: Mutex::new(State { firewall, healthy: false, inputs: Arc::default(), sandboxes: Vec::new() }),
+            config,
+        })
+    }
+
+    /// The topology and the plan in effect.
+    pub fn effective(&self) -> (Arc<Topology>, Option<Arc<Plan>>) {
+        let Effective { topology, plan } = self.effective.lock().clone();
+        (topology, plan)
+    }
+
+    /// The attachments that match.
+    pub fn attachments(&self, matches: impl Fn(&Attachment) -> bool) -> Vec<Attachment> {
+        self.attachments.lock().iter().filter(|it| matches(it)).cloned().collect()
+    }
+
+    /// Applies the latest inputs. With `verify`, also repairs what others changed.
+    pub async fn sync(&self, verify: bool) -> Result<(), NetworkError> {
+        let state = &mut *self.state.lock().await;
+        let inputs = Arc::clone(&self.inputs.borrow());
+        let services = Arc::clone(&self.services.borrow());
+        let mut topology = Arc::clone(&inputs.topology);
+        // A leader without the option must not take the network from running Pods.
+        if !topology.is_enabled() && self.attachments.lock().iter().any(|it| it.cni.is_none()) {
+            topology = self.effective().0;
+        }
+        self.render_pods(state, inputs);
+        state.firewall.set_services(&services);
+        if !verify && state.healthy && topology == self.effective().0 {
+            return state.firewall.apply().await;
+        }
+        state.healthy = false;
+        self.reconcile(&mut state.firewall, topology).await?;
+        state.healthy = true;
+        Ok(())
+    }
+
+    async fn reconcile(&self, firewall: &mut Firewall, topology: Arc<Topology>) -> Result<(), NetworkError> {
+        let Config { site, address, cni, docker_network, dir, .. } = &self.config;
+        let netlink = Netlink::open()?;
+        let host = netlink.host().await?;
+        let planned =
+            topology.is_enabled().then(|| topology.plan(&site.node, *address, &host, cni.is_some() || *docker_network));
+        let planned = planned.transpose().map(|plan| plan.map(Arc::new));
+        let before = self.effective.lock().clone();
+        let now = Effective { plan: planned.as_ref().unwrap_or(&before.plan).clone(), topology };
+        self.effective.lock().clone_from(&now);
+        if now != before
+            && let Err(error) = attachments::write(&dir.join("effective.json"), &now)
+        {
+            tracing::warn!(%error, "cannot store the network settings");
+        }
+
+        // The rules guard the tunnel, so they come first.
+        firewall.set_base(now.plan.as_deref().cloned(), now.topology.rejected_ranges(&host));
+        firewall.verify().await?;
+        routes::own_address(&netlink, self.tag, *site.dns.1.ip()).await?;
+        let plan = planned?;
+        let ranges = plan.as_ref().map(|plan| plan.pod_cidrs.clone()).unwrap_or_default();
+        for old in before.plan.map(|plan| plan.pod_cidrs.clone()).unwrap_or_default() {
+            if !ranges.contains(&old) {
+                routes::remove_addresses(&netlink, self.tag, Some(gateway(&old))).await?;
+            }
+        }
+        routes::reconcile(&netlink, self.tag, plan.as_deref()).await?;
+        if let Some(plan) = &plan {
+            let routed: BTreeSet<IpAddr> = netlink.routes(true).await?.iter().map(|route| route.to.addr()).collect();
+            for lost in self
+                .attachments(|it| it.complete && it.cni.is_none() && !it.addresses.iter().all(|it| routed.contains(it)))
+            {
+                if let Err(error) = veth::configure_host(&netlink, plan, &lost).await {
+                    // Its sandbox has died, or will be replaced: see `is_intact`.
+                    tracing::debug!(%error, pod = lost.name, "cannot restore the route to a Pod");
+                }
+            }
+        }
+        cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop))
+    }
+
+    fn render_pods(&self, state: &mut State, inputs: Arc<Inputs>) {
+        let attachments = self.attachments.lock();
+        if Arc::ptr_eq(&inputs, &state.inputs) && attachments.iter().eq(state.sandboxes.iter().map(|it| &it.0)) {
+            return;
+        }
+        let owner = |policy: &Policy| Owner::Policy(policy.namespace.clone(), policy.name.clone());
+        let lacks = |inputs: &Inputs, policy: &Arc<Policy>| !inputs.policies.iter().any(|it| Arc::ptr_eq(it, policy));
+        for gone in state.inputs.policies.iter().filter(|it| lacks(&inputs, it)) {
+            state.firewall.put(owner(gone), Fragment::default());
+        }
+        for new in inputs.policies.iter().filter(|it| lacks(&state.inputs, it)) {
+            state.firewall.put(owner(new), pods::policy(&self.config.site, new));
+        }
+
+        let selectors: Vec<_> = inputs.policies.iter().map(|it| (&**it, policy::subjects(&it.pod_selector))).collect();
+        let mut earlier: BTreeMap<String, Isolation> =
+            state.sandboxes.drain(..).map(|it| (it.0.sandbox, it.1)).collect();
+        for attachment in attachments.iter() {
+            let pod = inputs.pods.get(&attachment.uid).map(|pod| PodFacts::of(pod));
+            let selecting = selectors.iter().filter(|(policy, selector)| {
+                policy.namespace == attachment.namespace
+                    && pod.as_ref().is_some_and(|pod| policy::matches(selector, &pod.labels))
+            });
+            let policies: Vec<&Policy> = selecting.map(|it| it.0).collect();
+            let before = earlier.remove(&attachment.sandbox);
+            let isolation = match pod {
+                _ if attachment.cni.is_some() => [false; 2],
+                Some(_) => pods::isolation(&policies),
+                // A force-deleted Pod runs on for its grace period, without its policies.
+                None => before.unwrap_or([true; 2]),
+            };
+            let fragment = pods::sandbox(attachment, &pod.unwrap_or_default(), &policies, isolation);
+            state.firewall.put(Owner::Sandbox(attachment.sandbox.clone()), fragment);
+            state.sandboxes.push((attachment.clone(), isolation));
+        }
+        for gone in earlier.into_keys() {
+            state.firewall.put(Owner::Sandbox(gone), Fragment::default());
+        }
+        state.inputs = inputs;
+    }
+
+    /// Connects a sandbox's network namespace. The Pod's policies are in place
+    /// before its interface exists. After a failure, call [`Self::del`].
+    pub async fn add(&self, mut attachment: Attachment, netns: &Path) -> Result<(), NetworkError> {
+        let plan = self.effective().1;
+        if let Some(cni) = &self.config.cni {
+            let mut invocation = cni.load(plan.as_ref().map_or(&[], |plan| &plan.pod_cidrs))?;
+            attachment.cni = Some(invocation.clone());
+            self.attachments.lock().put(&attachment)?;
+            attachment.addresses = invocation.add(&attachment, netns).await?;
+            attachment.cni = Some(invocation);
+            self.attachments.lock().put(&attachment)?;
+            self.sync(false).await?;
+        } else {
+            let plan = plan.ok_or(NetworkError::NotConfigured)?;
+            self.attachments.lock().allocate(&mut attachment, &plan.pod_cidrs)?;
+            self.sync(false).await?;
+            veth::create(&Netlink::open()?, &plan, &attachment, netns).await?;
+        }
+        attachment.complete = true;
+        self.attachments.lock().put(&attachment)
+    }
+
+    /// Disconnects a sandbox and frees its addresses. Idempotent.
+    pub async fn del(&self, attachment: &Attachment, netns: Option<&Path>) -> Result<(), NetworkError> {
+        match &attachment.cni {
+            Some(invocation) => invocation.del(attachment, netns).await?,
+            None => Netlink::open()?.delete_link(&attachment.interface()).await?,
+        }
+        // The addresses' next owner must not inherit connections that bypass its policies.
+        let addresses = attachment.addresses.clone();
+        conntrack::delete(move |flow| addresses.contains(&flow.client.ip()) || addresses.contains(&flow.endpoint.ip()))
+            .await;
+        self.attachments.lock().remove(&attachment.sandbox)?;
+        if let Err(error) = self.sync(false).await {
+            tracing::debug!(%error, "a deleted Pod's rules stay until the next update");
+        }
+        Ok(())
+    }
+
+    /// Whether an attachment still has its interface, and addresses that are this
+    /// node's. A Node that is deleted and registers again may get another range.
+    pub async fn is_intact(&self, attachment: &Attachment) -> Result<bool, NetworkError> {
+        let Some(plan) = self.effective().1.filter(|_| attachment.complete && attachment.cni.is_none()) else {
+            return Ok(true);
+        };
+        let in_range = attachment.addresses.iter().all(|address| plan.pod_cidrs.iter().any(|it| it.contains(address)));
+        Ok(in_range && Netlink::open()?.link(&attachment.interface()).await?.is_some())
+    }
+}
+
+/// Removes a cluster's rules, routes, addresses and tunnel from this machine. Pod
+/// interfaces go with their sandboxes.
+pub async fn remove_cluster(cluster: &str) -> Result<(), NetworkError> {
+    let (netlink, tag) = (Netlink::open()?, Tag::of(cluster));
+    routes::reconcile(&netlink, tag, None).await?;
+    routes::remove_addresses(&netlink, tag, None).await?;
+    firewall::remove(cluster).await
+}

@@ -1,0 +1,203 @@
+//! What the leader tells nodes about the network. The records are derived from API
+//! objects, travel in a node's assignment as JSON and are kept in its state file.
+//! Agents that do not know them ignore them, and unknown fields are ignored too.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use barque_api::k8s_openapi::api::core::v1::Node;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+/// Resource name of the one [`Settings`] record.
+pub const SETTINGS: &str = "network.barque.io/settings";
+/// Resource name of records that each hold a list of [`Peer`]s.
+pub const PEERS: &str = "network.barque.io/peers";
+/// Resource name of [`Policy`] records.
+pub const POLICIES: &str = "network.barque.io/policies";
+
+/// The node condition by which an agent reports on its network.
+pub const CONDITION: &str = "NetworkUnavailable";
+/// Its reason when everything is set up, but no other node answers.
+pub const BLOCKED: &str = "TunnelBlocked";
+
+/// How packets travel between nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Backend {
+    /// Barque does not connect the nodes.
+    #[default]
+    None,
+    /// A VXLAN tunnel.
+    Vxlan,
+    /// Plain routes to nodes on the same subnet, and VXLAN to the others.
+    Direct,
+}
+
+/// The cluster's network settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Settings {
+    /// How packets travel between nodes.
+    pub backend: Backend,
+    /// The Pod ranges, at most one for each address family.
+    pub cluster_cidrs: Vec<IpNet>,
+    /// The Service ranges.
+    pub service_cidrs: Vec<IpNet>,
+    /// UDP port of the tunnel.
+    pub vxlan_port: u16,
+    /// MTU of Pod interfaces; derived from each node's uplink when absent.
+    pub mtu: Option<u32>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { backend: Backend::None, cluster_cidrs: vec![], service_cidrs: vec![], vxlan_port: 8472, mtu: None }
+    }
+}
+
+/// A node, as other nodes need to know it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Peer {
+    /// Its name.
+    pub name: String,
+    /// Its `InternalIP`.
+    pub address: IpAddr,
+    /// Its Pod ranges.
+    pub pod_cidrs: Vec<IpNet>,
+    /// Whether it can be expected to answer probes. Routes do not depend on this.
+    pub state: PeerState,
+}
+
+/// What a node reports about its network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PeerState {
+    /// It works.
+    Up,
+    /// It is set up, but reaches no other node.
+    Blocked,
+    /// The node is not ready, or its network is not set up.
+    #[serde(other)]
+    Down,
+}
+
+impl Peer {
+    /// `None` for a node without a range, or whose agent does not report on its
+    /// network: simulated nodes and agents from before the Pod network.
+    pub fn of(node: &Node) -> Option<Self> {
+        let status = node.status.as_ref()?;
+        let condition = |kind: &str| status.conditions.iter().flatten().find(|it| it.type_ == kind);
+        let network = condition(CONDITION)?;
+        let state = match condition("Ready").is_some_and(|ready| ready.status == "True") {
+            true if network.status == "False" => PeerState::Up,
+            true if network.reason.as_deref() == Some(BLOCKED) => PeerState::Blocked,
+            _ => PeerState::Down,
+        };
+        let address = status.addresses.as_ref()?.iter().find(|it| it.type_ == "InternalIP")?.address.parse().ok()?;
+        let pod_cidrs = node.spec.as_ref()?.pod_cidrs.as_ref()?.iter().filter_map(|it| cidr(it)).collect();
+        Some(Self { name: node.metadata.name.clone()?, address, pod_cidrs, state })
+    }
+}
+
+/// A transport protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Protocol {
+    /// TCP.
+    Tcp,
+    /// UDP.
+    Udp,
+    /// SCTP.
+    Sctp,
+}
+
+impl Protocol {
+    /// From a `protocol` field of the API, which defaults to TCP.
+    pub fn parse(field: Option<&str>) -> Option<Self> {
+        match field.unwrap_or("TCP") {
+            "TCP" => Some(Self::Tcp),
+            "UDP" => Some(Self::Udp),
+            "SCTP" => Some(Self::Sctp),
+            _ => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Protocol {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+            Self::Sctp => "sctp",
+        })
+    }
+}
+
+/// A NetworkPolicy whose peers are resolved to addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Policy {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The label selector of the Pods that it isolates. Nodes evaluate it, so that
+    /// it applies before a Pod's address is known to the leader.
+    pub pod_selector: Value,
+    /// Allowed incoming traffic; `None` if the policy does not isolate for ingress.
+    pub ingress: Option<Vec<Rule>>,
+    /// Allowed outgoing traffic; `None` if the policy does not isolate for egress.
+    pub egress: Option<Vec<Rule>>,
+}
+
+/// Traffic is allowed when both its peer and its destination port match.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Rule {
+    /// Every peer matches.
+    pub any_peer: bool,
+    /// Addresses of the selected Pods.
+    pub pods: BTreeSet<IpAddr>,
+    /// The `ipBlock`s.
+    pub blocks: Vec<Block>,
+    /// The selectors match the cluster's DNS server.
+    pub dns: bool,
+    /// Every port and protocol matches.
+    pub any_port: bool,
+    /// Inclusive port ranges.
+    pub ports: Vec<(Protocol, u16, u16)>,
+    /// Named ports.
+    pub named_ports: Vec<(Protocol, String)>,
+    /// For egress: what the named ports are at the peers.
+    pub named_targets: BTreeSet<(IpAddr, Protocol, u16)>,
+}
+
+/// An `ipBlock`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The range.
+    pub cidr: IpNet,
+    /// Parts of it that do not match.
+    pub except: Vec<IpNet>,
+}
+
+impl Block {
+    /// Whether an address matches.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.cidr.contains(&address) && !self.except.iter().any(|except| except.contains(&address))
+    }
+}
+
+/// Parses a range of the API, which tolerates padding and host bits in some fields.
+pub fn cidr(text: &str) -> Option<IpNet> {
+    text.trim().parse::<IpNet>().ok().map(|range| range.trunc())
+}
+
+/// A digest that is the same in every version, for names and record versions.
+pub fn digest(content: &[u8]) -> u128 {
+    Sha256::digest(content).iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte))
+}

@@ -1,0 +1,195 @@
+//! The part of the table that belongs to the node: the hooks, and the maps and sets
+//! that Services and Pods fill.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::nat::Frontend;
+use super::{ACCEPT, Family, Fragment, MASQUERADE, Site, identifier};
+use crate::probe::PROBE_PORT;
+use crate::records::Protocol;
+use crate::topology::{POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
+
+/// What the base rules depend on, and may change while the agent runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Base {
+    /// The Pod network, if there is one.
+    pub plan: Option<Plan>,
+    /// Service ranges: what goes there untranslated is rejected.
+    pub rejected: Vec<IpNet>,
+    /// Replies between Pods on the Docker bridge bypass netfilter, so the node must
+    /// be the source of what it sends back to that bridge.
+    pub masquerade_bridge: bool,
+}
+
+/// The node's fragment.
+pub fn fragment(site: &Site, base: &Base) -> Fragment {
+    let mut out = Fragment::default();
+    for ip in Family::BOTH {
+        let address = ip.address_type();
+        for (scope, key) in [("addresses", format!("{address} . inet_proto")), ("ports", "inet_proto".to_owned())] {
+            out.map(&format!("{scope}/{ip}"), format!("type {key} . inet_service : verdict"));
+            out.set(&format!("rejected/{scope}/{ip}"), format!("type {key} . inet_service"));
+        }
+        out.set(&format!("hairpin/{ip}"), format!("type {address} . {address}"));
+        out.set(&format!("pods/{ip}"), format!("type {address}"));
+        out.set(&format!("nodes/{ip}"), format!("type {address}"));
+    }
+    for route in base.plan.iter().flat_map(|plan| &plan.routes) {
+        out.member(&format!("nodes/{}", Family::of(route.node)), route.node.to_string());
+    }
+    source_checks(&mut out, base);
+    destination_nat(&mut out, site);
+    rejections(&mut out, base);
+    filters(&mut out, site, base);
+    source_nat(&mut out, base);
+    out
+}
+
+fn hook(kind: &str, hook: &str, priority: i32) -> String {
+    format!("type {kind} hook {hook} priority {priority}")
+}
+
+fn both(rule: impl Fn(Family) -> String) -> [String; 2] {
+    Family::BOTH.map(rule)
+}
+
+impl Base {
+    fn pod_ranges(&self) -> impl Iterator<Item = (Family, &IpNet)> {
+        self.plan.iter().flat_map(|plan| &plan.cluster_cidrs).map(|range| (Family::of(range.addr()), range))
+    }
+
+    /// The tunnel's family, local address and port.
+    fn tunnel(&self) -> Option<(Family, IpAddr, u16)> {
+        let plan = self.plan.as_ref()?;
+        Some((Family::of(plan.address), plan.address, plan.tunnel.as_ref()?.port))
+    }
+}
+
+/// Drops forged sources before connection tracking sees them.
+fn source_checks(out: &mut Fragment, base: &Base) {
+    let reverse_path = "fib saddr . iif oif missing counter drop";
+    // `route_localnet`, which host ports need, must not expose the node's loopback.
+    out.chain("from-pod", &[reverse_path.to_owned(), "ip daddr 127.0.0.0/8 drop".to_owned()]);
+    let mut rules = vec![hook("filter", "prerouting", -300), format!("iifname \"{POD_PREFIX}*\" goto from-pod")];
+    if let Some((ip, own, port)) = base.tunnel() {
+        rules.push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} notrack accept"));
+        let outgoing = format!("udp dport {port} {ip} daddr @nodes/{ip} notrack");
+        out.chain("raw-output", &[hook("filter", "output", -300), outgoing]);
+    }
+    rules.extend(base.pod_ranges().map(|(ip, range)| format!("{ip} saddr {range} iif != lo {reverse_path}")));
+    out.chain("raw-prerouting", &rules);
+}
+
+fn destination_nat(out: &mut Fragment, site: &Site) {
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        let frontend = Frontend { family: Family::V4, address: Some(site.dns.0.into()), protocol, port: 53 };
+        if let Some(chain) = out.balance(frontend, "cluster", &[site.dns.1.into()], None) {
+            out.dispatch(frontend, &chain, "DNS");
+        }
+    }
+    let by_address = both(|ip| format!("{ip} daddr . meta l4proto . th dport vmap @addresses/{ip}"));
+    let by_port = both(|ip| format!("{} meta l4proto . th dport vmap @ports/{ip}", to_node(ip)));
+    out.chain("services", &[by_address, by_port].concat());
+    let mut rules = vec![hook("nat", "prerouting", -100)];
+    rules.extend(both(|ip| format!("{ip} daddr != {} goto services", ip.loopback())));
+    out.chain("nat-prerouting", &rules);
+    out.chain("nat-output", &[hook("nat", "output", -100), "goto services".to_owned()]);
+
+    let on_bridge = site.bridge.iter().map(|bridge| format!("iifname \"{}\"", identifier(bridge)));
+    let clients = on_bridge.chain(["fib saddr type local".to_owned()]);
+    let marks: Vec<String> = clients.map(|it| format!("{it} meta mark set meta mark or {MASQUERADE:#x}")).collect();
+    out.chain("mark-node-clients", &marks);
+}
+
+/// Matches the addresses at which node ports are served.
+fn to_node(ip: Family) -> String {
+    format!("{ip} daddr != {} fib daddr type local", ip.loopback())
+}
+
+/// These run after every table's NAT, since agents may share a machine.
+fn rejections(out: &mut Fragment, base: &Base) {
+    // Unlike ICMP errors, resets are not rate-limited.
+    out.chain("refuse", &["meta l4proto tcp reject with tcp reset".to_owned(), "reject".to_owned()]);
+    let mut rules = vec![format!("ct mark and {ACCEPT:#x} != 0 return")];
+    rules.extend(both(|ip| format!("{ip} daddr . meta l4proto . th dport @rejected/addresses/{ip} goto refuse")));
+    rules.extend(both(|ip| format!("meta l4proto . th dport @rejected/ports/{ip} {} goto refuse", to_node(ip))));
+    rules.extend(base.rejected.iter().map(|range| format!("{} daddr {range} goto refuse", Family::of(range.addr()))));
+    out.chain("unserved", &rules);
+    out.chain("filter-output", &[hook("filter", "output", -20), "ct state new goto unserved".to_owned()]);
+}
+
+/// An accept in this table does not override a drop in iptables, where Docker sets
+/// the FORWARD policy. So packets that may pass are marked, and iptables accepts the
+/// mark. If this table is flushed, forwarding stops rather than ignoring policies.
+fn filters(out: &mut Fragment, site: &Site, base: &Base) {
+    let pass = format!("meta mark set meta mark or {ACCEPT:#x}");
+    let established = "ct state established,related accept".to_owned();
+    // A segment outside the tracked window is not translated back, and its receiver
+    // would reset the connection.
+    let strays = both(|ip| format!("ct state invalid meta l4proto tcp {ip} saddr . {ip} saddr @hairpin/{ip} drop"));
+    let egress = ["ct state new jump unserved".to_owned(), "iifname vmap @isolated/egress".to_owned()];
+    for direction in ["ingress", "egress"] {
+        out.map(&format!("isolated/{direction}"), "type ifname : verdict".to_owned());
+    }
+
+    let mut ours = Vec::new();
+    for field in ["saddr", "daddr"] {
+        ours.extend(base.pod_ranges().map(|(ip, range)| format!("{ip} {field} {range}")));
+        ours.extend(both(|ip| format!("{ip} {field} @pods/{ip}")));
+    }
+    ours.push(format!("ct mark and {ACCEPT:#x} != 0"));
+    out.chain("mark-ours", &ours.iter().map(|ours| format!("{ours} {pass} return")).collect::<Vec<_>>());
+
+    let mut forward = vec![hook("filter", "forward", -20), "jump mark-ours".to_owned()];
+    // Masqueraded, a Pod's datagram would pass for tunnel traffic of its node.
+    forward.extend(base.tunnel().map(|(ip, _, port)| format!("udp dport {port} {ip} daddr @nodes/{ip} counter drop")));
+    forward.push(established.clone());
+    if let Some(bridge) = site.bridge.as_deref().filter(|_| base.masquerade_bridge).map(identifier) {
+        let back = format!("iifname \"{bridge}\" oifname \"{bridge}\" ct mark and {ACCEPT:#x} != 0");
+        forward.push(format!("{back} meta mark set meta mark or {MASQUERADE:#x}"));
+    }
+    out.chain("filter-forward", &[&forward[..], &strays, &egress].concat());
+    let ingress = [hook("filter", "forward", -10), established.clone(), "oifname vmap @isolated/ingress".to_owned()];
+    out.chain("filter-ingress", &ingress);
+    // A mark would be inherited by the tunnel packet, and bypass its route cache.
+    let clear = format!("meta mark set meta mark and {:#x}", !ACCEPT);
+    out.chain("clear-mark", &[hook("filter", "postrouting", 0), clear]);
+
+    let mut input = vec![hook("filter", "input", -20)];
+    if let Some((ip, own, port)) = base.tunnel() {
+        input.push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} accept"));
+        input.push(format!("udp dport {port} counter drop"));
+    }
+    // DNS and probes work whatever the host's own firewall allows.
+    let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
+    input.push(format!("{dns} ip saddr @pods/ip {pass}"));
+    for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {
+        input.push(format!("ip daddr {own} tcp dport {PROBE_PORT} {pass}"));
+    }
+    input.extend([established, "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept".to_owned()]);
+    out.chain("filter-input", &[&input[..], &strays, &egress].concat());
+}
+
+fn source_nat(out: &mut Fragment, base: &Base) {
+    // Random ports avoid collisions between connections that start together.
+    let masquerade = "masquerade fully-random";
+    let translated = format!("ct mark and {ACCEPT:#x} != 0");
+    let mut rules = vec![
+        hook("nat", "postrouting", 100),
+        format!("meta mark and {MASQUERADE:#x} != 0 meta mark set meta mark xor {MASQUERADE:#x} {masquerade}"),
+        "oif lo return".to_owned(),
+        format!("{translated} ip saddr 127.0.0.0/8 {masquerade}"),
+    ];
+    rules.extend(both(|ip| format!("{translated} {ip} saddr . {ip} daddr @hairpin/{ip} {masquerade}")));
+    rules.push(format!("oifname \"{POD_PREFIX}*\" return"));
+    rules.extend(both(|ip| format!("{ip} daddr @pods/{ip} return")));
+    for (ip, range) in base.pod_ranges() {
+        rules.push(format!("{ip} saddr {range} {ip} daddr != {range} {masquerade}"));
+        // Replies from another node's Pod must come back through this node.
+        rules.push(format!("{ip} saddr != {range} {ip} daddr {range} {translated} {masquerade}"));
+        rules.push(format!("{ip} saddr != {range} {ip} daddr {range} oifname \"{TUNNEL_PREFIX}*\" {masquerade}"));
+    }
+    out.chain("nat-postrouting", &rules);
+}

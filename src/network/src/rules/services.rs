@@ -1,0 +1,119 @@
+//! The rules of one Service.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use barque_api::k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
+use ipnet::IpNet;
+
+use super::nat::{Affinity, Frontend};
+use super::{Family, Fragment, MASQUERADE, Site, identifier};
+use crate::endpoints::select;
+use crate::records::{Protocol, cidr, digest};
+use crate::services::Offer;
+
+/// The API's default for `sessionAffinityConfig.clientIP.timeoutSeconds`.
+const AFFINITY_SECONDS: i32 = 10_800;
+/// Labels of Services that another proxy handles, or none.
+const IGNORED: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
+
+/// The fragment of a Service. External addresses within `reserved` are ignored:
+/// they would capture the traffic of another Service or of a Pod.
+pub fn fragment(site: &Site, reserved: &[IpNet], offer: &Offer) -> Fragment {
+    let mut out = Fragment::default();
+    let labels = offer.service.metadata.labels.as_ref();
+    let ignored = IGNORED.iter().any(|label| labels.is_some_and(|labels| labels.contains_key(*label)));
+    let Some(spec) = offer.spec().filter(|_| !ignored) else { return out };
+    let name = identifier(&format!("{}/{}", offer.namespace(), offer.name()));
+    let mut external = external_addresses(offer, spec);
+    external.retain(|address, _| !address.is_loopback() && !reserved.iter().any(|range| range.contains(address)));
+    let service = Service { site, offer, spec, name, external };
+    for family in Family::BOTH {
+        let all = spec.cluster_ip.iter().chain(spec.cluster_ips.iter().flatten()).filter_map(|it| it.parse().ok());
+        let Some(cluster_ip) = all.into_iter().find(|address| Family::of(*address) == family) else { continue };
+        for port in spec.ports.iter().flatten() {
+            service.add_port(&mut out, cluster_ip, port);
+        }
+    }
+    out
+}
+
+/// Addresses besides the cluster IPs, and whether each is a load balancer's.
+fn external_addresses(offer: &Offer, spec: &ServiceSpec) -> BTreeMap<IpAddr, bool> {
+    let ingress = offer.service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    // Traffic for a proxying load balancer must really go through it.
+    let balancers = ingress.into_iter().flatten().filter(|it| it.ip_mode.as_deref() != Some("Proxy"));
+    let balancers = balancers.filter_map(|it| Some((it.ip.as_ref()?.parse().ok()?, true)));
+    spec.external_ips.iter().flatten().filter_map(|it| Some((it.parse().ok()?, false))).chain(balancers).collect()
+}
+
+struct Service<'a> {
+    site: &'a Site,
+    offer: &'a Offer,
+    spec: &'a ServiceSpec,
+    name: String,
+    external: BTreeMap<IpAddr, bool>,
+}
+
+impl Service<'_> {
+    fn add_port(&self, out: &mut Fragment, cluster_ip: IpAddr, port: &ServicePort) {
+        let Self { spec, name, .. } = self;
+        let (Some(protocol), Ok(number)) = (Protocol::parse(port.protocol.as_deref()), port.port.try_into()) else {
+            return;
+        };
+        let family = Family::of(cluster_ip);
+        let affinity = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
+            let seconds = spec.session_affinity_config.as_ref().and_then(|it| it.client_ip.as_ref()?.timeout_seconds);
+            Affinity {
+                name: format!("{name}/{protocol}-{number}"),
+                seconds: seconds.unwrap_or(AFFINITY_SECONDS).max(1),
+            }
+        });
+        let balance = |out: &mut Fragment, frontend: Frontend, local: bool| {
+            let targets = select(self.site, self.offer, port, family, local);
+            if targets.is_empty() {
+                out.reject(frontend);
+            }
+            out.balance(frontend, if local { "local" } else { "cluster" }, &targets, affinity.as_ref())
+        };
+        let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
+
+        let internal = Frontend { family, address: Some(cluster_ip), protocol, port: number };
+        if let Some(chain) = balance(out, internal, is_local(&spec.internal_traffic_policy)) {
+            out.dispatch(internal, &chain, name);
+        }
+
+        let addresses = self.external.iter().filter(|(address, _)| Family::of(**address) == family);
+        let addresses =
+            addresses.map(|(address, balancer)| (Frontend { address: Some(*address), ..internal }, *balancer));
+        let node_port = port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+        let node_port = node_port.map(|port| (Frontend { address: None, port, ..internal }, false));
+        for (frontend, is_balancer) in addresses.chain(node_port) {
+            let Some(anywhere) = balance(out, frontend, false) else { continue };
+            let mut chain = if is_local(&spec.external_traffic_policy) {
+                // The policy is for clients outside the cluster. The node and its
+                // Pods reach every endpoint, as they would through the balancer.
+                let mut rules = vec![
+                    format!("{family} saddr @pods/{family} goto {anywhere}"),
+                    "jump mark-node-clients".to_owned(),
+                    format!("meta mark and {MASQUERADE:#x} != 0 goto {anywhere}"),
+                ];
+                rules.extend(balance(out, frontend, true).map(|local| format!("goto {local}")));
+                shared_chain(out, "external-local", &rules)
+            } else {
+                out.masqueraded(&anywhere)
+            };
+            if let Some(ranges) = spec.load_balancer_source_ranges.as_ref().filter(|it| is_balancer && !it.is_empty()) {
+                let ranges = ranges.iter().filter_map(|it| cidr(it)).filter(|it| Family::of(it.addr()) == family);
+                let allowed = ranges.map(|range| format!("{family} saddr {range} goto {chain}"));
+                chain = shared_chain(out, "source-ranges", &allowed.chain(["drop".to_owned()]).collect::<Vec<_>>());
+            }
+            out.dispatch(frontend, &chain, name);
+        }
+    }
+}
+
+/// A chain named after its content, which Services with the same rules share.
+fn shared_chain(out: &mut Fragment, kind: &str, rules: &[String]) -> String {
+    out.chain(format!("{kind}/{:032x}", digest(rules.join("\n").as_bytes())), rules)
+}

@@ -1,0 +1,220 @@
+//! The pure core, and its rules against the kernel.
+
+use std::sync::Arc;
+
+use barque_api::typed;
+use ipnet::IpNet;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+use crate::attachments::{Attachment, Attachments};
+use crate::cni::CniOptions;
+use crate::kernel::nft;
+use crate::records::Backend;
+use crate::rules::{Owner, Ruleset, Site, base, identifier, listing, services};
+use crate::services::{Offer, Services};
+use crate::topology::{Host, Interface, Plan, Topology};
+
+fn net(text: &str) -> IpNet {
+    text.parse().unwrap()
+}
+
+fn host() -> Host {
+    let eth0 = Interface { index: 2, name: "eth0".into(), mtu: 9000, addresses: vec![net("192.0.2.1/24")] };
+    Host { interfaces: vec![eth0], routes: vec![net("10.0.0.0/8")] }
+}
+
+fn topology() -> Topology {
+    let peer = |name: &str, address: &str, range: &str| json!({"name": name, "address": address, "podCidrs": [range], "state": "up"});
+    serde_json::from_value(json!({
+        "settings": {"backend": "vxlan", "clusterCidrs": ["10.244.0.0/16"], "serviceCidrs": ["10.96.0.0/16", "192.0.2.0/28"]},
+        "peers": [
+            peer("a", "192.0.2.1", "10.244.0.0/24"),
+            peer("b-same-machine", "192.0.2.1", "10.244.1.0/24"),
+            peer("c-same-subnet", "192.0.2.3", "10.244.2.0/24"),
+            peer("d-routed", "198.51.100.4", "10.244.3.0/24"),
+            peer("e-outside-the-range", "192.0.2.5", "0.0.0.0/0"),
+            peer("f-our-range", "192.0.2.6", "10.244.0.0/24"),
+        ],
+    }))
+    .unwrap()
+}
+
+fn plan(edit: impl FnOnce(&mut Topology, &mut Host)) -> Result<Plan, String> {
+    let (mut topology, mut host) = (topology(), host());
+    edit(&mut topology, &mut host);
+    topology.plan("a", [192, 0, 2, 1].into(), &host, false).map_err(|error| error.to_string())
+}
+
+#[test]
+fn routes_and_mtu_follow_backend_and_uplink() {
+    let summary =
+        |plan: Plan| (plan.pod_mtu, plan.routes.iter().map(|it| (it.range, it.tunnel.is_some())).collect::<Vec<_>>());
+    let (near, far) = (net("10.244.2.0/24"), net("10.244.3.0/24"));
+    assert_eq!(summary(plan(|_, _| ()).unwrap()), (8950, vec![(near, true), (far, true)]));
+    assert_eq!(
+        summary(plan(|it, _| it.settings.backend = Backend::Direct).unwrap()),
+        (9000, vec![(near, false), (far, true)])
+    );
+    assert_eq!(plan(|it, _| it.peers.truncate(2)).unwrap().tunnel, None);
+    assert_eq!(topology().rejected_ranges(&host()), [net("10.96.0.0/16")], "the hosts' own range is not rejected");
+}
+
+#[test]
+fn an_impossible_plan_names_its_cause() {
+    for (result, cause) in [
+        (plan(|it, _| it.settings.mtu = Some(9000)), "the uplink allows 8950"),
+        (plan(|it, _| drop(it.peers.remove(0))), "no podCIDR"),
+        (plan(|_, host| host.routes.push(net("10.244.7.0/24"))), "the route to 10.244.7.0/24"),
+        (plan(|_, host| host.interfaces[0].addresses.push(net("10.1.1.1/8"))), "the address 10.1.1.1/8 of eth0"),
+        (plan(|_, host| host.interfaces.clear()), "192.0.2.1 is on none of its interfaces"),
+    ] {
+        assert!(result.as_ref().is_err_and(|error| error.contains(cause)), "{cause}: {result:?}");
+    }
+}
+
+#[test]
+fn addresses_rotate_across_restarts_until_the_range_is_used_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Attachments::open(dir.path()).unwrap();
+    let allocate = |sandbox: &str| {
+        let mut attachment = Attachment { sandbox: sandbox.into(), ..Attachment::default() };
+        open()
+            .allocate(&mut attachment, &[net("10.0.0.8/29")])
+            .map_or_else(|it| it.to_string(), |()| attachment.addresses[0].to_string())
+    };
+    assert_eq!(["a", "b"].map(allocate), ["10.0.0.10", "10.0.0.11"]);
+    open().remove("b").unwrap();
+    std::fs::write(dir.path().join("attachments/torn.json"), "").unwrap();
+    assert_eq!(["c", "d", "e", "f"].map(allocate), ["10.0.0.12", "10.0.0.13", "10.0.0.14", "10.0.0.11"]);
+    assert_eq!(allocate("g"), "no free address in the node's podCIDR 10.0.0.8/29");
+}
+
+#[test]
+fn users_text_cannot_leave_a_name() {
+    let long = "x".repeat(300);
+    let names = ["a\"; flush ruleset\n", "a\": flush ruleset\n", &long, &long[1..]].map(identifier);
+    assert!(
+        names.iter().all(|it| it.len() < 128 && it.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')),
+        "{names:?}"
+    );
+    assert!(names[0] != names[1] && names[2] != names[3]);
+}
+
+#[test]
+fn a_bad_cni_configuration_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = CniOptions { config_dir: dir.path().into(), bin_dirs: vec!["/bin".into()] };
+    let load = |text: &str| {
+        std::fs::write(dir.path().join("a.conf"), text).unwrap();
+        options.load(&[]).map_err(|error| error.to_string())
+    };
+    load("\u{feff}{\"cniVersion\": \"1.0.0\",\r\n\"name\": \"n\", \"type\": \"true\"}").unwrap();
+    for (text, cause) in [
+        ("{\n,", "line 2"),
+        (r#"{"type": "../bin/true"}"#, "must be a file name"),
+        (r#"{"type": "absent"}"#, "is in none of /bin"),
+        (r#"{"type": "true"}"#, "cniVersion is missing"),
+        (r#"{"plugins": []}"#, "is empty"),
+    ] {
+        assert!(load(text).is_err_and(|error| error.contains("a.conf") && error.contains(cause)), "{:?}", load(text));
+    }
+}
+
+fn site() -> Site {
+    let dns = ([169, 254, 32, 1].into(), "169.254.32.1:5353".parse().unwrap());
+    Site { node: "a".into(), zone: None, bridge: Some("docker0".into()), dns }
+}
+
+fn offer(number: u8, mut spec: Value, endpoints: &[u8]) -> Offer {
+    spec["clusterIPs"] = json!([format!("10.96.0.{number}"), format!("fd96::{number}")]);
+    let slice = |prefix: &str| {
+        let endpoint =
+            |n: &u8| json!({"addresses": [format!("{prefix}{n}")], "nodeName": if *n < 3 { "a" } else { "b" }});
+        let endpoints: Vec<_> = endpoints.iter().map(endpoint).collect();
+        Arc::new(
+            typed::from_value(json!({"addressType": "", "endpoints": endpoints, "ports": [{"port": 8080}]})).unwrap(),
+        )
+    };
+    let status = json!({"loadBalancer": {"ingress": spec.get("type").map(|_| [json!({"ip": "203.0.113.1"})])}});
+    let service =
+        json!({"metadata": {"namespace": "ns", "name": format!("s{number}")}, "spec": spec, "status": status});
+    Offer { service: Arc::new(typed::from_value(service).unwrap()), slices: vec![slice("10.244.0."), slice("fd44::")] }
+}
+
+#[test]
+fn an_endpoint_change_touches_only_its_elements() {
+    let mut ruleset = Ruleset::default();
+    let put = |ruleset: &mut Ruleset, number: u8, endpoints: &[u8]| {
+        let fragment = services::fragment(&site(), &[], &offer(number, json!({"ports": [{"port": 80}]}), endpoints));
+        ruleset.put(Owner::Service(Arc::new(("ns".into(), number.to_string()))), fragment);
+    };
+    (1..100).for_each(|number| put(&mut ruleset, number, &[2, 3 + number % 2]));
+    ruleset.commit();
+    put(&mut ruleset, 8, &[2, 4]);
+    assert_eq!(
+        ruleset.update("t"),
+        "delete element inet t cluster/addresses/ip/2 { 10.96.0.8 . tcp . 80 . 1 }\n\
+         delete element inet t cluster/addresses/ip6/2 { fd96::8 . tcp . 80 . 1 }\n\
+         add element inet t cluster/addresses/ip/2 {\n  10.96.0.8 . tcp . 80 . 1 : 10.244.0.4 . 8080\n}\n\
+         add element inet t cluster/addresses/ip6/2 {\n  fd96::8 . tcp . 80 . 1 : fd44::4 . 8080\n}\n"
+    );
+}
+
+/// The Services here also compete for one load balancer address.
+#[tokio::test]
+async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
+    let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+    if !barque_prerequisites::check(isolated && nft::check().await.is_ok(), "root and nftables") {
+        return;
+    }
+    let empty = || {
+        let mut ruleset = Ruleset::default();
+        let base =
+            base::Base { plan: plan(|_, _| ()).ok(), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
+        ruleset.put(Owner::Base, base::fragment(&site(), &base));
+        ruleset
+    };
+    let follow = |ruleset: &mut Ruleset, now: &Services, before: &Services| {
+        for (name, offer) in now.changes_since(before) {
+            ruleset.put(
+                Owner::Service(name.clone()),
+                offer.map(|it| services::fragment(&site(), &[], it)).unwrap_or_default(),
+            );
+        }
+    };
+    let pieces = |listing: &str| {
+        let mut pieces: Vec<_> = listing.split(['\n', ',', '{', '}']).skip(1).map(|it| it.trim().to_owned()).collect();
+        pieces.retain(|piece| !piece.is_empty());
+        pieces.sort();
+        pieces
+    };
+    let (mut rng, mut ruleset, mut all) = (StdRng::seed_from_u64(1), empty(), Services::default());
+    nft::apply(&ruleset.replacement("updated")).await.unwrap();
+    for step in 0..40 {
+        ruleset.commit();
+        for _ in 0..rng.random_range(1..4) {
+            let (before, number) = (all.clone(), rng.random_range(1..5));
+            let spec = json!({
+                "type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30_000 + u16::from(number)}],
+                "sessionAffinity": (["None", "ClientIP"].choose(&mut rng)),
+                "externalTrafficPolicy": (["Cluster", "Local"].choose(&mut rng)),
+                "internalTrafficPolicy": (["Cluster", "Local"].choose(&mut rng)),
+                "loadBalancerSourceRanges": (["10.0.0.0/8", "10.1.0.0/16"][..rng.random_range(0..3)]),
+            });
+            let endpoints: Vec<u8> = (1..5).filter(|_| rng.random()).collect();
+            let offer = rng.random_bool(0.8).then(|| Arc::new(offer(number, spec, &endpoints)));
+            all.set(&Arc::new(("ns".into(), number.to_string())), offer);
+            follow(&mut ruleset, &all, &before);
+        }
+        let mut fresh = empty();
+        follow(&mut fresh, &all, &Services::default());
+        nft::apply(&ruleset.update("updated")).await.unwrap();
+        nft::apply(&fresh.replacement("fresh")).await.unwrap();
+        let updated = nft::list(&["table", "inet", "updated"]).await.unwrap();
+        assert_eq!(pieces(&updated), pieces(&nft::list(&["table", "inet", "fresh"]).await.unwrap()), "step {step}");
+        assert!(listing::agrees(&updated, &ruleset), "step {step}: {updated}");
+    }
+}
