@@ -54,6 +54,8 @@ pub struct LoadArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Pod network throughput and the latency of endpoint changes, on test hosts (needs root).
+    Network(crate::network::Arguments),
     /// Creates ConfigMaps.
     Create(LoadArgs),
     /// Reads single ConfigMaps, linearizably.
@@ -371,6 +373,7 @@ pub async fn run(cli: Cli) -> Result<(), String> {
             all::run(&plan, directory.as_deref(), &mut report).await?;
         }
         // What could be measured is written down all the same.
+        Command::Network(arguments) => crate::network::run(&arguments, &mut report).await?,
         Command::Targets(plan) => outcome = crate::targets::run(&plan, &mut report).await,
     }
     if let Some(path) = cli.json {

@@ -19,6 +19,7 @@ mod inside;
 mod kube;
 mod measure;
 mod memory;
+mod network;
 mod nodes;
 mod overload;
 mod probe;

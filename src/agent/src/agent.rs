@@ -10,7 +10,6 @@ use barque_api::names;
 use barque_api::world::World;
 use nix::sys::statvfs::statvfs;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -29,8 +28,7 @@ use crate::pods::env::Runtime;
 use crate::quantity;
 use crate::renewal;
 use crate::runtime::PodRuntime;
-use crate::services::dns::{self, NameServer};
-use crate::services::{health, proxy, rules};
+use crate::services::{dns, proxy};
 use crate::session::Session;
 use crate::session::masters::Masters;
 use crate::simulated::SimulatedRuntime;
@@ -104,14 +102,14 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let failed = |source| AgentError::Engine { socket: docker.socket.clone(), source: Box::new(source) };
     let info = client.info().await.map_err(failed)?;
     let architecture = info.architecture.clone().unwrap_or_else(|| std::env::consts::ARCH.to_owned());
-    let machine = machine(options, &info, &architecture);
+    let address = options.address.unwrap_or_else(|| node::own_address(&options.masters));
+    let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
     let state = StateFile::new(&options.data_dir, &options.node_name)?;
     let held = state.load()?;
     let object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
-    let proxy = proxy(options, &client, &docker.network).await;
-    let own_names = proxy.as_ref().map(|(site, ..)| IpAddr::V4(site.names.0));
+    let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));
     let site = Site {
         cluster: held.cluster_id.clone(),
         node: options.node_name.clone(),
@@ -134,21 +132,13 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let outbox = Arc::new(Outbox::default());
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
+    let network = runtime.network(options, address);
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
-    if let Some((site, names)) = proxy {
-        let (services, of_cluster) = (runtime.watch_services(), Arc::clone(&runtime));
-        tasks.spawn(names.run(options.cluster_domain.clone(), services.clone(), shutdown.clone()));
-        let (since, led_since) = watch::channel(None);
-        let node = options.node_name.clone();
-        let facts = health::Facts { node, services: services.clone(), led_since, world: world.clone() };
-        tasks.spawn(health::run(facts, shutdown.clone()));
-        let (cluster, told) = (move || of_cluster.cluster_id(), (world.clone(), since));
-        tasks.spawn(proxy::run(site, cluster, services, told, shutdown.clone()));
-    }
+    network.start(Arc::clone(&member)).await;
     tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
     tasks.spawn(watch_pressure(Arc::clone(&member), options.data_dir.clone(), client, world, shutdown.clone()));
     let masters = masters(options);
@@ -165,41 +155,10 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     served
 }
 
-/// What leads the node's traffic to Services and answers for their names;
-/// `None`, which is said once, if the host does not let this process do it.
-async fn proxy(options: &Options, client: &bollard::Docker, network: &str) -> Option<(rules::Site, NameServer)> {
-    let open = async {
-        proxy::check().await?;
-        let address = engine::host_address(client, network).await;
-        let address = address.ok_or_else(|| format!("the host has no address in the engine's network {network:?}"))?;
-        NameServer::listen(address).await.map_err(|error| format!("cannot answer for names at {address}: {error}"))
-    };
-    match open.await {
-        Ok(names) => {
-            let site = rules::Site {
-                table: String::new(),
-                node: options.node_name.clone(),
-                // As the label of the node says.
-                zone: options.labels.get(node::ZONE).or(options.zones.first()).cloned(),
-                bridge: engine::bridge(client, network).await,
-                masquerade_all: false,
-                names: (dns::address_for(&options.data_dir), names.address),
-            };
-            Some((site, names))
-        }
-        Err(problem) => {
-            let problem: String = problem;
-            tracing::warn!(problem, "Pods of this node cannot reach Services");
-            None
-        }
-    }
-}
-
-fn machine(options: &Options, info: &bollard::models::SystemInfo, architecture: &str) -> Machine {
+fn machine(options: &Options, address: IpAddr, info: &bollard::models::SystemInfo, architecture: &str) -> Machine {
     let machine_id = line_of("/etc/machine-id");
     let uuid = line_of("/sys/class/dmi/id/product_uuid");
     let storage = statvfs(&options.data_dir).map(|disk| disk.blocks() * disk.fragment_size()).unwrap_or(0);
-    let address = options.address.unwrap_or_else(|| node::own_address(&options.masters));
     Machine {
         cpu_milli: info.ncpu.unwrap_or(0) * 1000,
         memory: info.mem_total.unwrap_or(0),

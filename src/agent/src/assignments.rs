@@ -29,6 +29,8 @@ const MAX_OBJECTS: usize = 100_000;
 const PODS: &str = "pods";
 /// Storage name of RuntimeClasses.
 const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
+/// Storage name of EndpointSlices.
+const SLICES: &str = "endpointslices.discovery.k8s.io";
 
 /// Place of an assigned object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -174,7 +176,13 @@ impl Assignments {
 
     /// The Pods, by namespace and name.
     pub fn pods(&self) -> impl Iterator<Item = (&Key, &Held)> {
-        self.objects.iter().filter(|(key, _)| key.resource == PODS)
+        self.of(PODS)
+    }
+
+    /// The objects of one resource.
+    pub(crate) fn of<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = (&'a Key, &'a Held)> {
+        let first = Key { resource: resource.to_owned(), namespace: String::new(), name: String::new() };
+        self.objects.range(first..).take_while(move |(key, _)| key.resource == resource)
     }
 
     /// Frees the JSON of touched Pods that `views` have decoded. Only for
@@ -198,6 +206,13 @@ impl Assignments {
             }
         }
     }
+}
+
+/// The places that an assignment changes, if they are all EndpointSlices.
+pub(crate) fn only_slices(assignment: &Assignment) -> Option<Vec<Key>> {
+    let named = assignment.removals.iter().chain(assignment.upserts.iter().filter_map(|object| object.r#ref.as_ref()));
+    let places = named.map(|reference| (reference.resource == SLICES).then(|| key(reference.clone())));
+    if assignment.complete { None } else { places.collect() }
 }
 
 fn fingerprint_of(key: &Key, held: &Held) -> Fingerprint {
@@ -301,6 +316,25 @@ impl Views {
         (changes, unreadable)
     }
 
+    /// Follows a change of these EndpointSlices without looking at other objects;
+    /// false if one cannot be decoded, which [`Self::refresh`] reports.
+    pub(crate) fn refresh_slices(&mut self, assignments: &Assignments, places: Vec<Key>) -> bool {
+        let services = Arc::make_mut(&mut self.services);
+        for place in places {
+            let new =
+                assignments.objects.get(&place).map(|held| decode(&held.json).map(|slice| (held, Arc::new(slice))));
+            let Ok(new) = new.transpose() else { return false };
+            if let Some((.., old)) = self.slices.remove(&place) {
+                services.remove_slice(&old);
+            }
+            if let Some((held, slice)) = new {
+                services.add_slice(Arc::clone(&slice));
+                self.slices.insert(place, (held.uid.clone(), held.revision, slice));
+            }
+        }
+        true
+    }
+
     /// Follows everything but Pods; gives whether something changed that Pods
     /// may need.
     fn follow_others(&mut self, assignments: &Assignments, unreadable: &mut Vec<Unreadable>) -> bool {
@@ -313,7 +347,7 @@ impl Views {
         ]
         .contains(&true);
         let offered = follow(&mut self.offered, assignments, "services", unreadable);
-        if follow(&mut self.slices, assignments, "endpointslices.discovery.k8s.io", unreadable) || offered {
+        if follow(&mut self.slices, assignments, SLICES, unreadable) || offered {
             let services = self.offered.values().map(|(_, _, service)| Arc::clone(service));
             let slices = self.slices.values().map(|(_, _, slice)| Arc::clone(slice));
             self.services = Arc::new(Services::new(services, slices));
@@ -430,7 +464,7 @@ fn follow<T: Decode>(
     let before = views.len();
     views.retain(|key, _| assignments.objects.contains_key(key));
     let mut changed = views.len() != before;
-    for (key, held) in assignments.objects.iter().filter(|(key, _)| key.resource == resource) {
+    for (key, held) in assignments.of(resource) {
         if views.get(key).is_some_and(|(uid, revision, _)| *uid == held.uid && *revision == held.revision) {
             continue;
         }

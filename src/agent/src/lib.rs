@@ -15,11 +15,14 @@ pub mod error;
 mod incoming;
 mod logs;
 pub mod member;
+mod network;
 pub mod node;
 pub mod options;
 pub mod outbox;
 pub mod pods;
 mod quantity;
+#[cfg(test)]
+mod release_tests;
 pub mod renewal;
 pub mod runtime;
 pub mod services;

@@ -31,6 +31,7 @@ struct Streams {
     runtime: Arc<dyn PodRuntime>,
     nodes: HashSet<String>,
     single: bool,
+    shutdown: CancellationToken,
 }
 
 /// Serves until `shutdown`.
@@ -44,7 +45,7 @@ pub async fn serve(
     // What is wrong from the beginning is said at the beginning.
     incoming::config(tls)?;
     let single = nodes.len() == 1;
-    let service = Streams { runtime, nodes: nodes.into_iter().collect(), single };
+    let service = Streams { runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
     Server::builder()
         .max_concurrent_streams(MAX_STREAMS)
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))
@@ -107,6 +108,8 @@ impl AgentStreams for Streams {
         };
         self.check_node(&start.node_name)?;
         let output = Arc::clone(&self.runtime).port_forward(start, Box::pin(input)).await?;
+        // Masters keep connections to webhooks open, which would hold up the shutdown.
+        let output = output.take_until(self.shutdown.clone().cancelled_owned());
         Ok(Response::new(Box::pin(output.map(|chunk| chunk.map(|data| PortOutput { data })))))
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::assignments::{Assignments, PodChange, Rejected, Touched, Views};
+use crate::assignments::{Assignments, PodChange, Rejected, Touched, Views, only_slices};
 use crate::outbox::Outbox;
 use crate::pods::allocation::{Allocations, condition};
 use crate::pods::model::Desired;
@@ -171,6 +171,7 @@ impl Member {
         let inner = &mut *guard;
         let new_term = assignment.term > inner.assignments.highest_term;
         let (brings_nothing, objects) = (assignment.upserts.is_empty(), inner.assignments.objects.len());
+        let slices = only_slices(&assignment);
         let applied = inner.assignments.apply(assignment);
         inner.want_complete |= matches!(applied, Err(Rejected::Gap { .. } | Rejected::NotHeld));
         let touched = applied?;
@@ -189,6 +190,10 @@ impl Member {
         } else if lifted || !brings_nothing || inner.assignments.objects.len() != objects {
             // Not for the version alone: after a restart everything is asked for.
             self.unsaved.notify_one();
+        }
+        if slices.is_some_and(|slices| inner.views.refresh_slices(&inner.assignments, slices)) {
+            self.runtime.services(inner.views.services());
+            return Ok(());
         }
         let changed = self.run(inner, &touched, complete);
         if lifted {
@@ -217,6 +222,7 @@ impl Member {
         }
         // Before the Pods, whose containers are told of them.
         self.runtime.services(inner.views.services());
+        self.runtime.network_records(&inner.assignments, &inner.views);
         let resized = inner.allocate(&changes);
         for desired in &resized {
             self.tell_pending(desired);

@@ -46,6 +46,9 @@ pub struct Options {
     pub cluster_dns: Vec<IpAddr>,
     /// Domain of the cluster, for search paths.
     pub cluster_domain: String,
+    /// External CNI plugins that create Pod interfaces instead of the agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cni: Option<barque_network::cni::CniOptions>,
     /// Pods the node takes.
     pub max_pods: u32,
     /// Processors kept from Pods, as a quantity (`100m`).
@@ -77,6 +80,7 @@ impl Default for Options {
             logs_listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
+            cni: None,
             max_pods: 110,
             reserved_cpu: None,
             reserved_memory: None,
@@ -243,6 +247,11 @@ impl Options {
             if value.as_deref().is_some_and(|text| crate::quantity::parse(text).is_none()) {
                 return bad(option, "must be a quantity");
             }
+        }
+        let on_bridge =
+            matches!(&self.runtime, RuntimeOptions::Docker(it) if it.network == DockerOptions::default().network);
+        if self.cni.is_some() && !on_bridge {
+            return bad("cni", "needs the Docker runtime, and cannot be combined with runtime.docker.network");
         }
         let sysctls = match &self.runtime {
             RuntimeOptions::Docker(docker) => &docker.allowed_unsafe_sysctls,

@@ -10,7 +10,7 @@ use barque_proto::v1::{ExecInput, ExecOutput, ExecStart, LogsRequest, NodeUsage,
 use bytes::Bytes;
 use futures::Stream;
 
-use crate::assignments::PodChange;
+use crate::assignments::{Assignments, PodChange, Views};
 use crate::services::Services;
 
 /// Changes of what a node shall run.
@@ -53,6 +53,12 @@ pub trait PodRuntime: Send + Sync + 'static {
     /// once.
     fn services(&self, services: &Arc<Services>) {
         let _ = services;
+    }
+
+    /// The network records or the Pods may have changed. Called before
+    /// [`Self::update`], so that a Pod's policies are known when it starts.
+    fn network_records(&self, assignments: &Assignments, views: &Views) {
+        let _ = (assignments, views);
     }
 
     /// What a node and its containers use; `None` while nothing is known.

@@ -60,8 +60,9 @@ impl StateFile {
         Ok(Self { path: dir.join(format!("{node}.json")), newest: Mutex::new(0) })
     }
 
-    /// What was kept. A file that cannot be understood is set aside: the next
-    /// master sends everything anew, and nothing is stopped until it has.
+    /// What was kept. A corrupt file is set aside: the next master sends everything
+    /// anew, and nothing is stopped until it has. An intact one in an unknown format
+    /// is an error and stays as it is.
     pub fn load(&self) -> Result<Assignments, AgentError> {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
@@ -70,6 +71,11 @@ impl StateFile {
         };
         match decode(&text) {
             Ok(assignments) => Ok(assignments),
+            Err(problem) if serde_json::from_slice::<serde::de::IgnoredAny>(&text).is_ok() => {
+                let problem =
+                    format!("{problem}; run the version that wrote it, or remove it to start from the masters' state");
+                Err(AgentError::file("decode", &self.path)(std::io::Error::other(problem)))
+            }
             Err(problem) => {
                 let aside = self.path.with_extension("damaged");
                 tracing::error!(path = %self.path.display(), %problem, aside = %aside.display(),
@@ -166,5 +172,16 @@ mod tests {
         fs::write(&path, &text[..text.len() / 2]).expect("cut");
         assert_eq!(file.load().expect("loads"), Assignments::default());
         assert!(dir.path().join("agent/n.damaged").exists());
+    }
+
+    #[test]
+    fn an_unknown_format_is_an_error_and_is_left_alone() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (file, path) = (StateFile::new(dir.path(), "n").expect("made"), dir.path().join("agent/n.json"));
+        for text in [r#"{"format":2,"clusterId":"c","highestTerm":1,"version":1,"objects":[]}"#, r#"{"format":1}"#] {
+            fs::write(&path, text).expect("written");
+            assert!(matches!(file.load(), Err(AgentError::File { action: "decode", .. })));
+            assert_eq!(fs::read_to_string(&path).expect("there"), text);
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
+use barque_network::attachments;
 use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecResults};
@@ -147,7 +148,12 @@ impl Engine {
                 Err(error) => return Err(error),
             };
             if label(&inspect, labels::CONTAINER) == labels::SANDBOX {
-                sandboxes.push(sandbox(&found.id, &inspect));
+                let mut sandbox = sandbox(&found.id, &inspect);
+                if sandbox.running && !label(&inspect, labels::ATTACHED).is_empty() {
+                    let addresses = attachments::addresses(&crate::network::directory(&self.data_dir), &found.id);
+                    sandbox.ips = addresses.map_err(std::io::Error::other)?.iter().map(ToString::to_string).collect();
+                }
+                sandboxes.push(sandbox);
             } else if let Some(record) = self.container(&found.id, &inspect).await {
                 seen.containers.push(record);
             }

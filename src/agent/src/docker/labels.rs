@@ -35,6 +35,8 @@ pub const GRACE: &str = "barque.io/grace-seconds";
 pub const START_TIME: &str = "barque.io/start-time";
 /// Id of the sandbox the container lives in.
 pub const SANDBOX_ID: &str = "barque.io/sandbox";
+/// `true` on a sandbox whose interface is made by the agent, not by Docker.
+pub const ATTACHED: &str = "barque.io/attached";
 
 /// Name of the sandbox among a Pod's containers; no container may be called so.
 pub const SANDBOX: &str = "POD";

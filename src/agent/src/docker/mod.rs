@@ -12,6 +12,7 @@ pub mod labels;
 mod logs;
 pub mod pause;
 mod probe;
+mod resolv;
 mod start;
 mod storage;
 mod streams;
@@ -40,7 +41,9 @@ use self::create::Site;
 use self::engine::{Engine, message};
 use self::usage::Meter;
 use self::worker::{Shared, Worker};
-use crate::assignments::PodChange;
+use crate::assignments::{Assignments, PodChange, Views};
+use crate::network::Network;
+use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
@@ -98,6 +101,7 @@ impl DockerRuntime {
             outbox,
             tokens: OnceLock::new(),
             services: watch::Sender::default(),
+            network: OnceLock::new(),
         };
         let runtime = Arc::new(Self {
             shared: Arc::new(shared),
@@ -125,6 +129,15 @@ impl DockerRuntime {
     /// The cluster's Services from now on.
     pub fn watch_services(&self) -> watch::Receiver<Arc<Services>> {
         self.shared.services.subscribe()
+    }
+
+    /// The node's network, created on the first call.
+    pub(crate) fn network(&self, options: &Options, address: std::net::IpAddr) -> Arc<Network> {
+        Arc::clone(self.shared.network.get_or_init(|| {
+            let (engine, site) = (self.shared.engine.clone(), Arc::clone(&self.shared.site));
+            let (tasks, shutdown) = (self.tasks.clone(), self.shutdown.clone());
+            Arc::new(Network::new(options.clone(), address, engine, site, self.watch_services(), tasks, shutdown))
+        }))
     }
 
     /// Id of the cluster, "" while it is not known.
@@ -383,6 +396,12 @@ impl PodRuntime for DockerRuntime {
             held.clone_from(services);
             changed
         });
+    }
+
+    fn network_records(&self, assignments: &Assignments, views: &Views) {
+        if let Some(network) = self.shared.network.get() {
+            network.assign(assignments, views);
+        }
     }
 
     fn usage(&self, _node: &str) -> Option<NodeUsage> {

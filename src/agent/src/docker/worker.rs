@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::create::{self, Site};
 use super::engine::{Engine, message};
 use super::{images, labels, pause, probe, storage, usage, volumes};
+use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::pods::backoff::{CRASH, SETUP};
 use crate::pods::decide::{Action, Decision, already_terminal, decide};
@@ -53,6 +54,8 @@ pub struct Shared {
     pub tokens: OnceLock<Arc<dyn TokenSource>>,
     /// The cluster's Services.
     pub services: watch::Sender<Arc<Services>>,
+    /// The node's network; without one, Docker connects all Pods.
+    pub network: OnceLock<Arc<Network>>,
 }
 
 /// What comes back from a task of the worker.
@@ -127,7 +130,11 @@ impl Worker {
         loop {
             let desired = Arc::clone(&self.desired.borrow_and_update());
             if look {
-                match self.shared.engine.observe(desired.uid(), &self.seen).await {
+                let seen = match self.shared.network.get() {
+                    Some(network) => network.observe(&desired, &self.seen).await,
+                    None => self.shared.engine.observe(desired.uid(), &self.seen).await,
+                };
+                match seen {
                     Ok(seen) => (self.seen, looked) = (seen, Instant::now()),
                     Err(error) => {
                         tracing::warn!(pod = desired.full_name(), error = message(&error), "cannot look at containers");
@@ -472,7 +479,10 @@ impl Worker {
                 }
                 engine.kill(&id, "SIGKILL").await
             }
-            Action::StopSandbox { id } => engine.kill(&id, "SIGKILL").await,
+            Action::StopSandbox { id } => {
+                self.detach(desired).await;
+                engine.kill(&id, "SIGKILL").await
+            }
             Action::Remove { id } => engine.remove(&id).await,
             Action::TellBackOff { name, restarts } => {
                 if let Some((kind, _)) = desired.container(&name) {
@@ -604,18 +614,35 @@ impl Worker {
             .map(|(v, _)| (volumes::name_at_engine(desired.uid(), &v.name), format!("/volumes/{}", v.name)))
             .collect();
         let start_time = self.memory.start_time.unwrap_or_else(|| self.now());
+        let network = match self.shared.network.get() {
+            Some(network) if network.prepare(desired).await.map_err(|error| error.to_string())? => Some(network),
+            _ => None,
+        };
         let site = self.shared.site.read().clone();
-        let body = create::sandbox(&site, desired, attempt, start_time, &mounted).map_err(|error| error.0)?;
+        let mut body = create::sandbox(&site, desired, attempt, start_time, &mounted).map_err(|error| error.0)?;
+        if network.is_some() {
+            Network::claim(&mut body);
+        }
         let name = labels::container_name(desired, labels::SANDBOX, attempt);
         let id = engine.create(&name, body).await.map_err(|error| message(&error))?;
-        if let Err(error) = engine.start(&id).await {
+        let mut started = engine.start(&id).await.map_err(|error| message(&error));
+        if let Some(network) = network.filter(|_| started.is_ok()) {
+            started = network.attach(desired, &id).await.map_err(|error| error.to_string());
+        }
+        if started.is_err() {
+            self.detach(desired).await;
             // A sandbox that never ran would count as one that died.
             if let Err(error) = engine.remove(&id).await {
                 tracing::warn!(container = id, error = message(&error), "cannot remove failed sandbox");
             }
-            return Err(message(&error));
         }
-        Ok(())
+        started
+    }
+
+    async fn detach(&self, desired: &Desired) {
+        if let Some(network) = self.shared.network.get() {
+            network.detach(desired.uid(), None).await;
+        }
     }
 
     fn report(&mut self, desired: &Desired, decision: &Decision, now: Timestamp) {

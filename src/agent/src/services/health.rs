@@ -4,15 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
+use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,7 @@ use tracing::debug;
 use super::{Offer, Services, is_ready};
 
 /// Where anybody asks whether the node leads traffic.
-const PROXY_PORT: u16 = 10_256;
+const PROXY_PORT: u16 = barque_network::probe::PROBE_PORT;
 /// Where programs of the node ask how it does that.
 const MODE_PORT: u16 = 10_249;
 /// Pause before a port that is taken, or a connection that was lost, is tried
@@ -94,7 +95,7 @@ fn questions(services: &Services) -> BTreeMap<u16, Question> {
 async fn serve(port: u16, question: Question, facts: Facts) {
     let address = if question == Question::Mode { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
     let listener = loop {
-        match TcpListener::bind((address, port)).await {
+        match listen(address, port).await {
             Ok(listener) => break listener,
             // Another agent of the machine may answer there.
             Err(error) => debug!(port, %error, "cannot answer health checks yet"),
@@ -113,6 +114,21 @@ async fn serve(port: u16, question: Question, facts: Facts) {
             let _ = timeout(PATIENCE, reply(client, &answer)).await;
             drop(slot);
         });
+    }
+}
+
+/// Listening on all addresses includes IPv6, where the host has it.
+async fn listen(address: Ipv4Addr, port: u16) -> io::Result<TcpListener> {
+    let dual_stack = || {
+        let socket = TcpSocket::new_v6()?;
+        setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+        socket.listen(MAX_CLIENTS as u32)
+    };
+    match address.is_unspecified().then(dual_stack) {
+        Some(Ok(listener)) => Ok(listener),
+        _ => TcpListener::bind((address, port)).await,
     }
 }
 

@@ -1,0 +1,41 @@
+//! The node condition `NetworkUnavailable`. Pure.
+
+use barque_api::k8s_openapi::api::core::v1::NodeCondition;
+use barque_network::NetworkError;
+use barque_network::probe::Verdict;
+use barque_network::records::{BLOCKED, Backend, CONDITION, Settings};
+
+use super::Mode;
+
+/// The condition, without its times, which the leader fills in.
+pub fn of(mode: Mode, settings: &Settings, synced: &Result<(), NetworkError>, verdict: &Verdict) -> NodeCondition {
+    let hint = match settings.backend {
+        Backend::Direct => "the network must carry Pod addresses between nodes, and firewalls must allow",
+        _ => "firewalls between nodes must allow",
+    };
+    let silent = |peers: &[String]| {
+        format!("no answer from {} over the Pod network: {hint} UDP port {}", peers.join(", "), settings.vxlan_port)
+    };
+    let (unavailable, reason, message) = match (synced, verdict, mode) {
+        (Err(error @ NetworkError::NotConfigured), ..) => (true, "NetworkStarting", error.to_string()),
+        // Such Pods run without the agent's help, as under an agent that is not root.
+        (Err(error), _, Mode::Docker) => (false, "DockerNetwork", format!("Services and DNS may not work: {error}")),
+        (Err(error @ NetworkError::NoPodCidr), ..) => (true, "NoPodCIDR", error.to_string()),
+        (Err(error), ..) => (true, "NetworkSetupFailed", error.to_string()),
+        (_, Verdict::Pending, Mode::Barque | Mode::Cni) if settings.backend != Backend::None => {
+            (true, "NetworkStarting", "waiting for another node to answer over the Pod network".to_owned())
+        }
+        (_, Verdict::Blocked(peers), Mode::Barque | Mode::Cni) => (true, BLOCKED, silent(peers)),
+        (_, Verdict::Partial(peers) | Verdict::Blocked(peers), _) => (false, "PeersUnreachable", silent(peers)),
+        (.., Mode::Barque) => (false, "PodNetworkReady", "the Pod network is set up".to_owned()),
+        (.., Mode::Cni) => (false, "ExternalCni", "Pod interfaces and NetworkPolicy are up to CNI plugins".to_owned()),
+        (.., Mode::Docker) => (false, "DockerNetwork", "Pods use a Docker network, without NetworkPolicy".to_owned()),
+    };
+    NodeCondition {
+        type_: CONDITION.to_owned(),
+        status: if unavailable { "True" } else { "False" }.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message),
+        ..NodeCondition::default()
+    }
+}

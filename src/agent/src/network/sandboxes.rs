@@ -1,0 +1,135 @@
+//! The network's steps in the life of a sandbox.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use barque_network::NetworkError;
+use barque_network::attachments::{Attachment, HostPort};
+use barque_network::records::Protocol;
+use bollard::errors::Error;
+use bollard::models::ContainerCreateBody;
+use bollard::query_parameters::InspectContainerOptions;
+
+use super::{Mode, Network, engine_error};
+use crate::docker::labels;
+use crate::pods::model::{Desired, Observed};
+use crate::pods::ports::published;
+
+/// How often attachments are compared with the engine's sandboxes.
+const COLLECT_PERIOD: Duration = Duration::from_secs(10);
+
+impl Network {
+    /// Gets ready for a new sandbox; returns whether it needs [`Self::attach`].
+    pub async fn prepare(&self, desired: &Desired) -> Result<bool, NetworkError> {
+        let synced = self.sync(false).await;
+        if desired.host_network() || self.mode() == Mode::Docker { Ok(false) } else { synced.map(|()| true) }
+    }
+
+    /// Takes a sandbox's networking away from Docker.
+    pub fn claim(body: &mut ContainerCreateBody) {
+        let host = body.host_config.get_or_insert_default();
+        (host.network_mode, host.port_bindings, body.exposed_ports) = (Some("none".to_owned()), None, None);
+        body.labels.get_or_insert_default().insert(labels::ATTACHED.to_owned(), "true".to_owned());
+    }
+
+    /// Connects a sandbox that has just started.
+    pub async fn attach(&self, desired: &Desired, sandbox: &str) -> Result<(), NetworkError> {
+        let host_ports = published(desired.spec()).map(|(number, port)| {
+            let address = port.host_ip.as_deref().filter(|it| !it.is_empty()).map(str::parse).transpose().ok()?;
+            let protocol = Protocol::parse(port.protocol.as_deref())?;
+            Some(HostPort {
+                protocol,
+                address,
+                port: number.try_into().ok()?,
+                target: port.container_port.try_into().ok()?,
+            })
+        });
+        let attachment = Attachment {
+            sandbox: sandbox.to_owned(),
+            namespace: desired.namespace().to_owned(),
+            name: desired.name().to_owned(),
+            uid: desired.uid().to_owned(),
+            host_ports: host_ports.collect::<Option<_>>().ok_or(NetworkError::HostPort)?,
+            ..Attachment::default()
+        };
+        let netns = self.netns(sandbox).await?;
+        self.node().ok_or(NetworkError::NotConfigured)?.add(attachment, &netns).await
+    }
+
+    async fn netns(&self, sandbox: &str) -> Result<PathBuf, NetworkError> {
+        let inspected = self.engine.docker.inspect_container(sandbox, None::<InspectContainerOptions>).await;
+        let key = inspected.map_err(engine_error)?.network_settings.and_then(|settings| settings.sandbox_key);
+        // Unlike a pid, this cannot come to mean another namespace.
+        let path = key.map(PathBuf::from).filter(|path| path.exists());
+        let message = "the sandbox has stopped, or its network namespace is not visible to the agent".to_owned();
+        path.ok_or(NetworkError::Program { program: "Docker".to_owned(), message })
+    }
+
+    /// Disconnects a Pod's sandboxes, except one.
+    pub async fn detach(&self, uid: &str, except: Option<&str>) {
+        let is_due = |it: &Attachment| it.uid == uid && Some(it.sandbox.as_str()) != except;
+        for attachment in self.node().map(|node| node.attachments(is_due)).unwrap_or_default() {
+            self.delete(&attachment).await;
+        }
+    }
+
+    async fn delete(&self, attachment: &Attachment) {
+        let Some(node) = self.node() else { return };
+        let netns = if attachment.cni.is_some() { self.netns(&attachment.sandbox).await.ok() } else { None };
+        if let Err(error) = node.del(attachment, netns.as_deref()).await {
+            tracing::warn!(%error, pod = attachment.name, "cannot tear down a Pod's network; will retry");
+        }
+    }
+
+    /// Looks at a Pod's containers. Dead sandboxes lose their addresses, and one whose
+    /// set-up was interrupted is ended before anything can start in it.
+    pub async fn observe(&self, desired: &Desired, known: &Observed) -> Result<Observed, Error> {
+        let (engine, uid) = (&self.engine, desired.uid());
+        let mut seen = engine.observe(uid, known).await?;
+        if let Some(sandbox) = seen.live_sandbox().filter(|it| it.ips.is_empty() && !desired.host_network())
+            && engine
+                .find(&[(labels::UID, uid), (labels::ATTACHED, "true")])
+                .await?
+                .iter()
+                .any(|it| it.id == sandbox.id)
+        {
+            if seen.containers.is_empty() {
+                engine.remove(&sandbox.id).await?;
+            } else {
+                engine.kill(&sandbox.id, "SIGKILL").await?;
+            }
+            seen = engine.observe(uid, known).await?;
+        }
+        self.detach(uid, seen.live_sandbox().map(|sandbox| sandbox.id.as_str())).await;
+        Ok(seen)
+    }
+
+    /// Frees what no Pod's worker did, and replaces sandboxes that lost their network.
+    pub(super) async fn collect_garbage(&self) {
+        loop {
+            tokio::time::sleep(COLLECT_PERIOD).await;
+            if let Err(error) = self.collect().await {
+                tracing::debug!(%error, "cannot compare attachments with sandboxes");
+            }
+        }
+    }
+
+    async fn collect(&self) -> Result<(), NetworkError> {
+        let Some(node) = self.node() else { return Ok(()) };
+        // Taken first: a sandbox runs before it is attached.
+        let attachments = node.attachments(|_| true);
+        if attachments.is_empty() {
+            return Ok(());
+        }
+        let sandboxes = self.engine.find(&[(labels::ATTACHED, "true")]).await.map_err(engine_error)?;
+        for attachment in attachments {
+            if !sandboxes.iter().any(|it| it.running && it.id == attachment.sandbox) {
+                self.delete(&attachment).await;
+            } else if !node.is_intact(&attachment).await? {
+                tracing::warn!(pod = attachment.name, "a Pod lost its interface or its range; replacing its sandbox");
+                self.engine.kill(&attachment.sandbox, "SIGKILL").await.map_err(engine_error)?;
+            }
+        }
+        Ok(())
+    }
+}
