@@ -5,7 +5,7 @@
 set -eu
 barque=$1 dir=$2 hosts=$3
 shift 3
-image=barque-drill/sleep:1
+image='barque-drill/sleep:1'
 
 # Three or five masters, so that no zone has half of the votes.
 masters=3 zones=

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde::Deserialize;
+use tokio::io::AsyncBufReadExt;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
