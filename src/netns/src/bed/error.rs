@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 #[derive(Debug, thiserror::Error)]
 pub enum BedError {
     /// The caller is not root.
-    #[error("hosts need root, to create namespaces")]
+    #[error("hosts need root, to create and enter namespaces: use sudo")]
     NotRoot,
     /// A required program is not on the path.
     #[error("hosts need the program {}, which is not installed", .0.display())]

@@ -180,7 +180,7 @@ impl Bed {
         let mut command = Command::new("flock");
         command.args(["--shared", "--close"]).arg(&self.dir);
         command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]);
-        command.args(["sh", "-c", include_str!("init.sh"), "init", name]).arg(&disk);
+        process::append_script(&mut command, "init", include_str!("init.sh")).arg(name).arg(&disk);
         command.arg(slot.port.gateway().ipv4(self.range()).to_string());
         let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
         let host = Host::attach(init.pid);

@@ -52,7 +52,13 @@ pub fn start_failed(what: &str, log: &Path) -> BedError {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     let output = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+    let output = if output.is_empty() { "it printed nothing".to_owned() } else { output };
     BedError::Command { command: format!("starting {what}"), output }
+}
+
+/// Appends a shell that runs a script. Its text goes in the environment, to keep it out of `ps`.
+pub fn append_script<'a>(command: &'a mut Command, name: &str, text: &str) -> &'a mut Command {
+    command.args(["sh", "-c", r#"eval "$SCRIPT""#, name]).env("SCRIPT", text)
 }
 
 /// A script that holds namespaces until its standard input closes. The kernel

@@ -11,7 +11,7 @@ use ipnet::Ipv4Net;
 use rand::seq::SliceRandom;
 
 use super::addresses::{POOL, Port, RANGE_PREFIX, machine_routes, overlaps};
-use super::process::{Holder, output, wait_until};
+use super::process::{Holder, append_script, output, wait_until};
 use super::{BedError, Host};
 
 /// How long the bed of a killed owner may take to release its range.
@@ -39,7 +39,7 @@ impl Switch {
         ports: &[Port],
     ) -> Result<Self, BedError> {
         let mut command = Command::new("unshare");
-        command.args(["--net", "sh", "-c", include_str!("switch.sh"), "switch"]).arg(dir);
+        append_script(command.arg("--net"), "switch", include_str!("switch.sh")).arg(dir);
         command.args([cgroup, if temporary { "remove" } else { "keep" }]);
         let holder = Holder::start(&mut command, "the switch", &dir.join("switch.log"))?;
         let range = claim(holder.pid, wanted)?;
