@@ -40,7 +40,7 @@ pub async fn install(client: &Client, name: &str, node: &str) -> Value {
     });
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod_spec(name, node)});
     for (resource, object) in [("secrets", secret), ("services", service), ("pods", pod)] {
-        client.post(&format!("{DEFAULT}/{resource}"), &object).await.unwrap().expect(201);
+        let _ = client.post(&format!("{DEFAULT}/{resource}"), &object).await.unwrap().expect(201);
     }
     let config = json!({"service": {"namespace": "default", "name": name}, "caBundle": STANDARD.encode(&ca.pem)});
     let webhook = json!({
@@ -52,7 +52,7 @@ pub async fn install(client: &Client, name: &str, node: &str) -> Value {
         }],
     });
     let path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
-    client.post(path, &webhook).await.unwrap().expect(201);
+    let _ = client.post(path, &webhook).await.unwrap().expect(201);
     eventually("the webhook responds", || check(client, name)).await;
     config
 }

@@ -35,7 +35,11 @@ async fn deny_all_ingress(client: &Client) {
         "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny"},
         "spec": {"podSelector": {}},
     });
-    client.post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy).await.unwrap().expect(201);
+    let _ = client
+        .post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy)
+        .await
+        .unwrap()
+        .expect(201);
 }
 
 async fn assert_conversion_works(client: &Client, config: &Value) {
@@ -51,10 +55,11 @@ async fn assert_conversion_works(client: &Client, config: &Value) {
             "conversion": {"strategy": "Webhook", "webhook": {"clientConfig": config, "conversionReviewVersions": ["v1"]}},
         },
     });
-    client.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await.unwrap().expect(201);
+    let _ =
+        client.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await.unwrap().expect(201);
     get(client, "/apis/example.com/v1/widgets").await;
     let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a"}});
-    client.post("/apis/example.com/v1/widgets", &widget).await.unwrap().expect(201);
+    let _ = client.post("/apis/example.com/v1/widgets", &widget).await.unwrap().expect(201);
     assert_eq!(get(client, "/apis/example.com/v2/widgets/a").await["convertedBy"], "hook");
 }
 
@@ -66,7 +71,7 @@ async fn assert_aggregation_works(client: &Client, config: &Value) {
             "service": config["service"], "caBundle": config["caBundle"],
         },
     });
-    client.post("/apis/apiregistration.k8s.io/v1/apiservices", &service).await.unwrap().expect(201);
+    let _ = client.post("/apis/apiregistration.k8s.io/v1/apiservices", &service).await.unwrap().expect(201);
     assert_eq!(get(client, THING).await["pod"], "hook");
     assert_eq!(get(client, "/apis/pod.example.com/v1").await["resources"][0]["name"], "things");
 
