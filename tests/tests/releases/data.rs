@@ -32,6 +32,11 @@ struct Retry {
     response: Value,
 }
 
+/// All but the master's identity Lease, which it replaces at every start.
+fn lasting(items: &[Value]) -> Vec<&Value> {
+    items.iter().filter(|item| item["metadata"]["labels"]["apiserver.kubernetes.io/identity"].is_null()).collect()
+}
+
 struct Fixture {
     dir: TempDir,
     ports: PortRange,
@@ -52,7 +57,7 @@ impl Fixture {
         let old_ca = read(home, "pki/ca.crt");
         fs::remove_file(home.join("pki/ca.crt")).unwrap();
         let kubeconfig = format!("kubeconfig --server https://127.0.0.1:{}", ports.base());
-        for what in ["init", "master --id 1 --address 127.0.0.1", "front-proxy", &kubeconfig] {
+        for what in ["init", "master --id 1 --address 127.0.0.1", &kubeconfig] {
             barque(home, &format!("certs {what} --dir pki")).await.unwrap();
         }
         fs::write(home.join("pki/ca.crt"), read(home, "pki/ca.crt") + &old_ca).unwrap();
@@ -67,7 +72,8 @@ impl Fixture {
         let [api, cluster] = [0, 1].map(|offset| format!("127.0.0.1:{}", self.ports.base() + offset));
         format!(
             "--config server.yaml --tls-certificate pki/master-1.crt --tls-key pki/master-1.key --log-level warn \
-             --api-listen {api} --cluster-listen {cluster} --cluster-advertise {cluster} --set duties=[sessions]"
+             --api-listen {api} --cluster-listen {cluster} --cluster-advertise {cluster} \
+             --set duties=[sessions],frontProxy=null"
         )
     }
 
@@ -90,7 +96,8 @@ impl Fixture {
 
     async fn check_objects(&self) {
         for (path, items) in &self.expected.lists {
-            assert_eq!(self.get(path).await["items"].as_array().unwrap(), items, "{path}");
+            let served = self.get(path).await;
+            assert_eq!(lasting(served["items"].as_array().unwrap()), lasting(items), "{path}");
         }
         for retry in &self.expected.retries {
             let request = self.client.request(Method::POST, "/api/v1/namespaces/default/configmaps");

@@ -18,11 +18,16 @@ fn files_with(dir: &Path, text: &str) -> Vec<String> {
         let path = item.unwrap().path();
         if path.is_dir() {
             found.extend(files_with(&path, text));
-        } else if fs::read(&path).unwrap().windows(text.len()).any(|window| window == text.as_bytes()) {
+        } else if holds(&fs::read(&path).unwrap(), text.as_bytes()) {
             found.push(path.display().to_string());
         }
     }
     found
+}
+
+fn holds(file: &[u8], text: &[u8]) -> bool {
+    // The first check is fast even unoptimized, and rules out the disk reserve's megabytes.
+    file.contains(&text[0]) && file.windows(text.len()).any(|window| window == text)
 }
 
 async fn open(authority: &Authority, dir: &Path, keys: &[&str]) -> Result<RaftStore, OpenError> {

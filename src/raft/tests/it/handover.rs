@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::group::{Group, PATIENCE, create, eventually, patient, put, revision_of};
 
 /// Between two masters that are far from each other.
-const ONE_WAY: Duration = Duration::from_millis(20);
+const ONE_WAY: Duration = Duration::from_millis(80);
 
 /// Every write is an entry of its own, and long ways are no reason for an
 /// election.
