@@ -19,15 +19,15 @@ use barque_apiserver::auth::token::service_account::{
 };
 use barque_apiserver::auth::token::{Issuers, TokenAuthenticator};
 use barque_apiserver::auth::webhook::{WebhookAuthorizer, WebhookOptions, WebhookTokens};
-use barque_apiserver::auth::{AlwaysAllow, Authorizer, Privileged, TokenFile};
-use barque_apiserver::{Authenticator, Pipeline};
+use barque_apiserver::auth::{AlwaysAllow, Attributes, Authorizer, Decision, Privileged, TokenFile};
+use barque_apiserver::{Authenticator, Pipeline, User};
 use barque_config::webhook::{WebhookError, kubeconfig};
 use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig};
 use barque_pki::SERVICE_ACCOUNT_KEY;
 use barque_process::files::{self, FileError};
+use barque_raft::is_removed;
+use barque_store::{MasterId, Snapshot};
 use tracing::warn;
-
-use crate::cluster::FormerMembers;
 
 /// Why the configuration of access cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -153,6 +153,21 @@ pub fn authenticators(
 
 fn document(path: &Path) -> Result<serde_json::Value, AccessError> {
     barque_config::document(path).map_err(|source| AccessError::Document(Box::new(source)))
+}
+
+/// Keeps former members out: their certificates outlive their membership.
+struct FormerMembers;
+
+impl Authorizer for FormerMembers {
+    fn authorize(&self, user: &User, _: &Attributes, snapshot: &Snapshot) -> Decision {
+        let id = user.name.strip_prefix(barque_raft::MASTER_PREFIX).and_then(|id| id.parse().ok());
+        match id {
+            Some(id) if is_removed(snapshot, MasterId(id)) => {
+                Decision::Deny(format!("master {id} was removed from the cluster"))
+            }
+            _ => Decision::NoOpinion(String::new()),
+        }
+    }
 }
 
 /// Who decides what may be done, in order.

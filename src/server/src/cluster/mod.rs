@@ -18,15 +18,14 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::auth::{Attributes, Authorizer, Decision};
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest, Pipeline, User};
+use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest, Pipeline};
 use barque_config::{ConfigError, ServerConfig};
 use barque_pki::certificates::Certificates;
 use barque_process::files;
-use barque_raft::{Member, MemberRole, MemberStatus, MembershipError, RaftStore, is_removed};
+use barque_raft::{Member, MemberRole, MemberStatus, MembershipError, RaftStore};
 use barque_scheduler::profile::Profiles;
 use barque_sessions::SessionServer;
-use barque_store::{MasterId, Snapshot, Store, StoreError};
+use barque_store::{MasterId, Store, StoreError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use reqwest::{Method, StatusCode};
@@ -302,21 +301,6 @@ fn store_error(error: StoreError) -> StatusError {
         _ => Reason::ServiceUnavailable,
     };
     StatusError::new(reason, error.to_string())
-}
-
-/// Keeps former members out: their certificates outlive their membership.
-pub struct FormerMembers;
-
-impl Authorizer for FormerMembers {
-    fn authorize(&self, user: &User, _: &Attributes, snapshot: &Snapshot) -> Decision {
-        let id = user.name.strip_prefix(barque_raft::MASTER_PREFIX).and_then(|id| id.parse().ok());
-        match id {
-            Some(id) if is_removed(snapshot, MasterId(id)) => {
-                Decision::Deny(format!("master {id} was removed from the cluster"))
-            }
-            _ => Decision::NoOpinion(String::new()),
-        }
-    }
 }
 
 #[cfg(test)]
