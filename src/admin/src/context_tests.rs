@@ -111,6 +111,10 @@ async fn exec_plugins_supply_tokens_and_certificates() {
     assert_eq!(seen["mtls"], false);
     let identity = json!({"clientCertificateData": echo.pem.certificate, "clientKeyData": echo.pem.key});
     assert_eq!(echo.get(plugin(identity)).await.unwrap()["mtls"], true);
+
+    let failing = echo.kubeconfig(NAME, json!({"exec": {"command": "false", "args": ["s3cret"]}}));
+    let error = Context::load(vec![failing], None).unwrap().transport(TIMEOUT).err().unwrap().to_string();
+    assert!(error.contains("the exec plugin failed") && !error.contains("s3cret"), "{error}");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
-use kube::client::{Body, ConfigExt};
+use kube::client::{AuthError, Body, ConfigExt};
 use kube::config::{AuthInfo, ExecAuthCluster};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -57,14 +57,24 @@ impl From<kube::Error> for TransportError {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Service(error) => {
-                error.downcast::<legacy::Error>().map_or_else(Self::Client, |error| Self::Connection(*error))
+                error.downcast::<legacy::Error>().map_or_else(Self::redacted, |error| Self::Connection(*error))
             }
+            kube::Error::Auth(error) => Self::redacted(error.into()),
             other => Self::Client(other.into()),
         }
     }
 }
 
 impl TransportError {
+    /// `kube` would print a failed plugin's arguments, environment and output, which may be secret.
+    fn redacted(error: BoxError) -> Self {
+        let Some(AuthError::AuthExecRun { out, .. }) = error.downcast_ref::<AuthError>() else {
+            return Self::Client(error);
+        };
+        let message = format!("the exec plugin failed ({}) {}", out.status, String::from_utf8_lossy(&out.stderr));
+        Self::Client(message.trim_end().into())
+    }
+
     /// Whether no connection was made, so that nothing was sent.
     pub fn is_connect(&self) -> bool {
         matches!(self, Self::Connection(error) if error.is_connect())
@@ -123,7 +133,7 @@ impl Transport {
     /// Runs the user's credential plugin, if there is one. Needs a Tokio runtime.
     pub fn new(selected: &Selected, connect_timeout: Duration) -> Result<Self, BoxError> {
         let config = settings(selected)?;
-        let auth = config.auth_layer()?;
+        let auth = config.auth_layer().map_err(TransportError::from)?;
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
