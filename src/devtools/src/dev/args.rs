@@ -30,7 +30,7 @@ pub struct DevArgs {
     /// nodes in turn. With --hosts: zones of the hosts in turn, each a routed subnet.
     #[arg(long, env = "BARQUE_DEV_ZONES", value_delimiter = ',')]
     pub zones: Vec<String>,
-    /// Number of agents on Docker: by default 1, or one for each of --hosts.
+    /// Number of agents on Docker; with --hosts, one for each host [default: 1]
     #[arg(long, env = "BARQUE_DEV_AGENTS", value_parser = clap::value_parser!(u16).range(0..=16))]
     pub agents: Option<u16>,
     /// Spread masters and agents over this many hosts, each with its own network,
