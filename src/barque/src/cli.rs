@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand};
 use crate::cmd::agent::AgentArgs;
 use crate::cmd::certs::CertsCommand;
 use crate::cmd::cluster::ClusterArgs;
+use crate::cmd::dns_server::DnsServerArgs;
 use crate::cmd::init::InitArgs;
 use crate::cmd::join::JoinArgs;
 use crate::cmd::join_node::JoinNodeArgs;
@@ -39,6 +40,9 @@ pub enum Command {
     Server(Box<ServerArgs>),
     /// Run the agent of one node, or of many simulated ones.
     Agent(AgentArgs),
+    /// Serve DNS for a node's Pods. Started by the agent.
+    #[command(name = barque_dns::process::SUBCOMMAND, hide = true)]
+    DnsServer(DnsServerArgs),
     /// Found a certificate authority and issue certificates from it.
     #[command(subcommand)]
     Certs(CertsCommand),

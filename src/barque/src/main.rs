@@ -13,7 +13,7 @@ use barque_process::errors;
 use clap::Parser;
 
 use crate::cli::{Cli, Command};
-use crate::cmd::{agent, certs, cluster, init, join, join_node, recovery, schedule, server};
+use crate::cmd::{agent, certs, cluster, dns_server, init, join, join_node, recovery, schedule, server};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -38,6 +38,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             logging::install(&config.log)?;
             Ok(runtime()?.block_on(agent::run(config))?)
         }
+        Command::DnsServer(args) => dns_server::run(&args),
         Command::Certs(command) => Ok(certs::run(command)?),
         Command::Init(args) => Ok(runtime()?.block_on(init::run(&args))?),
         Command::Join(args) => Ok(runtime()?.block_on(join::run(args))?),

@@ -60,6 +60,9 @@ pub async fn run(config: AgentConfig) -> Result<(), AgentCommandError> {
     let token = CancellationToken::new();
     shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
+    if matches!(config.options.runtime, RuntimeOptions::Docker(_)) {
+        super::dns_server::enable(&config);
+    }
     Ok(Agent::run(config.options, token).await?)
 }
 

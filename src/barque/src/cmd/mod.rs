@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod certs;
 pub mod cluster;
+pub mod dns_server;
 pub mod init;
 mod init_network;
 pub mod join;
