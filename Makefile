@@ -52,7 +52,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install clients dev test lint check fix bench bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install clients dev test lint check fix bench bench-network bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -202,6 +202,11 @@ bench: packages ## Measure against etcd and probes, in one run (ARGS="--quick" o
 	@$(call need,etcd-server)
 	$(call compile,--bin barque --bin barque-bench)
 	BARQUE_BIN=$(BARQUE) $(BENCH) all $(ARGS)
+
+bench-network: packages ## Measure the Pod network against a hand-made VXLAN link, and endpoint changes, as root
+	@$(call need,iperf3)
+	$(call compile,--bin barque --bin barque-bench)
+	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the record (ARGS="--accept" renews it)
 	@$(call need,valgrind)

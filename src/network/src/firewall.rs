@@ -19,6 +19,8 @@ use crate::topology::Plan;
 pub const VERIFY_PERIOD: Duration = Duration::from_secs(3);
 /// A table that the kernel refused is not offered again sooner than this.
 const RETRY: Duration = Duration::from_secs(1);
+/// A single failure of iptables may be a timeout on its lock.
+const IPTABLES_ATTEMPTS: u32 = 3;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -31,6 +33,7 @@ pub struct Firewall {
     /// Whether the kernel has what was last committed.
     installed: bool,
     retry_at: Instant,
+    iptables_failures: u32,
     generation: Generation,
     /// The generation if nobody else has changed any table since ours was verified.
     expected: Option<u32>,
@@ -47,6 +50,7 @@ impl Firewall {
             ruleset: Ruleset::default(),
             installed: false,
             retry_at: Instant::now(),
+            iptables_failures: 0,
             generation: Generation::open(),
             expected: None,
         };
@@ -139,7 +143,7 @@ impl Firewall {
         nft::list(&["table", "inet", &self.table]).await.unwrap_or_default()
     }
 
-    /// Like [`Self::apply`], and restores what others removed from nftables or iptables.
+    /// Like [`Self::apply`], and restores what others removed from the table.
     pub async fn verify(&mut self) -> Result<(), NetworkError> {
         self.apply().await?;
         let generation = self.generation.read();
@@ -151,11 +155,21 @@ impl Firewall {
                 self.apply().await?;
             }
         }
-        iptables::ensure("iptables").await?;
-        if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
-            iptables::ensure("ip6tables").await?;
-        }
         Ok(())
+    }
+
+    /// Adds or restores the rules in iptables. Only lasting failure is an error, and
+    /// only for the Pod network: Pods on a Docker network work without them.
+    pub async fn open_iptables(&mut self) -> Result<(), NetworkError> {
+        let mut result = iptables::ensure("iptables").await;
+        if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
+            result = result.and(iptables::ensure("ip6tables").await);
+        }
+        self.iptables_failures = if result.is_ok() { 0 } else { self.iptables_failures.saturating_add(1) };
+        if let (Err(error), 1) = (&result, self.iptables_failures) {
+            warn!(%error, "cannot update iptables; forwarded traffic may be dropped");
+        }
+        if self.base.plan.is_some() && self.iptables_failures >= IPTABLES_ATTEMPTS { result } else { Ok(()) }
     }
 }
 

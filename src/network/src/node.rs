@@ -32,6 +32,8 @@ pub struct Config {
     pub dir: PathBuf,
     /// The node's address.
     pub address: IpAddr,
+    /// Addresses of masters, which no range may cut the node off from.
+    pub masters: Vec<IpAddr>,
     /// The node's part in its rules.
     pub site: Site,
     /// External plugins that create Pod interfaces instead of Barque.
@@ -135,7 +137,8 @@ impl NodeNetwork {
     async fn reconcile(&self, firewall: &mut Firewall, topology: Arc<Topology>) -> Result<(), NetworkError> {
         let Config { site, address, cni, docker_network, dir, .. } = &self.config;
         let netlink = Netlink::open()?;
-        let host = netlink.host().await?;
+        let mut host = netlink.host().await?;
+        host.routes.extend(self.config.masters.iter().copied().map(ipnet::IpNet::from));
         let planned =
             topology.is_enabled().then(|| topology.plan(&site.node, *address, &host, cni.is_some() || *docker_network));
         let planned = planned.transpose().map(|plan| plan.map(Arc::new));
@@ -151,6 +154,7 @@ impl NodeNetwork {
         // The rules guard the tunnel, so they come first.
         firewall.set_base(now.plan.as_deref().cloned(), now.topology.rejected_ranges(&host));
         firewall.verify().await?;
+        let opened = firewall.open_iptables().await;
         routes::own_address(&netlink, self.tag, *site.dns.1.ip()).await?;
         let plan = planned?;
         let ranges = plan.as_ref().map(|plan| plan.pod_cidrs.clone()).unwrap_or_default();
@@ -171,7 +175,7 @@ impl NodeNetwork {
                 }
             }
         }
-        cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop))
+        opened.and(cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop)))
     }
 
     fn render_pods(&self, state: &mut State, inputs: Arc<Inputs>) {

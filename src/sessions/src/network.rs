@@ -183,8 +183,10 @@ impl NetworkIndex {
             typed::from_slice::<Pod>(without_managed_fields(record.bytes()).as_deref().unwrap_or(record.bytes())).ok()
         };
         let has_address = exists && member(record.bytes(), "status").and_then(|it| member(it, "podIPs")).is_some();
-        let now =
-            has_address.then(decode).flatten().map(|pod| PodFacts::of(&pod)).filter(|it| !it.addresses.is_empty());
+        let mut now = has_address.then(decode).flatten().map(|pod| PodFacts::of(&pod)).unwrap_or_default();
+        // An address on a Docker bridge would stand for another container on each node.
+        now.addresses.retain(|address| self.configured.cluster_cidrs.iter().any(|range| range.contains(address)));
+        let now = Some(now).filter(|pod| !pod.addresses.is_empty());
         let before = namespace.pods.remove(name);
         let changed = before != now
             && self.invalidate(|policy| {

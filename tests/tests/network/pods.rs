@@ -11,7 +11,7 @@ use serde_json::json;
 use socket2::Type;
 use tokio::net::UdpSocket;
 
-use super::echo::{BULK_PORT, Echo, SILENCE};
+use super::echo::{BULK_PORT, Echo, SILENCE, exchange};
 use super::{condition, dual_stack, pod, service, until};
 
 /// Every Pod reaches every Pod in each family, with its own address as the source.
@@ -87,6 +87,24 @@ async fn pods_in_routed_zones_reach_each_other_and_nobody_forges_a_source() {
         let send = |to| send_as(sender, sender.ips[0], (h2.ips[0], 8472).into(), &encapsulate(&links[0], b.ips[0], to));
         assert_eq!(arrives(&c, c.ips[0], send).await, expected, "tunnel traffic from {}", sender.name);
     }
+
+    // Nor does a Service lead there.
+    service(
+        &hosts,
+        "detour",
+        json!({"type": "NodePort", "ports": [{"port": 1, "protocol": "UDP", "nodePort": 30001}]}),
+    )
+    .await;
+    for port in [80, 8472] {
+        let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"name": "detour", "labels": {"kubernetes.io/service-name": "detour"}},
+            "endpoints": [{"addresses": [h2.ips[0]]}], "ports": [{"port": port, "protocol": "UDP"}]});
+        hosts.kubectl("h1").apply(&slice.to_string()).await;
+        until(&hosts, "h2", &format!("nft list ruleset | grep -F '{} . {port}'", h2.ips[0])).await;
+        assert_eq!(exchange(&a.udp(h2.ips[0], 30001)).await.is_ok(), port == 80);
+    }
+    let send = |to| send_as(&a, a.ips[0], (h2.ips[0], 30001).into(), &encapsulate(&links[0], b.ips[0], to));
+    assert!(!arrives(&c, c.ips[0], send).await);
 
     // Addresses survive a restart, and one that was freed meanwhile is not reused at once.
     let before = hosts.pod_ready("default", "a").await;

@@ -84,6 +84,11 @@ async fn services_work_across_machines_in_both_families() {
     outside.fails(h1.ips[0], 8081, ConnectionRefused).await;
     assert_eq!(a.ask(outside.ips[0], 82).await.server, "h3", "a hostIP does not capture another machine's traffic");
 
+    hosts.sh("h3", &format!("ip route add 10.244.0.0/16 via {}", h1.ips[0])).await.ok();
+    for pod in [&a, &b] {
+        outside.fails(pod.ips[0], 80, TimedOut).await;
+    }
+
     // Load balancer addresses, routed to a node.
     hosts.sh("h3", &format!("ip route add 192.0.2.0/24 via {}", h1.ips[0])).await.ok();
     let patch = async |part: &[&str], patch: Value| {
@@ -100,7 +105,7 @@ async fn services_work_across_machines_in_both_families() {
     patch(&[], json!({"spec": {"loadBalancerSourceRanges": ["203.0.113.0/24"], "externalIPs": ["192.0.2.2"]}})).await;
     outside.fails(balancer, 8000, TimedOut).await;
     outside.reaches([192, 0, 2, 2].into(), 8000, &["a", "b"]).await;
-    patch(&[], json!({"spec": {"loadBalancerSourceRanges": [format!(" {}/24 ", outside.ips[0])]}})).await;
+    patch(&[], json!({"spec": {"loadBalancerSourceRanges": [format!(" {}/32 ", outside.ips[0])]}})).await;
     outside.reaches(balancer, 8000, &["a", "b"]).await;
 
     // A UDP flow leaves an endpoint that is gone, and the table is not replaced for it.
@@ -139,6 +144,7 @@ async fn services_work_across_machines_in_both_families() {
             outside.reaches(*node, 30001, &["a", "b"]).await;
         }
     }
+    assert_eq!(hosts.sh("h2", "iptables -S | grep -c barque").await.ok().trim(), "5", "each rule is added once");
     let log = hosts.log("h2", Daemon::Agent);
     assert!(!log.contains("nftables"), "an undisturbed table needs no repair: {log}");
 }

@@ -6,7 +6,7 @@ mod condition;
 mod sandboxes;
 mod view;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -173,9 +173,17 @@ impl Network {
             bridge: engine::bridge(&engine.docker, &docker_network).await,
             dns: (dns_address, dns.address()),
         };
+        let masters = options.masters.iter().filter_map(|it| Some(it.parse::<SocketAddr>().ok()?.ip())).collect();
         let (dir, cni) = (directory(&options.data_dir), options.cni.clone());
-        let config =
-            Config { cluster, dir, address: self.address, site, cni, docker_network: self.has_docker_network() };
+        let config = Config {
+            cluster,
+            dir,
+            address: self.address,
+            masters,
+            site,
+            cni,
+            docker_network: self.has_docker_network(),
+        };
         let node = NodeNetwork::open(config, self.inputs.subscribe(), self.services.subscribe())?;
 
         if options.cluster_dns.is_empty() {

@@ -35,8 +35,11 @@ pub async fn run(
         if !cluster.is_empty() {
             let firewall = firewall.get_or_insert_with(|| Firewall::new(&cluster, (&site).into()));
             firewall.set_services(&services.borrow_and_update());
-            let verified =
-                firewall.verify().await.inspect_err(|error| tracing::warn!(%error, "cannot update Service rules"));
+            let verified = firewall
+                .verify()
+                .await
+                .and(firewall.open_iptables().await)
+                .inspect_err(|error| tracing::warn!(%error, "cannot update Service rules"));
             since.send_replace(verified.is_ok().then(|| world.now()));
         }
         tokio::select! {

@@ -122,7 +122,7 @@ fn rejections(out: &mut Fragment, base: &Base) {
 
 /// An accept in this table does not override a drop in iptables, where Docker sets
 /// the FORWARD policy. So packets that may pass are marked, and iptables accepts the
-/// mark. If this table is flushed, forwarding stops rather than ignoring policies.
+/// mark and drops other Pod traffic.
 fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     let pass = format!("meta mark set meta mark or {ACCEPT:#x}");
     let established = "ct state established,related accept".to_owned();
@@ -134,11 +134,16 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
         out.map(&format!("isolated/{direction}"), "type ifname : verdict".to_owned());
     }
 
-    let mut ours = Vec::new();
-    for field in ["saddr", "daddr"] {
-        ours.extend(base.pod_ranges().map(|(ip, range)| format!("{ip} {field} {range}")));
-        ours.extend(both(|ip| format!("{ip} {field} @pods/{ip}")));
+    let mut ours: Vec<String> = base.pod_ranges().map(|(ip, range)| format!("{ip} saddr {range}")).collect();
+    for (ip, range) in base.pod_ranges() {
+        // Hosts outside the cluster reach Pods only through Services and host ports.
+        let on_bridge = site.bridge.iter().map(|bridge| format!("iifname \"{}\"", identifier(bridge)));
+        let sources = on_bridge.chain(["ct state established,related".to_owned(), format!("{ip} saddr @nodes/{ip}")]);
+        ours.extend(sources.map(|source| format!("{ip} daddr {range} {source}")));
     }
+    ours.extend(both(|ip| format!("{ip} saddr @pods/{ip}")));
+    // Nothing is known about the network of a CNI plugin.
+    ours.extend(both(|ip| format!("{ip} daddr @pods/{ip} oifname != \"{POD_PREFIX}*\"")));
     ours.push(format!("ct mark and {ACCEPT:#x} != 0"));
     out.chain("mark-ours", &ours.iter().map(|ours| format!("{ours} {pass} return")).collect::<Vec<_>>());
 
@@ -159,10 +164,12 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
 
     let mut input = vec![hook("filter", "input", -20)];
     if let Some((ip, own, port)) = base.tunnel() {
-        input.push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} accept"));
+        // A tracked packet got this destination from a Service, not from its sender.
+        input
+            .push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} ct state untracked {pass} accept"));
         input.push(format!("udp dport {port} counter drop"));
     }
-    // DNS and probes work whatever the host's own firewall allows.
+    // Like the tunnel, DNS and probes pass a default-deny policy of the host's iptables.
     let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
     input.push(format!("{dns} ip saddr @pods/ip {pass}"));
     for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {

@@ -12,8 +12,6 @@ use crate::records::Protocol;
 
 /// Name prefix of the sets that remember an endpoint's clients.
 pub(super) const AFFINITY: &str = "affinity/";
-/// Clients that one endpoint remembers.
-const MAX_CLIENTS: usize = 65_535;
 
 /// A destination that is translated.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +74,8 @@ impl Fragment {
             let mut choices = Vec::new();
             for (index, target) in targets.iter().enumerate() {
                 let sticky = format!("{AFFINITY}{name}/{}-{}", target.ip(), target.port()).replace(':', "_");
-                self.set(&sticky, format!("type {}; size {MAX_CLIENTS}; flags dynamic,timeout", ip.address_type()));
+                // The kernel limits it to 65,535 clients. An explicit size would preallocate megabytes.
+                self.set(&sticky, format!("type {}; flags dynamic,timeout", ip.address_type()));
                 let remember = format!("update @{sticky} {{ {ip} saddr timeout {seconds}s }}");
                 self.chain(&sticky, &[remember, format!("meta l4proto {protocol} dnat {ip} to {target}")]);
                 rules.push(format!("{ip} saddr @{sticky} goto {sticky}"));
