@@ -46,7 +46,7 @@ IMAGES = [
     "k8s.gcr.io/pause:3.2",
     "docker.io/library/busybox:1.29",
     *(f"docker.io/library/{name}-alpine" for name in ("httpd:2.4.38", "httpd:2.4.39", "nginx:1.14", "nginx:1.15")),
-    *(f"{OLD}/{name}:1.0" for name in ("kitten", "nautilus", "nonroot", "nonewprivs")),
+    *(f"{OLD}/{name}:1.0" for name in ("jessie-dnsutils", "kitten", "nautilus", "nonroot", "nonewprivs")),
 ]
 
 # Names of tests that fail, and why.
@@ -141,6 +141,8 @@ class Suite:
             subprocess.run(f"cp {self.source}/test/images/agnhost/porter/localhost.* {root}", shell=True, check=True)
             path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
             image(root, AGNHOST, 'ENTRYPOINT ["/agnhost"]', 'CMD ["pause"]', path)
+            # The DNS tests need only a shell and dig, which this image has.
+            subprocess.run(["docker", "tag", AGNHOST, f"{OLD}/jessie-dnsutils:1.0"], check=True)
             for animal in ("kitten", "nautilus"):
                 subprocess.run(f"cp {self.source}/test/images/{animal}/html/* {root}", shell=True, check=True)
                 image(root, f"{OLD}/{animal}:1.0", 'ENTRYPOINT ["/agnhost"]', 'CMD ["test-webserver"]', path)
