@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hickory_proto::op::{Message, OpCode, ResponseCode};
+use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
@@ -33,7 +34,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A caching forwarder.
 pub struct Forwarder {
-    pool: Mutex<Pool>,
+    pool: Arc<Mutex<Pool>>,
     cache: Mutex<Cache>,
     in_flight: Mutex<HashMap<Key, Arc<OnceCell<Message>>>>,
     quota: Quota,
@@ -42,7 +43,7 @@ pub struct Forwarder {
 impl Forwarder {
     pub fn new(pool: Pool) -> Self {
         Self {
-            pool: Mutex::new(pool),
+            pool: Arc::new(Mutex::new(pool)),
             cache: Mutex::new(Cache::new(CACHE_BYTES)),
             in_flight: Mutex::default(),
             quota: Quota::new(MAX_PENDING, MAX_PENDING_PER_CLIENT),
@@ -80,9 +81,9 @@ impl Forwarder {
                 Ok(Some(Ok(response))) => last = response,
                 Ok(Some(Err(_))) => {}
                 Ok(None) => return last,
-                Err(elapsed) => {
+                Err(_) => {
                     if let Some(server) = next {
-                        self.pool.lock().mark_failed(server, &elapsed.into(), Instant::now());
+                        self.check_health(server);
                     }
                 }
             }
@@ -93,9 +94,26 @@ impl Forwarder {
         let result = exchange(server, key, transport).await;
         match &result {
             Ok(_) => self.pool.lock().mark_healthy(server),
-            Err(error) => self.pool.lock().mark_failed(server, error, Instant::now()),
+            Err(_) => self.check_health(server),
         }
         result
+    }
+
+    /// A query may fail because of its name, so a probe in the background decides about the server.
+    fn check_health(&self, server: SocketAddr) {
+        if self.pool.lock().claim_probe(server, Instant::now()) {
+            tokio::spawn(probe(Arc::clone(&self.pool), server));
+        }
+    }
+}
+
+/// Sends `. NS`. Any response, even an error code, shows that the server is up.
+async fn probe(pool: Arc<Mutex<Pool>>, server: SocketAddr) {
+    let key = Key { query: Query::query(Name::root(), RecordType::NS), dnssec_ok: false, checking_disabled: false };
+    let result = timeout(FAILOVER_DELAY, exchange(server, &key, Transport::Udp)).await;
+    match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(_) => pool.lock().mark_healthy(server),
+        Err(error) => pool.lock().mark_failed(server, &error, Instant::now()),
     }
 }
 

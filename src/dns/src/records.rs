@@ -8,12 +8,16 @@ use std::sync::OnceLock;
 use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
-use crate::zone::{Port, Service, Zone};
+use crate::zone::{Endpoint, Port, Service, Zone};
 
 /// TTL of records and of negative answers.
 const TTL_SECONDS: u32 = 5;
 /// The version of the specification that is implemented.
 const SCHEMA_VERSION: &str = "1.1.0";
+/// Records in one section. A 64 KiB message holds fewer, so a cut answer is always marked as truncated.
+const MAX_RECORDS: usize = 4_096;
+/// Pairs of host and port that an SRV query examines, counting those that several slices repeat.
+const MAX_SRV_CANDIDATES: usize = 16 * MAX_RECORDS;
 
 /// What the zone says about a name and a record type.
 #[derive(Debug, PartialEq)]
@@ -49,11 +53,10 @@ enum Rank {
     OtherEndpoint,
 }
 
-/// One address behind a name below a Service.
-struct Target<'a> {
-    /// The endpoint's label; `None` for a cluster IP.
-    label: Option<String>,
-    address: IpAddr,
+/// The addresses behind a name that have the same ports: a slice's, or the cluster IPs.
+struct Group<'a> {
+    /// A cluster IP has no endpoint.
+    targets: Vec<(IpAddr, Option<&'a Endpoint>)>,
     ports: Vec<&'a Port>,
 }
 
@@ -66,7 +69,7 @@ struct Node {
 
 impl Node {
     fn of(data: impl IntoIterator<Item = RData>) -> Self {
-        Self { data: data.into_iter().collect(), additionals: Vec::new() }
+        Self { data: data.into_iter().take(MAX_RECORDS).collect(), additionals: Vec::new() }
     }
 }
 
@@ -136,10 +139,7 @@ impl Records {
                 Some(Node::of([RData::TXT(TXT::try_new(std::iter::once(SCHEMA_VERSION.as_bytes())).ok()?)]))
             }
             // As CoreDNS's `pods insecure`: a node does not know the Pods of the others.
-            ["pod", _, dashed] => {
-                let address = [".", ":"].iter().find_map(|it| dashed.replace('-', it).parse::<IpAddr>().ok())?;
-                Some(Node::of([address.into()]))
-            }
+            ["pod", _, dashed] => Some(Node::of([undash(dashed)?.into()])),
             ["svc", namespace] => self.zone.namespaces.contains_key(namespace).then(Node::default),
             ["svc", namespace, name, ref below @ ..] => {
                 let service = self.zone.namespaces.get(namespace)?.get(name)?;
@@ -154,47 +154,75 @@ impl Records {
             let alias = RData::CNAME(CNAME(absolute(external)?));
             return below.is_empty().then(|| Node::of([alias]));
         }
-        let targets = match *below {
-            [] => targets(service),
+        let groups = match *below {
+            [] => groups(service),
             [protocol] if protocol.starts_with('_') => {
-                let mut ports = targets(service).into_iter().flat_map(|target| target.ports);
+                let mut ports = groups(service).into_iter().flat_map(|group| group.ports);
                 return ports
                     .any(|port| !port.name.is_empty() && matches(protocol, &port.protocol))
                     .then(Node::default);
             }
-            [host] => endpoints(service).filter(|target| target.label.as_deref() == Some(host)).collect(),
+            [host] => {
+                // Parsed once, so that not every endpoint's label has to be formatted.
+                let address = undash(host);
+                slices(service, |endpoint| match &endpoint.hostname {
+                    Some(hostname) => hostname == host,
+                    None => Some(endpoint.address) == address && endpoint.label() == host,
+                })
+            }
             [protocol, port] => {
-                let mut targets = targets(service);
-                targets.retain_mut(|target| {
-                    target.ports.retain(|it| matches(port, &it.name) && matches(protocol, &it.protocol));
-                    !target.ports.is_empty()
+                let mut groups = groups(service);
+                groups.retain_mut(|group| {
+                    group.ports.retain(|it| matches(port, &it.name) && matches(protocol, &it.protocol));
+                    !group.ports.is_empty()
                 });
-                targets
+                groups
             }
             _ => return None,
         };
-        if targets.is_empty() {
+        if groups.is_empty() {
             return None;
         }
         if kind == RecordType::SRV {
-            return Some(self.srv_node(name, &targets));
+            return Some(self.srv_node(name, &groups));
         }
+        // Filtered before the limit applies, so that one address family cannot displace the other.
+        let wanted = |address: &IpAddr| match kind {
+            RecordType::A => address.is_ipv4(),
+            RecordType::AAAA => address.is_ipv6(),
+            _ => kind == RecordType::ANY,
+        };
+        let addresses = groups.iter().flat_map(|group| &group.targets).map(|(address, _)| *address).filter(wanted);
         // An endpoint can be in several slices at once.
         let mut seen = HashSet::new();
-        Some(Node::of(targets.iter().map(|it| it.address).filter(|address| seen.insert(*address)).map(RData::from)))
+        Some(Node::of(addresses.filter(|address| seen.insert(*address)).map(RData::from)))
     }
 
-    fn srv_node(&self, service: &str, targets: &[Target<'_>]) -> Node {
+    fn srv_node(&self, service: &str, groups: &[Group<'_>]) -> Node {
         let mut node = Node::default();
         let (mut seen_ports, mut seen_addresses) = (HashSet::new(), HashSet::new());
-        for Target { label, address, ports } in targets.iter().filter(|target| !target.ports.is_empty()) {
-            let host = label.as_ref().map_or_else(|| service.to_owned(), |label| format!("{label}.{service}"));
-            let Some(host) = self.name(&host) else { continue };
-            for port in ports.iter().filter(|port| seen_ports.insert((label, port.number))) {
-                node.data.push(RData::SRV(SRV::new(0, 100, port.number, host.clone())));
-            }
-            if seen_addresses.insert((label, address)) {
-                node.additionals.push(record(host, RData::from(*address)));
+        let mut candidates = 0;
+        for group in groups.iter().filter(|group| !group.ports.is_empty()) {
+            let (mut seen_numbers, mut seen_labels) = (HashSet::new(), HashSet::new());
+            let numbers = group.ports.iter().map(|port| port.number);
+            let numbers: Vec<u16> = numbers.filter(|number| seen_numbers.insert(*number)).take(MAX_RECORDS).collect();
+            for &(address, endpoint) in &group.targets {
+                if node.data.len() >= MAX_RECORDS || candidates >= MAX_SRV_CANDIDATES {
+                    return node;
+                }
+                candidates += 1;
+                let label = endpoint.map(Endpoint::label);
+                let host = label.as_ref().map_or_else(|| service.to_owned(), |label| format!("{label}.{service}"));
+                let Some(host) = self.name(&host) else { continue };
+                if seen_labels.insert(label.clone()) {
+                    candidates += numbers.len();
+                    let room = MAX_RECORDS - node.data.len();
+                    let new = numbers.iter().copied().filter(|number| seen_ports.insert((label.clone(), *number)));
+                    node.data.extend(new.take(room).map(|number| RData::SRV(SRV::new(0, 100, number, host.clone()))));
+                }
+                if node.additionals.len() < MAX_RECORDS && seen_addresses.insert((label, address)) {
+                    node.additionals.push(record(host, RData::from(address)));
+                }
             }
         }
         node
@@ -213,22 +241,26 @@ fn matches(label: &str, name: &str) -> bool {
 }
 
 /// A Service's cluster IPs, or its endpoints if it is headless.
-fn targets(service: &Service) -> Vec<Target<'_>> {
+fn groups(service: &Service) -> Vec<Group<'_>> {
     if service.addresses.is_empty() {
-        return endpoints(service).collect();
+        return slices(service, |_| true);
     }
-    let addresses = service.addresses.iter();
-    addresses.map(|&address| Target { label: None, address, ports: service.ports.iter().collect() }).collect()
+    let targets = service.addresses.iter().map(|&address| (address, None)).collect();
+    vec![Group { targets, ports: service.ports.iter().collect() }]
 }
 
-fn endpoints(service: &Service) -> impl Iterator<Item = Target<'_>> {
-    service.slices.iter().flat_map(|slice| {
-        slice.endpoints.iter().map(move |endpoint| Target {
-            label: Some(endpoint.label()),
-            address: endpoint.address,
-            ports: slice.ports.iter().collect(),
-        })
-    })
+/// The wanted endpoints of each slice that has any.
+fn slices(service: &Service, wanted: impl Fn(&Endpoint) -> bool) -> Vec<Group<'_>> {
+    let groups = service.slices.iter().filter_map(|slice| {
+        let targets: Vec<_> = slice.endpoints.iter().filter(|it| wanted(it)).map(|it| (it.address, Some(it))).collect();
+        (!targets.is_empty()).then(|| Group { targets, ports: slice.ports.iter().collect() })
+    });
+    groups.collect()
+}
+
+/// The address in a label such as `10-244-0-5`.
+fn undash(label: &str) -> Option<IpAddr> {
+    [".", ":"].iter().find_map(|separator| label.replace('-', separator).parse().ok())
 }
 
 fn reverse_index(zone: &Zone) -> HashMap<IpAddr, Vec<(Rank, String)>> {
@@ -262,4 +294,41 @@ fn record(name: Name, data: RData) -> Record {
 
 fn absolute(name: &str) -> Option<Name> {
     Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::zone::Slice;
+
+    /// A headless Service with 20,000 ports, 30,000 IPv4 endpoints and then an IPv6 one.
+    fn huge(hostname: Option<&str>, highest_port: u16) -> Service {
+        let port = |n: u16| Port { name: format!("p{n}"), protocol: "tcp".into(), number: n.min(highest_port) };
+        let addresses = (0..30_000).map(|n| IpAddr::V4(Ipv4Addr::from_bits(n))).chain(undash("fd00--1"));
+        let endpoints = addresses.map(|address| Endpoint { address, hostname: hostname.map(str::to_owned) }).collect();
+        Service { slices: vec![Slice { ports: (1..=20_000).map(port).collect(), endpoints }], ..Service::default() }
+    }
+
+    #[test]
+    fn answers_about_huge_slices_are_bounded() {
+        let services = [("wide".to_owned(), huge(None, u16::MAX)), ("same".to_owned(), huge(Some("h"), 2))];
+        let namespaces = [("ns".to_owned(), services.into())].into();
+        let records =
+            Records::new(Zone { domain: "test".into(), server: Ipv4Addr::LOCALHOST.into(), serial: 0, namespaces });
+        for (name, kind, expected) in [
+            ("wide", RecordType::A, (MAX_RECORDS, 0)),
+            ("wide", RecordType::AAAA, (1, 0)),
+            ("wide", RecordType::SRV, (MAX_RECORDS, 1)),
+            ("_p20000._tcp.wide", RecordType::SRV, (MAX_RECORDS, MAX_RECORDS)),
+            ("_tcp.wide", RecordType::SRV, (0, 0)),
+            ("fd00--1.wide", RecordType::AAAA, (1, 0)),
+            ("h.same", RecordType::SRV, (2, MAX_RECORDS)),
+        ] {
+            let lookup = records.lookup(&absolute(&format!("{name}.ns.svc.test")).unwrap(), kind);
+            let Lookup::Found { answers, additionals } = lookup else { panic!("{name} does not exist") };
+            assert_eq!((answers.len(), additionals.len()), expected, "{name} {kind}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The format of resolv.conf(5). Options stay text, so that those of any libc pass through.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::{fmt, io};
 
@@ -38,17 +39,20 @@ impl ResolvConf {
                     let domains = words.map(|domain| domain.trim_end_matches('.'));
                     conf.searches = domains.filter(|domain| !domain.is_empty()).map(str::to_owned).collect();
                 }
-                Some("options") => words.for_each(|option| conf.set_option(option)),
+                Some("options") => conf.options.extend(words.map(str::to_owned)),
                 _ => {}
             }
         }
+        conf.dedup_options();
         conf
     }
 
-    /// Adds an option, replacing any of the same name.
-    pub fn set_option(&mut self, option: &str) {
-        self.options.retain(|held| held.split(':').next() != option.split(':').next());
-        self.options.push(option.to_owned());
+    /// Keeps only the last option of each name.
+    pub fn dedup_options(&mut self) {
+        let mut seen = HashSet::new();
+        self.options.reverse();
+        self.options.retain(|option| seen.insert(option.split(':').next().map(str::to_owned)));
+        self.options.reverse();
     }
 }
 
@@ -76,5 +80,11 @@ mod tests {
         let text = "search x\nsearch a. . b # c\nnameserver\n; nameserver 192.0.2.1\nnameserver 192.0.2.2\n\
                     options ndots:1 edns0\noptions ndots:2\n";
         assert_eq!(ResolvConf::parse(text).to_string(), "search a b\nnameserver 192.0.2.2\noptions edns0 ndots:2\n");
+    }
+
+    #[test]
+    fn a_long_list_keeps_the_last_option_of_each_name() {
+        let options: Vec<String> = (0..100_000).map(|n| format!("o{}:{n}", n % 50_000)).collect();
+        assert_eq!(ResolvConf::parse(&format!("options {}", options.join(" "))).options, options[50_000..]);
     }
 }

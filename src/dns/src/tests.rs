@@ -109,6 +109,16 @@ impl Peer {
         (Message::from_vec(&buffer[..length]).unwrap(), from)
     }
 
+    /// Takes the queries that have arrived, except health probes.
+    fn pending_queries(&self) -> Vec<Message> {
+        let (mut buffer, mut queries) = ([0; 512], Vec::new());
+        while let Ok((length, _)) = self.0.try_recv_from(&mut buffer) {
+            queries.push(Message::from_vec(&buffer[..length]).unwrap());
+        }
+        queries.retain(|query| !query.queries[0].name().is_root());
+        queries
+    }
+
     async fn answer(&self, request: Message, host: u8, to: SocketAddr) {
         let mut response = request.into_response();
         let name = response.queries[0].name().clone();
@@ -248,11 +258,33 @@ async fn failover_passes_failing_and_looping_servers() {
     let (forwarded, _) = looping.receive().await;
     let looped = exchange(server, &forwarded).await;
     assert_eq!([lookup.await.unwrap(), summary(&looped)], ["10.96.0.7"; 2]);
-    assert_eq!(addresses(server, "none.test.").await, "NXDomain, SOA");
-    // Neither the looped query nor the later one went to the first server; retransmissions may have.
-    let mut buffer = [0; 512];
-    while let Ok((length, _)) = looping.0.try_recv_from(&mut buffer) {
-        assert_eq!(Message::from_vec(&buffer[..length]).unwrap(), forwarded);
+    // The looped query did not go to the first server again; retransmissions may have.
+    assert!(looping.pending_queries().iter().all(|query| *query == forwarded));
+    // Once its probe has failed, later queries skip it.
+    for attempt in 0..10 {
+        assert_eq!(addresses(server, &format!("none{attempt}.test.")).await, "NXDomain, SOA");
+        if looping.pending_queries().is_empty() {
+            return;
+        }
+    }
+    panic!("the silent server is still tried first");
+}
+
+#[tokio::test]
+async fn a_slow_name_does_not_demote_a_healthy_server() {
+    let primary = Peer::new(1).await;
+    let server = start("cluster.local", &[primary.address(), start("test", &[])]);
+    tokio::spawn(async move {
+        loop {
+            let (query, from) = primary.receive().await;
+            if query.queries[0].name().to_ascii() != "slow.test." {
+                primary.answer(query, 1, from).await;
+            }
+        }
+    });
+    assert_eq!(addresses(server, "slow.test.").await, "NXDomain, SOA");
+    for name in ["a.test.", "b.test."] {
+        assert_eq!(addresses(server, name).await, "192.0.2.1");
     }
 }
 

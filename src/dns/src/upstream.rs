@@ -21,6 +21,8 @@ const DNS_PORT: u16 = 53;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a server that failed is tried last.
 const PENALTY: Duration = Duration::from_secs(30);
+/// The least time between two health probes of a server.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(1_500);
 /// The EDNS size offered upstream; it avoids fragmentation on any IPv6 path.
 const EDNS_BYTES: u16 = 1_232;
@@ -63,12 +65,13 @@ pub struct Pool {
     servers: Vec<SocketAddr>,
     loaded: Option<Instant>,
     failed: HashMap<SocketAddr, Instant>,
+    probed: HashMap<SocketAddr, Instant>,
 }
 
 impl Pool {
     /// `own` is where this server listens, which is never used as an upstream.
     pub fn new(source: Upstreams, own: SocketAddr) -> Self {
-        Self { source, own, servers: Vec::new(), loaded: None, failed: HashMap::new() }
+        Self { source, own, servers: Vec::new(), loaded: None, failed: HashMap::new(), probed: HashMap::new() }
     }
 
     /// The healthy servers in their configured order, then the others, latest failure last.
@@ -96,6 +99,14 @@ impl Pool {
             }
             Err(error) => warn!(%error, "cannot read resolv.conf; keeping the previous upstream DNS servers"),
         }
+    }
+
+    /// Whether the server may be probed now. If so, the probe counts as sent.
+    pub fn claim_probe(&mut self, server: SocketAddr, now: Instant) -> bool {
+        self.probed.retain(|_, sent| now - *sent < PROBE_INTERVAL);
+        let due = !self.probed.contains_key(&server);
+        self.probed.entry(server).or_insert(now);
+        due
     }
 
     pub fn mark_failed(&mut self, server: SocketAddr, error: &io::Error, now: Instant) {
@@ -205,6 +216,7 @@ mod tests {
             .map(|text| text.parse::<SocketAddr>().unwrap());
         let (mut pool, now) = (Pool::new(Upstreams::File(file.path().into()), own), Instant::now());
         assert_eq!(pool.ordered(now), [first, second]);
+        assert_eq!([now, now, now + PROBE_INTERVAL].map(|at| pool.claim_probe(first, at)), [true, false, true]);
         pool.mark_failed(first, &io::ErrorKind::TimedOut.into(), now);
         assert_eq!(pool.ordered(now), [second, first]);
         assert_eq!(pool.ordered(now + PENALTY), [first, second]);

@@ -97,10 +97,11 @@ pub fn compose(site: &Site, desired: &Desired, host: ResolvConf) -> ResolvConf {
         for option in config.options.iter().flatten() {
             let name = option.name.as_deref().unwrap_or_default();
             match option.value.as_deref() {
-                None | Some("") => conf.set_option(name),
-                Some(value) => conf.set_option(&format!("{name}:{value}")),
+                None | Some("") => conf.options.push(name.to_owned()),
+                Some(value) => conf.options.push(format!("{name}:{value}")),
             }
         }
+        conf.dedup_options();
     }
     for list in [&mut conf.nameservers, &mut conf.searches] {
         let mut seen = HashSet::new();
@@ -126,8 +127,9 @@ fn enforce_limits(conf: &mut ResolvConf) -> Vec<String> {
         warnings.push(format!("The search list is too long; using only: {}", conf.searches.join(" ")));
     }
     // The API accepts any text as an option.
-    for option in conf.options.extract_if(.., |option| option.contains(char::is_control)) {
-        warnings.push(format!("Option {option:?} has a control character and is left out"));
+    let invalid = conf.options.extract_if(.., |option| option.contains(char::is_control)).count();
+    if invalid > 0 {
+        warnings.push(format!("Options with a control character are left out ({invalid} in all)"));
     }
     warnings
 }
@@ -188,7 +190,7 @@ mod tests {
             let mut conf = ResolvConf {
                 nameservers: vec!["192.0.2.1".into(); 4],
                 searches: vec!["a".repeat(domain_bytes); 40],
-                options: vec!["edns0".into(), "a\nb".into()],
+                options: vec!["edns0".into(), "a\nb".into(), "c\nd".into()],
             };
             assert_eq!(enforce_limits(&mut conf).len(), 3);
             assert_eq!((conf.nameservers.len(), conf.searches.len(), conf.options.len()), (3, kept, 1));

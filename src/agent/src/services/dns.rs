@@ -60,16 +60,28 @@ enum Server {
     Embedded(NameServer),
 }
 
+impl Server {
+    /// The process needs a writable disk. Service and policy rules wait for DNS, and must not depend on that.
+    async fn separate_or_embedded(directory: &Path, ip: Ipv4Addr) -> io::Result<Self> {
+        match Supervisor::start(directory, ip).await {
+            Ok(supervisor) => Ok(Self::Separate(supervisor)),
+            Err(error) => {
+                warn!(error = error.with_cause(), "cannot start the DNS process; serving DNS from the agent");
+                Ok(Self::Embedded(NameServer::on(Sockets::stable(ip)?)))
+            }
+        }
+    }
+}
+
 impl ClusterDns {
     /// Listens at [`address_for`], which the host need not have yet, or adopts the process that does.
     ///
     /// # Errors
-    /// When no port is free, or the process does not start.
+    /// When no port is free.
     pub async fn start(options: &Options) -> io::Result<Self> {
         let ip = address_for(&options.data_dir);
         let server = if SEPARATE_PROCESS.load(Ordering::Relaxed) {
-            let started = Supervisor::start(&options.data_dir.join(DIRECTORY), ip).await;
-            Server::Separate(started.map_err(|error| io::Error::other(error.with_cause()))?)
+            Server::separate_or_embedded(&options.data_dir.join(DIRECTORY), ip).await?
         } else {
             Server::Embedded(NameServer::on(Sockets::stable(ip)?))
         };
@@ -200,5 +212,12 @@ mod tests {
         assert_eq!(long.answers.len(), 100);
         shutdown.cancel();
         running.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_unusable_directory_falls_back_to_the_embedded_server() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let server = Server::separate_or_embedded(&file.path().join(DIRECTORY), Ipv4Addr::LOCALHOST).await.unwrap();
+        assert!(matches!(server, Server::Embedded(_)));
     }
 }

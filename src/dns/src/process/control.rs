@@ -18,7 +18,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::{Error, SUBCOMMAND};
-use crate::Sockets;
+use crate::{Sockets, Zone};
 
 /// The name of the control socket.
 pub const SOCKET: &str = "control";
@@ -26,7 +26,8 @@ pub const SOCKET: &str = "control";
 pub const OWN_BINARY: &str = "/proc/self/exe";
 pub const START_TIMEOUT: Duration = Duration::from_secs(20);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const MAX_LINE_BYTES: u64 = 1 << 16;
+/// Room for a zone with millions of endpoints.
+const MAX_LINE_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,6 +35,8 @@ pub enum Request {
     Status,
     /// Read the zone file.
     Reload,
+    /// Serve this zone, which could not be written to the file.
+    Replace(Zone),
     /// Pass the sockets on to this program.
     Upgrade(PathBuf),
 }

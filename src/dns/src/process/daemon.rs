@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::UnixListener;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -38,6 +39,9 @@ pub async fn run(directory: &Path) -> Result<(), Error> {
     let sockets = inherited_sockets().map_err(Error::NoSockets)?;
     // Signals to the agent's process group must not reach this process. Fails only if it has its own already.
     let _ = nix::unistd::setsid();
+    if let Err(error) = raise_file_limit() {
+        warn!(%error, "cannot raise the limit on open files");
+    }
     let binary = FileId::of(OWN_BINARY).map_err(Error::file("inspect", OWN_BINARY))?;
     let daemon = Arc::new(Daemon {
         directory: directory.to_owned(),
@@ -62,6 +66,12 @@ pub async fn run(directory: &Path) -> Result<(), Error> {
         () = daemon.watch_ownership(own) => Ok(()),
         () = daemon.accept(listener) => Ok(()),
     }
+}
+
+/// Each pending query and connection holds a socket, and their quotas exceed the usual soft limit of 1,024.
+fn raise_file_limit() -> nix::Result<()> {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)
 }
 
 fn inherited_sockets() -> io::Result<Sockets> {
@@ -111,14 +121,19 @@ impl Daemon {
     async fn handle(self: Arc<Self>, mut connection: Connection) -> io::Result<()> {
         loop {
             let request: Request = connection.receive().await?;
-            let result = match &request {
+            let upgrade = matches!(request, Request::Upgrade(_));
+            let result = match request {
                 Request::Status => Ok(()),
                 Request::Reload => self.reload().await,
-                Request::Upgrade(program) => self.start_successor(program).await,
+                Request::Replace(zone) => {
+                    self.publish(Records::new(zone));
+                    Ok(())
+                }
+                Request::Upgrade(program) => self.start_successor(&program).await,
             };
             let response: Response = result.map(|()| self.status).map_err(|error| error.with_cause());
             connection.send(&response).await?;
-            if matches!(request, Request::Upgrade(_)) && response.is_ok() {
+            if upgrade && response.is_ok() {
                 self.drain.cancel();
             }
         }
@@ -130,14 +145,18 @@ impl Daemon {
 
     async fn reload(&self) -> Result<(), Error> {
         let path = self.directory.join(ZONE_FILE);
-        let records = Arc::new(load(path.clone()).await.map_err(Error::file("load", path))?);
+        self.publish(load(path.clone()).await.map_err(Error::file("load", path))?);
+        Ok(())
+    }
+
+    fn publish(&self, records: Records) {
+        let records = Arc::new(records);
         if let Some(current) = self.records.get() {
             current.send_replace(records);
         } else {
             // Fails only if another request has just loaded the same file.
             let _ = self.records.set(watch::Sender::new(records));
         }
-        Ok(())
     }
 }
 

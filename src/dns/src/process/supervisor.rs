@@ -80,6 +80,7 @@ impl Supervisor {
             }
         };
         zones.mark_changed();
+        let mut warned = false;
         loop {
             tokio::select! {
                 changed = zones.changed() => {
@@ -87,9 +88,8 @@ impl Supervisor {
                         return Ok(());
                     }
                     let (zone, started) = (Arc::clone(&zones.borrow_and_update()), Instant::now());
-                    let path = self.directory.join(ZONE_FILE);
-                    write(path.clone(), zone).await.map_err(Error::file("write", path))?;
-                    call(&mut connection, Request::Reload).await?;
+                    let request = self.save(zone, &mut warned).await;
+                    call(&mut connection, request).await?;
                     // Lets a burst of changes coalesce; the larger the zone, the longer.
                     sleep(started.elapsed()).await;
                 }
@@ -98,6 +98,19 @@ impl Supervisor {
                 }
             }
         }
+    }
+
+    /// Writes the zone file if possible, and returns the request that makes the process serve the zone.
+    async fn save(&self, zone: Arc<Zone>, warned: &mut bool) -> Request {
+        let path = self.directory.join(ZONE_FILE);
+        let Err(error) = write(path.clone(), Arc::clone(&zone)).await else {
+            *warned = false;
+            return Request::Reload;
+        };
+        if !std::mem::replace(warned, true) {
+            warn!(%error, path = %path.display(), "cannot write the zone; sending it over the control socket");
+        }
+        Request::Replace(Arc::unwrap_or_clone(zone))
     }
 
     async fn spawn(&self, sockets: Sockets) -> Result<(), Error> {
@@ -161,5 +174,27 @@ pub fn stop(directory: &Path) -> io::Result<()> {
     match stream.read_exact(&mut [0]) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::ErrorKind::TimedOut.into()),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_zone_that_cannot_be_written_is_sent() {
+        let (directory, ip) = (tempfile::tempdir().unwrap(), Ipv4Addr::LOCALHOST);
+        std::fs::create_dir(directory.path().join(ZONE_FILE)).unwrap();
+        let listener = tokio::net::UnixListener::bind(directory.path().join(SOCKET)).unwrap();
+        let namespaces = (0..10_000).map(|n| (format!("ns{n}"), BTreeMap::new())).collect();
+        let zone = Zone { domain: "test".into(), server: ip.into(), serial: 1, namespaces };
+        let (_sender, zones) = watch::channel(Arc::new(zone.clone()));
+        let supervisor = Supervisor { directory: directory.path().into(), address: SocketAddrV4::new(ip, 0) };
+        tokio::spawn(supervisor.run(zones));
+        let mut connection = Connection::new(timeout(REQUEST_TIMEOUT, listener.accept()).await.unwrap().unwrap().0);
+        let request = timeout(REQUEST_TIMEOUT, connection.receive::<Request>()).await.unwrap().unwrap();
+        assert!(matches!(request, Request::Replace(sent) if sent == zone));
     }
 }
