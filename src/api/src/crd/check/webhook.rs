@@ -37,10 +37,13 @@ pub(super) fn conversion(report: &mut Report, conversion: &Value, mode: &Mode, p
 }
 
 fn client_config(report: &mut Report, client: &Value, mode: &Mode, path: &Path) {
+    let old_url = mode.old.map(|old| old.at("conversion").at("webhook").at("clientConfig").at("url"));
     match (client.given("url"), client.given("service")) {
         (Some(_), Some(_)) | (None, None) => {
             report.required(path, "exactly one of url or service is required");
         }
+        // Earlier releases accepted more URLs, and what they stored must remain updatable.
+        (Some(url), None) if old_url == Some(url) => {}
         (Some(url), None) => webhook_url(report, url.as_str().unwrap_or_default(), &path.child("url")),
         (None, Some(service)) => check_service(report, service, &path.child("service")),
     }
@@ -121,5 +124,25 @@ fn review_versions(report: &mut Report, webhook: &Value, mode: &Mode, path: &Pat
     if !versions.iter().any(known) && !was_unknown {
         let text = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
         report.invalid(path, webhook.at("conversionReviewVersions").clone(), &text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_or_changed_url_is_checked() {
+        let spec = |url: &str| json!({"conversion": {"webhook": {"clientConfig": {"url": url}}}});
+        for url in ["https://h:port/x", "https://${HOST}/convert"] {
+            for (old, errors) in [(None, 1), (Some(spec("https://h/x")), 1), (Some(spec(url)), 0)] {
+                let mut report = Report::default();
+                let mode = Mode { established: true, old: old.as_ref() };
+                client_config(&mut report, &json!({"url": url}), &mode, &Path::root("clientConfig"));
+                assert_eq!(report.errors.len(), errors, "{url} after {old:?}");
+            }
+        }
     }
 }
