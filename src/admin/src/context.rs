@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
 use barque_process::files;
+use kube::config::KubeconfigError;
 
 use crate::transport::Transport;
 
@@ -60,7 +61,11 @@ impl Context {
         }
         let mut merged = Kubeconfig::default();
         for path in &paths {
-            let wrong = |error| invalid(std::slice::from_ref(path), error);
+            // After its first line, a parse error quotes the file, which holds secrets.
+            let wrong = |error: KubeconfigError| {
+                let message = error.to_string();
+                invalid(std::slice::from_ref(path), message.lines().next().unwrap_or_default())
+            };
             let mut next = Kubeconfig::read_from(path).map_err(wrong)?;
             // kubectl writes an empty name when there is none.
             next.current_context = next.current_context.filter(|name| !name.is_empty());

@@ -127,3 +127,34 @@ async fn listed_files_are_merged_and_paths_are_relative_to_each() {
     assert_eq!(echo.get(find(None, list.clone())).await.unwrap()["authorization"], "Bearer first");
     assert_eq!(echo.get(find(Some(&second), list)).await.unwrap()["authorization"], "Bearer second");
 }
+
+#[test]
+fn a_parse_error_does_not_quote_the_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "users:\n- name: u\n  user:\n    token: s3cret\n    as: a: b\n").unwrap();
+    let error = chain(&Context::load(vec![file.path().to_owned()], None).err().unwrap());
+    assert!(error.contains("line 5") && !error.contains("s3cret"), "{error}");
+}
+
+#[tokio::test]
+async fn static_credentials_win_over_an_auth_provider() {
+    let echo = Echo::start().await;
+    let provider = json!({"name": "oidc", "config": {"id-token": "stale"}});
+    let user = json!({"auth-provider": provider, "token": "static"});
+    assert_eq!(echo.get(vec![echo.kubeconfig(NAME, user)]).await.unwrap()["authorization"], "Bearer static");
+    let user = json!({"auth-provider": provider, "client-certificate": "server.crt", "client-key": "server.key"});
+    let seen = echo.get(vec![echo.kubeconfig(NAME, user)]).await.unwrap();
+    assert_eq!(seen["mtls"], true);
+    assert_eq!(seen["authorization"], Value::Null);
+}
+
+#[tokio::test]
+async fn a_token_plugin_runs_once() {
+    let echo = Echo::start().await;
+    let output = echo.write("output", json!({"kind": "ExecCredential", "status": {"token": "issued"}}));
+    let runs = echo.write("runs", "");
+    let exec = json!({"command": "sh", "args": ["-c", r#"echo run >> "$1"; cat "$2""#, "plugin", runs, output]});
+    let seen = echo.get(vec![echo.kubeconfig(NAME, json!({"exec": exec}))]).await.unwrap();
+    assert_eq!(seen["authorization"], "Bearer issued");
+    assert_eq!(files::read_text(&runs).unwrap(), "run\n");
+}

@@ -115,6 +115,10 @@ fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
         password: None,
         ..selected.user.clone().unwrap_or_default()
     };
+    if selected.token.is_some() || selected.certificate.is_some() {
+        // `kube` would prefer a leftover provider, or fail on it.
+        config.auth_info.auth_provider = None;
+    }
     if let Some(exec) = &mut config.auth_info.exec
         && exec.provide_cluster_info
     {
@@ -132,8 +136,13 @@ pub(crate) struct Transport {
 impl Transport {
     /// Runs the user's credential plugin, if there is one. Needs a Tokio runtime.
     pub fn new(selected: &Selected, connect_timeout: Duration) -> Result<Self, BoxError> {
-        let config = settings(selected)?;
+        let mut config = settings(selected)?;
         let auth = config.auth_layer().map_err(TransportError::from)?;
+        if auth.is_some() {
+            // There is a token. The TLS setup would run the plugin again to look for a certificate.
+            config.auth_info.exec = None;
+            config.auth_info.auth_provider = None;
+        }
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);

@@ -78,7 +78,7 @@ pub fn select(
     let context = context.ok_or_else(|| SelectError::Context(name.to_owned()))?;
     let cluster =
         cluster(config, &context.cluster).cloned().ok_or_else(|| SelectError::Cluster(context.cluster.clone()))?;
-    let user = config.auth_infos.iter().find(|entry| Some(&entry.name) == context.user.as_ref());
+    let user = config.auth_infos.iter().find(|entry| entry.name == context.user.as_deref().unwrap_or_default());
     let user = user.map(|entry| entry.auth_info.clone().unwrap_or_default());
 
     let file = |path: Option<&str>| given(path).map(&read).transpose().map_err(SelectError::File);

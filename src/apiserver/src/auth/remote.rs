@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Request;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, Trust};
 
@@ -109,15 +109,19 @@ pub fn kubeconfig_server(
     read: impl Fn(&str) -> Result<String, String>,
 ) -> Result<(ClientConfig, String), KubeconfigError> {
     let mut config = config.clone();
-    // An entry may leave out its name, which is then the empty one.
+    // An entry may leave out its name, and a context its cluster's, which is then the empty one.
     for list in ["clusters", "contexts", "users"] {
         let entries = config.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
         for entry in entries.filter_map(Value::as_object_mut) {
-            entry.entry("name").or_insert_with(|| "".into());
+            or_default(entry, "name", "".into());
+            if list == "contexts"
+                && let Value::Object(context) = or_default(entry, "context", Value::Object(Map::new()))
+            {
+                or_default(context, "cluster", "".into());
+            }
         }
     }
-    let config: Kubeconfig =
-        serde_json::from_value(config).map_err(|error| KubeconfigError::Wrong(error.to_string()))?;
+    let config: Kubeconfig = serde_json::from_value(config).map_err(|error| redacted(&error))?;
     let selected = barque_kubeconfig::select(&config, None, read).map_err(|error| match error {
         SelectError::Context(_) => KubeconfigError::Missing("current context"),
         SelectError::Cluster(_) => KubeconfigError::Missing("cluster of the current context"),
@@ -141,6 +145,22 @@ pub fn kubeconfig_server(
     client.peer.server_name = selected.server_name;
     client.bearer = selected.token.map(Arc::from);
     Ok((client, url))
+}
+
+/// A field, set to the default if it is absent or null.
+fn or_default<'a>(object: &'a mut Map<String, Value>, field: &str, default: Value) -> &'a mut Value {
+    let value = object.entry(field).or_insert(Value::Null);
+    if value.is_null() {
+        *value = default;
+    }
+    value
+}
+
+/// A type error quotes the value, which may be a secret.
+fn redacted(error: &serde_json::Error) -> KubeconfigError {
+    let message = error.to_string();
+    let short = message.rsplit_once(", expected ").map(|(_, wanted)| format!("invalid value, expected {wanted}"));
+    KubeconfigError::Wrong(short.unwrap_or(message))
 }
 
 impl Remote for Server {
@@ -184,5 +204,25 @@ mod tests {
         config["current-context"] = json!("x");
         let error = kubeconfig_server(&config, read).expect_err("refused");
         assert_eq!(error, KubeconfigError::Missing("current context"));
+    }
+
+    #[test]
+    fn a_context_defaults_to_the_unnamed_cluster_and_user() {
+        for context in [Value::Null, json!({}), json!({"cluster": null, "user": null})] {
+            let config = json!({
+                "contexts": [{"context": context}],
+                "clusters": [{"cluster": {"server": "https://hooks.test/"}}],
+                "users": [{"name": "other", "user": {"token": "o"}}, {"user": {"token": "t"}}],
+            });
+            let (server, url) = kubeconfig_server(&config, |path| Err(format!("no {path}"))).expect("valid");
+            assert_eq!((server.bearer.as_deref(), url.as_str()), (Some("t"), "https://hooks.test/"));
+        }
+    }
+
+    #[test]
+    fn a_type_error_does_not_quote_the_value() {
+        let config = json!({"users": [{"user": "token:s3cret"}]});
+        let error = kubeconfig_server(&config, |path| Err(format!("no {path}"))).expect_err("refused").to_string();
+        assert!(error.contains("expected") && !error.contains("s3cret"), "{error}");
     }
 }
