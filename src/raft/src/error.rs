@@ -1,7 +1,7 @@
 //! Why a replica does not open.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use barque_store::codec::CodecError;
 
@@ -64,20 +64,8 @@ pub enum OpenError {
         #[source]
         source: EnvelopeError,
     },
-    /// Data is intact, but not in a format that this version reads. All masters are
-    /// likely to find the same, so none may discard its copy.
-    #[error("cannot decode {what} in {} (the data was kept: start the version that wrote it)", path.display())]
-    Undecodable {
-        /// Which value.
-        what: String,
-        /// Where.
-        path: PathBuf,
-        /// What the decoder reported.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// A file operation failed.
-    #[error("cannot {action} {}", path.display())]
+    /// A file operation failed, or intact data cannot be decoded: see [`Self::is_unknown_format`].
+    #[error("{}", io_message(action, path, source))]
     Io {
         /// What was attempted.
         action: &'static str,
@@ -138,6 +126,32 @@ pub enum OpenError {
     Raft(String),
 }
 
+/// Data is intact, but not in a format that this version reads. All masters are
+/// likely to find the same, so none may discard its copy. Carried in
+/// [`OpenError::Io`], because a new variant would break exhaustive matches.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", chain(&**cause))]
+struct Undecodable {
+    what: String,
+    cause: Box<dyn std::error::Error + Send + Sync>,
+}
+
+impl Undecodable {
+    fn within(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+fn io_message(action: &str, path: &Path, source: &io::Error) -> String {
+    let path = path.display();
+    match Undecodable::within(source) {
+        Some(Undecodable { what, .. }) => {
+            format!("cannot {action} {what} in {path} (the data was kept: start the version that wrote it)")
+        }
+        None => format!("cannot {action} {path}"),
+    }
+}
+
 impl OpenError {
     pub(crate) fn damaged(path: impl Into<PathBuf>, what: impl Into<String>) -> Self {
         Self::Damaged { what: what.into(), path: path.into() }
@@ -152,7 +166,8 @@ impl OpenError {
         what: impl Into<String>,
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
     ) -> Self {
-        Self::Undecodable { what: what.into(), path: path.into(), source: source.into() }
+        let inner = Undecodable { what: what.into(), cause: source.into() };
+        Self::io("decode", path, io::Error::new(io::ErrorKind::InvalidData, inner))
     }
 
     /// For a record of no known kind. The checksum covers the key, so it tells
@@ -206,7 +221,10 @@ impl OpenError {
     /// Whether the data is intact, and needs another version to read it.
     #[must_use]
     pub fn is_unknown_format(&self) -> bool {
-        matches!(self, Self::Undecodable { .. } | Self::Newer { .. })
+        match self {
+            Self::Io { source, .. } => Undecodable::within(source).is_some(),
+            other => matches!(other, Self::Newer { .. }),
+        }
     }
 
     /// Whether the replica must be rebuilt.
@@ -258,5 +276,18 @@ mod tests {
         assert!(is_out_of_space(&io_error(Unwritten(full()))));
         assert!(is_out_of_space(&io::Error::other("IO error: No space left on device")));
         assert!(!is_out_of_space(&io::Error::from(io::ErrorKind::PermissionDenied)));
+    }
+
+    #[test]
+    fn an_unknown_format_differs_from_other_io_errors() {
+        let error = OpenError::undecodable("log", "entry 1", "unknown tag");
+        assert!(error.is_unknown_format() && !error.is_damage());
+        assert_eq!(
+            chain(&error),
+            "cannot decode entry 1 in log (the data was kept: start the version that wrote it): unknown tag"
+        );
+        let other = OpenError::io("read", "log", io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"));
+        assert!(!other.is_unknown_format());
+        assert_eq!(chain(&other), "cannot read log: not UTF-8");
     }
 }
