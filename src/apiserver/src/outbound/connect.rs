@@ -24,9 +24,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
+use super::bridges::on_local_bridge;
 use super::race::first_success;
 use super::resolve::{ServicePort, endpoints};
-use super::route::{Route, Router};
+use super::route::{NoRoute, Route, Router};
 use super::tunnel::Tunnel;
 use super::{Endpoint, HostPort, Location, OutboundError, PodDialer, PodPort};
 
@@ -42,6 +43,10 @@ const MAX_ENDPOINTS: usize = 8;
 const ENDPOINT_STAGGER: Duration = Duration::from_secs(1);
 /// Head start of the direct path to a Pod over the one through its agent.
 const AGENT_STAGGER: Duration = Duration::from_millis(250);
+/// Head start of the agent over a direct path that may not exist.
+const FALLBACK_STAGGER: Duration = Duration::from_millis(500);
+/// How long such a path may delay the agent's error.
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// See [`super::Outbound::reach_pods`].
 pub(super) struct PodAccess {
@@ -60,6 +65,8 @@ pub(super) struct Connector {
     pub store: Arc<dyn Store>,
     pub pods: Arc<ArcSwapOption<PodAccess>>,
     pub location: Location,
+    /// If there are any, they are tried instead of resolving `location`.
+    pub endpoints: Vec<Endpoint>,
     /// `None` for plain text.
     pub tls: Option<TlsConnector>,
     /// Name on the certificate.
@@ -70,19 +77,30 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) async fn connect(&self) -> Result<Stream, OutboundError> {
-        let candidates = self.candidates()?;
+        let mut candidates = self.candidates()?;
+        candidates.truncate(MAX_ENDPOINTS);
+        let pods = self.pods.load_full();
         let mut attempts = Vec::new();
-        for endpoint in candidates.iter().take(MAX_ENDPOINTS) {
-            attempts.push(self.attempt(endpoint).boxed());
+        if let Some(pods) = &pods {
+            let routes = self.routes(Arc::clone(pods), candidates.clone()).await?;
+            for (endpoint, route) in candidates.iter().zip(routes) {
+                attempts.push(self.attempt(pods, &endpoint.server, route).boxed());
+            }
+        } else {
+            for endpoint in &candidates {
+                attempts.push(self.direct(&endpoint.server).boxed());
+            }
         }
         first_success(attempts, ENDPOINT_STAGGER).await
     }
 
     /// The endpoints, in the order in which they are tried.
     fn candidates(&self) -> Result<Vec<Endpoint>, OutboundError> {
+        if !self.endpoints.is_empty() {
+            return Ok(self.endpoints.clone());
+        }
         Ok(match &self.location {
             Location::Host { server, .. } => vec![server.clone().into()],
-            Location::Proxied { first, others, .. } => std::iter::once(first).chain(others).cloned().collect(),
             Location::Service { namespace, name, port } => {
                 let mut all = endpoints(&self.store.view().snapshot(), namespace, name, ServicePort::Number(*port))?;
                 let start = self.turn.fetch_add(1, Ordering::Relaxed) % all.len();
@@ -92,36 +110,79 @@ impl Connector {
         })
     }
 
-    async fn attempt(&self, endpoint: &Endpoint) -> Result<Stream, OutboundError> {
-        let server = &endpoint.server;
-        let Some(pods) = self.pods.load_full() else { return self.secure(dial(server).await?).await };
-        let route = self.route(&pods, endpoint)?;
-        let transport = match route {
+    async fn routes(
+        &self,
+        pods: Arc<PodAccess>,
+        candidates: Vec<Endpoint>,
+    ) -> Result<Vec<Result<Route, NoRoute>>, OutboundError> {
+        let snapshot = self.store.view().snapshot();
+        let routing = tokio::task::spawn_blocking(move || {
+            let router = Router {
+                snapshot: &snapshot,
+                pod_ranges: &pods.ranges,
+                source_for: &source_for,
+                on_local_bridge: &on_local_bridge,
+            };
+            router.routes(&candidates)
+        });
+        routing.await.map_err(|error| OutboundError::Broken(error.to_string()))
+    }
+
+    async fn attempt(
+        &self,
+        pods: &PodAccess,
+        server: &HostPort,
+        route: Result<Route, NoRoute>,
+    ) -> Result<Stream, OutboundError> {
+        let route =
+            route.map_err(|why| OutboundError::Dial { address: server.to_string(), source: io::Error::other(why) })?;
+        let transport = match &route {
             Route::Direct => dial(server).await?,
-            Route::Agent(port) => self.tunnel(&pods, port).await?,
+            Route::Agent(port) => tunnel(pods, port, self.allows_loopback()).await?,
             Route::DirectThenAgent(port) => {
-                first_success(vec![dial(server).boxed(), self.tunnel(&pods, port).boxed()], AGENT_STAGGER).await?
+                let paths = vec![dial(server).boxed(), tunnel(pods, port, self.allows_loopback()).boxed()];
+                first_success(paths, AGENT_STAGGER).await?
             }
+            Route::AgentThenDirect(port) => return self.agent_then_direct(pods, server, port).await,
         };
         self.secure(transport).await
     }
 
-    fn route(&self, pods: &PodAccess, endpoint: &Endpoint) -> Result<Route, OutboundError> {
-        let snapshot = self.store.view().snapshot();
-        let router = Router { snapshot: &snapshot, pod_ranges: &pods.ranges, source_for: &source_for };
-        router
-            .route(endpoint)
-            .map_err(|why| OutboundError::Dial { address: endpoint.server.to_string(), source: io::Error::other(why) })
+    /// An old agent's loopback relay comes last: it misses servers bound to the Pod's address.
+    async fn agent_then_direct(
+        &self,
+        pods: &PodAccess,
+        server: &HostPort,
+        port: &PodPort,
+    ) -> Result<Stream, OutboundError> {
+        let mut relay_error = None;
+        let direct = async {
+            tokio::time::timeout(FALLBACK_TIMEOUT, self.direct(server)).await.unwrap_or_else(|elapsed| {
+                Err(OutboundError::Dial { address: server.to_string(), source: elapsed.into() })
+            })
+        };
+        let mut paths = vec![self.relayed(pods, port, false).boxed(), direct.boxed()];
+        if self.allows_loopback() {
+            let relay =
+                async { self.relayed(pods, port, true).await.inspect_err(|error| relay_error = Some(error.again())) };
+            paths.push(relay.boxed());
+        }
+        let connected = first_success(paths, FALLBACK_STAGGER).await;
+        // An old agent's first error only says that it is old.
+        connected.map_err(|first| relay_error.unwrap_or(first))
     }
 
-    async fn tunnel(&self, pods: &PodAccess, port: PodPort) -> Result<Box<dyn Transport>, OutboundError> {
-        // Administrators register webhooks and extension servers; users choose what a proxy reaches.
-        let allow_loopback = matches!(self.location, Location::Service { .. });
-        let opened = tokio::time::timeout(DIAL_TIMEOUT, Tunnel::open(&*pods.dialer, &port, allow_loopback)).await;
-        match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(tunnel) => Ok(Box::new(tunnel)),
-            Err(source) => Err(OutboundError::Dial { address: port.address.to_string(), source }),
-        }
+    /// Administrators register webhooks and extension servers; users choose what a proxy reaches.
+    fn allows_loopback(&self) -> bool {
+        matches!(self.location, Location::Service { .. })
+    }
+
+    async fn direct(&self, server: &HostPort) -> Result<Stream, OutboundError> {
+        self.secure(dial(server).await?).await
+    }
+
+    async fn relayed(&self, pods: &PodAccess, port: &PodPort, allow_loopback: bool) -> Result<Stream, OutboundError> {
+        self.secure(tunnel(pods, port, allow_loopback).await?).await
     }
 
     async fn secure(&self, stream: Box<dyn Transport>) -> Result<Stream, OutboundError> {
@@ -136,6 +197,14 @@ impl Connector {
             Ok(Err(error)) => Err(OutboundError::handshake(&error, &self.server_name)),
             Err(_) => Err(OutboundError::Tls("net/http: TLS handshake timeout".to_owned())),
         }
+    }
+}
+
+async fn tunnel(pods: &PodAccess, port: &PodPort, allow_loopback: bool) -> Result<Box<dyn Transport>, OutboundError> {
+    let opened = tokio::time::timeout(DIAL_TIMEOUT, Tunnel::open(&*pods.dialer, port, allow_loopback)).await;
+    match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(tunnel) => Ok(Box::new(tunnel)),
+        Err(source) => Err(OutboundError::Dial { address: port.address.to_string(), source }),
     }
 }
 

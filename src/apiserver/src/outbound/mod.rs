@@ -6,6 +6,7 @@
 //! verifies certificates against the bundle that the configuration carries,
 //! keeps connections, and bounds the time and the size of answers.
 
+mod bridges;
 mod config;
 mod connect;
 mod error;
@@ -44,8 +45,8 @@ use tokio_rustls::TlsConnector;
 
 pub use config::{ClientConfig, decode_bundle};
 pub use error::OutboundError;
-pub(crate) use resolve::endpoints;
-pub use resolve::{Endpoint, HostPort, PodRef, ServicePort, resolve};
+pub(crate) use resolve::{Endpoint, endpoints};
+pub use resolve::{HostPort, PodRef, ServicePort, resolve};
 pub use tls::{ClientIdentity, SharedIdentity, Trust};
 pub use tunnel::{PodDialer, PodPort};
 
@@ -86,15 +87,6 @@ pub enum Location {
         /// One of its ports, by number.
         port: u16,
     },
-    /// The target of a `proxy` request to a Pod or a Service.
-    Proxied {
-        /// The endpoint that is tried first, and that requests name as their host.
-        first: Endpoint,
-        /// Tried in order if it fails.
-        others: Vec<Endpoint>,
-        /// Whether they speak TLS.
-        tls: bool,
-    },
 }
 
 impl Location {
@@ -102,9 +94,7 @@ impl Location {
     #[must_use]
     pub fn origin(&self) -> String {
         let (scheme, server) = match self {
-            Self::Host { server, tls } | Self::Proxied { first: Endpoint { server, .. }, tls, .. } => {
-                (if *tls { "https" } else { "http" }, server.clone())
-            }
+            Self::Host { server, tls } => (if *tls { "https" } else { "http" }, server.clone()),
             Self::Service { namespace, name, port } => {
                 ("https", HostPort { host: format!("{name}.{namespace}.svc"), port: *port })
             }
@@ -114,13 +104,13 @@ impl Location {
 
     fn name(&self) -> String {
         match self {
-            Self::Host { server, .. } | Self::Proxied { first: Endpoint { server, .. }, .. } => server.host.clone(),
+            Self::Host { server, .. } => server.host.clone(),
             Self::Service { namespace, name, .. } => format!("{name}.{namespace}.svc"),
         }
     }
 
     fn speaks_tls(&self) -> bool {
-        !matches!(self, Self::Host { tls: false, .. } | Self::Proxied { tls: false, .. })
+        !matches!(self, Self::Host { tls: false, .. })
     }
 }
 
@@ -144,6 +134,20 @@ impl Peer {
     #[must_use]
     pub fn at(location: Location) -> Self {
         Self { location, trust: Trust::System, identity: None, server_name: None, http1_only: false }
+    }
+}
+
+/// A peer, with the endpoints that a `proxy` request has chosen for it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Destination {
+    pub peer: Peer,
+    /// Tried in order. If there are none, the peer's location is resolved.
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl From<Peer> for Destination {
+    fn from(peer: Peer) -> Self {
+        Self { peer, endpoints: Vec::new() }
     }
 }
 
@@ -179,7 +183,7 @@ struct Kept {
 pub struct Outbound {
     store: Arc<dyn Store>,
     pods: Arc<ArcSwapOption<PodAccess>>,
-    peers: Mutex<HashMap<Peer, Kept>>,
+    peers: Mutex<HashMap<Destination, Kept>>,
     clock: AtomicU64,
 }
 
@@ -225,23 +229,33 @@ impl Outbound {
     /// # Errors
     /// When there is no answer. Any status is an answer.
     pub async fn open(&self, peer: &Peer, request: Request<Body>) -> Result<Response<Incoming>, OutboundError> {
-        let client = self.client(peer)?;
+        self.open_to(&Destination::from(peer.clone()), request).await
+    }
+
+    /// Like [`Self::open`], for a peer whose endpoints may be chosen already.
+    pub(crate) async fn open_to(
+        &self,
+        to: &Destination,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, OutboundError> {
+        let client = self.client(to)?;
         let (mut parts, body) = request.into_parts();
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        parts.uri = format!("{}{path}", peer.location.origin())
+        parts.uri = format!("{}{path}", to.peer.location.origin())
             .parse::<Uri>()
             .map_err(|error| OutboundError::Config(error.to_string()))?;
         parts.version = http::Version::HTTP_11;
         client.request(Request::from_parts(parts, body)).await.map_err(|error| of_client(&error))
     }
 
-    fn client(&self, peer: &Peer) -> Result<Client<Connector, Body>, OutboundError> {
+    fn client(&self, to: &Destination) -> Result<Client<Connector, Body>, OutboundError> {
         let used = self.clock.fetch_add(1, Ordering::Relaxed);
         let mut peers = self.peers.lock();
-        if let Some(kept) = peers.get_mut(peer) {
+        if let Some(kept) = peers.get_mut(to) {
             kept.used = used;
             return Ok(kept.client.clone());
         }
+        let peer = &to.peer;
         let tls = if peer.location.speaks_tls() {
             let config = tls::client_config(&peer.trust, peer.identity.as_ref(), peer.http1_only)?;
             Some(TlsConnector::from(Arc::new(config)))
@@ -252,6 +266,7 @@ impl Outbound {
             store: Arc::clone(&self.store),
             pods: Arc::clone(&self.pods),
             location: peer.location.clone(),
+            endpoints: to.endpoints.clone(),
             tls,
             server_name: peer.server_name.clone().unwrap_or_else(|| peer.location.name()),
             turn: Arc::default(),
@@ -267,7 +282,7 @@ impl Outbound {
         {
             peers.remove(&oldest);
         }
-        peers.insert(peer.clone(), Kept { client: client.clone(), used });
+        peers.insert(to.clone(), Kept { client: client.clone(), used });
         Ok(client)
     }
 }

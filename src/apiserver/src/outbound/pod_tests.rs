@@ -35,7 +35,7 @@ async fn add_pod(cluster: &Cluster, name: &str, node: &str, ip: &str) {
         "spec": {"nodeName": node, "hostNetwork": name == "host"},
         "status": {
             "phase": if name == "finished" { "Succeeded" } else { "Running" },
-            "podIPs": [{"ip": ip}], "containerStatuses": [{"containerID": "docker://1"}],
+            "podIP": ip, "podIPs": [{"ip": ip}], "containerStatuses": [{"containerID": "docker://1"}],
         },
     });
     cluster.put("pods", "default", pod).await;
@@ -54,6 +54,9 @@ async fn a_pod_address_is_dialled_only_where_it_leads_to_that_pod() {
         ("twin", "there", "172.17.0.2"),
         ("remote", "there", "172.17.0.3"),
         ("routed", "there", "10.244.1.2"),
+        ("macvlan", "there", "10.0.0.50"),
+        ("shared", "there", "172.31.0.2"),
+        ("shared-too", "deleted", "172.31.0.2"),
         ("host", "there", "10.0.0.2"),
         ("orphan", "deleted", "172.17.0.4"),
         ("simulated", "simulated", "10.9.0.1"),
@@ -64,7 +67,9 @@ async fn a_pod_address_is_dialled_only_where_it_leads_to_that_pod() {
     let pod_ranges = ["10.244.0.0/16".parse().unwrap()];
     for (name, ip, on_network, expected) in [
         ("local", "172.17.0.2", false, Ok("direct, then local")),
-        ("rootless", "172.30.0.2", false, Ok("rootless")),
+        ("rootless", "172.30.0.2", false, Ok("rootless, then direct")),
+        ("macvlan", "10.0.0.50", false, Ok("macvlan, then direct")),
+        ("shared", "172.31.0.2", false, Ok("shared")),
         ("twin", "172.17.0.2", true, Ok("twin")),
         ("orphan", "172.17.0.4", false, Ok("orphan")),
         ("routed", "10.244.1.2", false, Ok("routed")),
@@ -93,10 +98,17 @@ async fn a_pod_address_is_dialled_only_where_it_leads_to_that_pod() {
                 uid: name.into(),
             }),
         };
-        let router = Router { snapshot: &snapshot, pod_ranges: &pod_ranges, source_for: &source_for };
-        let chosen = router.route(&endpoint).map(|route| match route {
+        let on_local_bridge = |target: IpAddr| target.to_string().starts_with("172.17.");
+        let router = Router {
+            snapshot: &snapshot,
+            pod_ranges: &pod_ranges,
+            source_for: &source_for,
+            on_local_bridge: &on_local_bridge,
+        };
+        let chosen = router.routes(&[endpoint]).remove(0).map(|route| match route {
             Route::Direct => "direct".to_owned(),
             Route::Agent(port) => port.pod.name,
+            Route::AgentThenDirect(port) => format!("{}, then direct", port.pod.name),
             Route::DirectThenAgent(port) => format!("direct, then {}", port.pod.name),
         });
         assert_eq!(chosen, expected.map(str::to_owned), "{name} at {ip}");
@@ -134,6 +146,21 @@ impl PodDialer for Agent {
             Some((Ok(chunk.freeze()), reader))
         });
         Ok(output.boxed())
+    }
+}
+
+#[tokio::test]
+async fn a_pod_with_a_unique_address_is_reached_without_its_agent() {
+    let server = super::tests::server(&["hook.default.svc"], true).await;
+    for name in ["hung", "refusing"] {
+        let options = ServerOptions { proxy_to_loopback: true, ..ServerOptions::default() };
+        let cluster = Cluster::with(PipelineOptions::default(), options, barque_store::Limits::default()).await;
+        let agent = Arc::new(Agent { server: server.address, allowed_loopback: Mutex::default() });
+        cluster.pipeline.outbound().reach_pods(agent, Vec::new());
+        add_node(&cluster, "there", "", "docker://28").await;
+        add_pod(&cluster, name, "there", &server.address.ip().to_string()).await;
+        let path = format!("/api/v1/namespaces/default/pods/https:{name}:{}/proxy/openapi/v2", server.address.port());
+        assert_eq!(cluster.get(&path).await.expect(200)["swagger"], "2.0", "{name}");
     }
 }
 

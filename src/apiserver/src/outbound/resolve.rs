@@ -59,7 +59,7 @@ impl PodRef {
 /// An address, and what is known about its owner: on Docker's bridge, Pods of
 /// different nodes have the same addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// Host and port.
     pub server: HostPort,
     /// The namespace of the Service that lists it.

@@ -1,9 +1,10 @@
 //! Decides whether a master dials an endpoint itself or through an agent.
 //!
-//! A Pod's address is meaningful only on its own node or on the Pod network.
-//! Elsewhere a Docker bridge address is some other container's, and an address
-//! of the Pod range would leave by the default route.
+//! The address of a Pod on another node's Docker bridge may be some other
+//! container's here, and on a master outside the Pod network an address of the
+//! Pod range would leave by the default route.
 
+use std::cell::OnceCell;
 use std::net::{IpAddr, SocketAddr};
 
 use barque_api::Object;
@@ -25,6 +26,9 @@ pub(super) enum Route {
     /// The direct path works while the agent restarts. The agent's works when
     /// a NetworkPolicy or a network fault blocks the direct one.
     DirectThenAgent(PodPort),
+    /// On a network that Barque does not manage (macvlan, routed subnets, external
+    /// CNI), the Pod may be reachable even though its agent is not.
+    AgentThenDirect(PodPort),
 }
 
 /// Why an endpoint must not be dialled.
@@ -45,14 +49,32 @@ pub(super) struct Router<'a> {
     pub pod_ranges: &'a [Network],
     /// The source address that the kernel picks for a destination, if it has a route.
     pub source_for: &'a dyn Fn(IpAddr) -> Option<IpAddr>,
+    /// Whether an address is in the subnet of a container bridge of this machine.
+    pub on_local_bridge: &'a dyn Fn(IpAddr) -> bool,
 }
 
-impl Router<'_> {
-    pub(super) fn route(&self, endpoint: &Endpoint) -> Result<Route, NoRoute> {
+impl<'a> Router<'a> {
+    /// The route to each endpoint. Blocks: it may scan all Pods, though only once.
+    pub(super) fn routes(&self, endpoints: &[Endpoint]) -> Vec<Result<Route, NoRoute>> {
+        let wanted: Vec<IpAddr> = endpoints.iter().filter_map(|endpoint| endpoint.server.host.parse().ok()).collect();
+        let scanned: OnceCell<Vec<&'a Record>> = OnceCell::new();
+        let holders = |ip: IpAddr| -> Vec<&'a Record> {
+            scanned.get_or_init(|| self.scan(&wanted)).iter().copied().filter(|pod| holds(pod, &[ip])).collect()
+        };
+        endpoints.iter().map(|endpoint| self.route(endpoint, &holders)).collect()
+    }
+
+    /// The Pods behind agents that hold one of the addresses.
+    fn scan(&self, wanted: &[IpAddr]) -> Vec<&'a Record> {
+        let pods = self.snapshot.list("pods", None).map(|pod| &**pod);
+        pods.filter(|pod| holds(pod, wanted) && self.is_behind_agent(&pod.object_once())).collect()
+    }
+
+    fn route(&self, endpoint: &Endpoint, holders: &dyn Fn(IpAddr) -> Vec<&'a Record>) -> Result<Route, NoRoute> {
         let Ok(ip) = endpoint.server.host.parse::<IpAddr>() else { return Ok(Route::Direct) };
         let record = match &endpoint.pod {
             Some(pod) => Some(find_pod(self.snapshot, pod, ip).ok_or_else(|| NoRoute::Stale(pod.name.clone()))?),
-            None => self.owner(ip, endpoint.namespace.as_deref())?,
+            None => self.owner(ip, endpoint.namespace.as_deref(), holders)?,
         };
         let Some(pod) = record.map(Record::object_once).filter(|pod| self.is_behind_agent(pod)) else {
             let routable = !self.in_pod_range(ip) || self.is_on_pod_network(ip);
@@ -61,8 +83,13 @@ impl Router<'_> {
         let node = pod.text(&["spec", "nodeName"]);
         let address = SocketAddr::new(ip, endpoint.server.port);
         let port = PodPort { node: node.to_owned(), pod: PodRef::of(&pod), address };
-        let direct = self.is_on_pod_network(ip) || self.is_local(node, ip);
-        Ok(if direct { Route::DirectThenAgent(port) } else { Route::Agent(port) })
+        Ok(if self.is_on_pod_network(ip) || self.is_local(node, ip) {
+            Route::DirectThenAgent(port)
+        } else if self.in_pod_range(ip) || (self.on_local_bridge)(ip) || holders(ip).len() > 1 {
+            Route::Agent(port)
+        } else {
+            Route::AgentThenDirect(port)
+        })
     }
 
     fn in_pod_range(&self, ip: IpAddr) -> bool {
@@ -101,31 +128,32 @@ impl Router<'_> {
 
     /// The Pod behind an address that was written by hand. Addresses outside the
     /// Pod range are not unique, so only the Service's namespace is searched for them.
-    fn owner(&self, ip: IpAddr, namespace: Option<&str>) -> Result<Option<&Record>, NoRoute> {
+    fn owner(
+        &self,
+        ip: IpAddr,
+        namespace: Option<&str>,
+        holders: &dyn Fn(IpAddr) -> Vec<&'a Record>,
+    ) -> Result<Option<&'a Record>, NoRoute> {
         let scope = match namespace {
             _ if self.in_pod_range(ip) => None,
             Some(namespace) => Some(namespace),
             None => return Ok(None),
         };
-        let mut owner = None;
-        for pod in self.snapshot.list("pods", scope) {
-            if holds(pod, ip) && self.is_behind_agent(&pod.object_once()) && owner.replace(&**pod).is_some() {
-                return Err(NoRoute::Ambiguous);
-            }
-        }
-        Ok(owner)
+        let mut owners = holders(ip);
+        owners.retain(|pod| scope.is_none_or(|scope| *pod.key().object.namespace == *scope));
+        if owners.len() > 1 { Err(NoRoute::Ambiguous) } else { Ok(owners.pop()) }
     }
 }
 
 /// The referenced Pod, if it still holds the address.
 pub(super) fn find_pod<'a>(snapshot: &'a Snapshot, pod: &PodRef, ip: IpAddr) -> Option<&'a Record> {
     let record: &Record = snapshot.find("pods", &pod.namespace, &pod.name)?;
-    ((pod.uid.is_empty() || pod.uid == record.uid()) && holds(record, ip)).then_some(record)
+    ((pod.uid.is_empty() || pod.uid == record.uid()) && holds(record, &[ip])).then_some(record)
 }
 
-/// Whether a Pod has this address now; finished Pods still show the one they
+/// Whether a Pod has one of these addresses now; finished Pods still show the one they
 /// released. Reads three fields, without decoding the Pod.
-fn holds(pod: &Record, ip: IpAddr) -> bool {
+fn holds(pod: &Record, wanted: &[IpAddr]) -> bool {
     #[derive(serde::Deserialize)]
     struct PodIp {
         ip: IpAddr,
@@ -134,7 +162,8 @@ fn holds(pod: &Record, ip: IpAddr) -> bool {
         let status = member(pod.bytes(), "status").unwrap_or_default();
         move |name: &str| member(status, name).unwrap_or_default()
     };
-    let listed = serde_json::from_slice::<IpAddr>(field("podIP")).is_ok_and(|first| first == ip)
-        || serde_json::from_slice::<Vec<PodIp>>(field("podIPs")).is_ok_and(|all| all.iter().any(|one| one.ip == ip));
+    let listed = serde_json::from_slice::<IpAddr>(field("podIP")).is_ok_and(|first| wanted.contains(&first))
+        || serde_json::from_slice::<Vec<PodIp>>(field("podIPs"))
+            .is_ok_and(|all| all.iter().any(|one| wanted.contains(&one.ip)));
     listed && !matches!(field("phase"), b"\"Succeeded\"" | b"\"Failed\"")
 }

@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::debug;
 
 use crate::http::metrics::StreamPermit;
-use crate::outbound::{Outbound, OutboundError, Peer};
+use crate::outbound::{Destination, Outbound, OutboundError};
 
 /// Headers that are about one connection only.
 const HOP_BY_HOP: &[&str] = &[
@@ -92,7 +92,7 @@ pub(super) struct Lease {
 /// added to what the client sent.
 pub(super) async fn forward(
     outbound: &Outbound,
-    peer: &Peer,
+    mut to: Destination,
     parts: Parts,
     body: Body,
     path: &str,
@@ -115,8 +115,8 @@ pub(super) async fn forward(
     }
     sent.extend(headers);
     *request.headers_mut() = sent;
-    let peer = if upgrade.is_some() && !peer.http1_only { &Peer { http1_only: true, ..peer.clone() } } else { peer };
-    let mut answer = outbound.open(peer, request).await?;
+    to.peer.http1_only |= upgrade.is_some();
+    let mut answer = outbound.open_to(&to, request).await?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         let Some(client) = client else {
             return Err(OutboundError::Broken("unable to upgrade the connection".to_owned()));

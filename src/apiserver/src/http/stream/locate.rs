@@ -10,7 +10,9 @@ use barque_api::{Object, Reason, StatusError};
 use barque_store::Snapshot;
 use serde_json::Value;
 
-use crate::outbound::{Endpoint, HostPort, Location, OutboundError, Peer, PodRef, ServicePort, Trust, endpoints};
+use crate::outbound::{
+    Destination, Endpoint, HostPort, Location, OutboundError, Peer, PodRef, ServicePort, Trust, endpoints,
+};
 
 /// Where clients expect a kubelet, wherever the node's agent listens.
 const KUBELET_PORT: u16 = 10_250;
@@ -54,12 +56,8 @@ fn check_address(host: &str, loopback: bool) -> Result<(), StatusError> {
 
 fn peer(tls: bool, host: &str, port: u16) -> Peer {
     let server = HostPort { host: host.to_owned(), port };
-    unverified(Location::Host { server, tls })
-}
-
-fn unverified(location: Location) -> Peer {
     // As upstream: whoever is behind a proxy need not prove who they are.
-    Peer { trust: Trust::Anyone, http1_only: true, ..Peer::at(location) }
+    Peer { trust: Trust::Anyone, http1_only: true, ..Peer::at(Location::Host { server, tls }) }
 }
 
 fn default_port(tls: bool) -> u16 {
@@ -67,7 +65,7 @@ fn default_port(tls: bool) -> u16 {
 }
 
 /// Where a Pod listens.
-pub(super) fn pod(pod: &Object, id: &Id<'_>, loopback: bool) -> Result<Peer, StatusError> {
+pub(super) fn pod(pod: &Object, id: &Id<'_>, loopback: bool) -> Result<Destination, StatusError> {
     let containers = pod.get(&["spec", "containers"]).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let first = containers.iter().find_map(|c| c["ports"].as_array()?.first()?["containerPort"].as_u64());
     let port = if id.port.is_empty() {
@@ -80,8 +78,8 @@ pub(super) fn pod(pod: &Object, id: &Id<'_>, loopback: bool) -> Result<Peer, Sta
     let address = pod.text(&["status", "podIP"]);
     check_address(address, loopback)?;
     let server = HostPort { host: address.to_owned(), port };
-    let first = Endpoint { server, namespace: None, pod: Some(PodRef::of(pod)) };
-    Ok(unverified(Location::Proxied { first, others: Vec::new(), tls: id.tls }))
+    let endpoints = vec![Endpoint { server, namespace: None, pod: Some(PodRef::of(pod)) }];
+    Ok(Destination { peer: peer(id.tls, address, port), endpoints })
 }
 
 /// Where the endpoints of a Service listen; `turn` chooses the first to try.
@@ -91,7 +89,7 @@ pub(super) fn service(
     id: &Id<'_>,
     turn: usize,
     loopback: bool,
-) -> Result<Peer, StatusError> {
+) -> Result<Destination, StatusError> {
     if snapshot.find("services", namespace, id.name).is_none() {
         return Err(StatusError::not_found("", "services", id.name));
     }
@@ -106,10 +104,10 @@ pub(super) fn service(
     })?;
     let start = turn % found.len();
     found.rotate_left(start);
-    let first = found.remove(0);
-    check_address(&first.server.host, loopback)?;
+    let first = found[0].server.clone();
+    check_address(&first.host, loopback)?;
     found.retain(|other| check_address(&other.server.host, loopback).is_ok());
-    Ok(unverified(Location::Proxied { first, others: found, tls: id.tls }))
+    Ok(Destination { peer: peer(id.tls, &first.host, first.port), endpoints: found })
 }
 
 /// The address of a node, and the port of its agent.
@@ -127,7 +125,7 @@ pub(super) fn node_address(node: &Object) -> Result<(String, u16), StatusError> 
 }
 
 /// Where a port of a node, other than its agent's, leads.
-pub(super) fn node(node: &Object, id: &Id<'_>, loopback: bool) -> Result<Option<Peer>, StatusError> {
+pub(super) fn node(node: &Object, id: &Id<'_>, loopback: bool) -> Result<Option<Destination>, StatusError> {
     let (host, agent) = node_address(node)?;
     if id.port.is_empty() {
         return Ok(None);
@@ -138,7 +136,7 @@ pub(super) fn node(node: &Object, id: &Id<'_>, loopback: bool) -> Result<Option<
         return Ok(None);
     }
     check_address(&host, loopback)?;
-    Ok(Some(peer(id.tls, &host, port)))
+    Ok(Some(peer(id.tls, &host, port).into()))
 }
 
 #[cfg(test)]

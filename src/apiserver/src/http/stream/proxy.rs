@@ -19,7 +19,7 @@ use crate::http::Api;
 use crate::http::metrics::Streaming;
 use crate::http::path::ResourcePath;
 use crate::http::resource::note;
-use crate::outbound::Peer;
+use crate::outbound::Destination;
 use crate::pipeline::{Consistency, RequestContext, Target};
 
 /// Path segments up to and with `proxy`.
@@ -75,7 +75,7 @@ impl Api {
         if beyond.is_empty() && parts.wants_upgrade().is_none() && matches!(parts.method, Method::GET | Method::HEAD) {
             return Ok(to_folder(&parts.uri));
         }
-        let Some(peer) = self.place(target).await? else {
+        let Some(destination) = self.place(target).await? else {
             let node = target.named(Id::parse(&target.name).map_or("", |id| id.name));
             return Box::pin(self.kubelet_page(&node, &parts, beyond)).await;
         };
@@ -85,12 +85,13 @@ impl Api {
         let host = parts.headers.get(HOST).cloned();
         let headers = forwarded(&prefix, beyond, host.as_ref());
         links::ask_readable(&mut parts.headers);
-        let seen = Place { origin: peer.location.origin(), seen: server_seen(host.as_ref()), prefix };
+        let seen = Place { origin: destination.peer.location.origin(), seen: server_seen(host.as_ref()), prefix };
         let resource = &target.resource.plural;
         let streaming = Streaming { verb: "CONNECT", group: "", resource, subresource: super::PROXY };
         let lease = Lease { permit: self.stream_permit(&streaming)?, stopping: self.stopping.clone() };
         let answer =
-            forward(self.pipeline.outbound(), &peer, parts, body, &format!("{beyond}{query}"), headers, lease).await;
+            forward(self.pipeline.outbound(), destination, parts, body, &format!("{beyond}{query}"), headers, lease)
+                .await;
         let mut answer = answer.map_err(|error| {
             StatusError::new(Reason::ServiceUnavailable, format!("error trying to reach service: {error}"))
         })?;
@@ -109,7 +110,7 @@ impl Api {
     }
 
     /// Where the request leads; `None` for the agent of a node.
-    async fn place(&self, target: &Target) -> Result<Option<Peer>, StatusError> {
+    async fn place(&self, target: &Target) -> Result<Option<Destination>, StatusError> {
         static TURN: AtomicUsize = AtomicUsize::new(0);
         let loopback = self.options.proxy_to_loopback;
         let plural = target.resource.plural.to_string();
