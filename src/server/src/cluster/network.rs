@@ -53,6 +53,7 @@ fn qualified(record: &Record) -> String {
 
 struct Node {
     runtime: String,
+    ready: bool,
     pod_cidrs: Vec<Network>,
     /// `NetworkUnavailable`; null for agents that predate the Pod network.
     condition: Value,
@@ -65,6 +66,7 @@ impl Node {
         let conditions: Vec<Value> = field(status, "conditions");
         Self {
             runtime: field(member(status, "nodeInfo").unwrap_or_default(), "containerRuntimeVersion"),
+            ready: conditions.iter().any(|one| one["type"] == "Ready" && one["status"] == "True"),
             pod_cidrs: cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect(),
             condition: conditions.into_iter().find(|one| one["type"] == CONDITION).unwrap_or_default(),
         }
@@ -117,8 +119,11 @@ fn diagnose(nodes: &[&Record], pods: &[&Record], policies: &[&Record], config: &
         let Some(node) = nodes.get(name.as_str()).filter(|node| !node.runtime.starts_with("simulated://")) else {
             continue;
         };
-        for address in &addresses {
-            holders.entry(*address).or_default().push(pod);
+        // The Pods of a node that is down still show addresses that may have been reassigned.
+        if node.ready {
+            for address in &addresses {
+                holders.entry(*address).or_default().push(pod);
+            }
         }
         let outside = !addresses.iter().any(|address| node.pod_cidrs.iter().any(|cidr| cidr.contains(*address)));
         if node.is_managed() && (outside || node.uses_docker_network()) {
@@ -198,7 +203,8 @@ mod tests {
 
     fn node(name: &str, runtime: &str, status: &str, reason: &str) -> Record {
         let condition = json!({"type": "NetworkUnavailable", "status": status, "reason": reason, "message": "a\nb"});
-        let status = json!({"nodeInfo": {"containerRuntimeVersion": runtime}, "conditions": [condition]});
+        let ready = json!({"type": "Ready", "status": if name == "down" { "Unknown" } else { "True" }});
+        let status = json!({"nodeInfo": {"containerRuntimeVersion": runtime}, "conditions": [condition, ready]});
         record(name, json!({"podCIDRs": ["10.244.1.0/24"]}), status)
     }
 
@@ -208,6 +214,7 @@ mod tests {
             node("new", "docker://28", "False", "PodNetworkReady"),
             node("old", "docker://28", "False", "DockerNetwork"),
             node("cni", "docker://28", "False", "ExternalCni"),
+            node("down", "docker://28", "False", "ExternalCni"),
             node("sim", "simulated://1", "False", ""),
         ];
         let placed = [
@@ -218,6 +225,7 @@ mod tests {
             ("fake", "sim", "172.17.0.2"),
             ("moved", "new", "10.244.1.2"),
             ("external", "cni", "10.88.0.2"),
+            ("stale", "down", "10.88.0.2"),
         ];
         let pods = placed.map(|(name, node, ip)| {
             let status = json!({"phase": if name == "done" { "Succeeded" } else { "Running" }, "podIPs": [{"ip": ip}]});
