@@ -88,7 +88,14 @@ impl Invocation {
             self.result =
                 Some(serde_json::from_str(&output).map_err(|error| invalid(format!("invalid result: {error}")))?);
         }
-        let ips = self.result.iter().filter_map(|result| result["ips"].as_array()).flatten();
+        let ips = self.result.iter().flat_map(|result| {
+            let is_primary = |ip: &&Value| {
+                ip["interface"]
+                    .as_u64()
+                    .is_none_or(|index| result["interfaces"][index as usize]["name"] == veth::INTERFACE)
+            };
+            result["ips"].as_array().into_iter().flatten().filter(is_primary)
+        });
         let mut addresses: Vec<_> =
             ips.filter_map(|ip| Some(ip["address"].as_str()?.parse::<IpNet>().ok()?.addr())).collect();
         addresses.dedup_by_key(|address| address.is_ipv4());

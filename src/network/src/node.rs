@@ -227,9 +227,11 @@ impl NodeNetwork {
             let mut invocation = cni.load(plan.as_ref().map_or(&[], |plan| &plan.pod_cidrs))?;
             attachment.cni = Some(invocation.clone());
             self.attachments.lock().put(&attachment)?;
-            attachment.addresses = invocation.add(&attachment, netns).await?;
+            let added = invocation.add(&attachment, netns).await;
+            attachment.addresses = added.as_ref().cloned().unwrap_or_default();
             attachment.cni = Some(invocation);
             self.attachments.lock().put(&attachment)?;
+            added?;
             self.sync(false).await?;
         } else {
             let plan = plan.ok_or(NetworkError::NotConfigured)?;
@@ -244,7 +246,13 @@ impl NodeNetwork {
     /// Disconnects a sandbox and frees its addresses. Idempotent.
     pub async fn del(&self, attachment: &Attachment, netns: Option<&Path>) -> Result<(), NetworkError> {
         match &attachment.cni {
-            Some(invocation) => invocation.del(attachment, netns).await?,
+            Some(invocation) => match invocation.del(attachment, netns).await {
+                // A configuration that failed ADD may fail DEL for ever.
+                Err(error) if attachment.addresses.is_empty() => {
+                    tracing::warn!(%error, "CNI DEL failed after a failed ADD")
+                }
+                deleted => deleted?,
+            },
             None => Netlink::open()?.delete_link(&attachment.interface()).await?,
         }
         // The addresses' next owner must not inherit connections that bypass its policies.
