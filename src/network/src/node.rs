@@ -249,7 +249,7 @@ impl NodeNetwork {
             Some(invocation) => match invocation.del(attachment, netns).await {
                 // A configuration that failed ADD may fail DEL for ever.
                 Err(error) if attachment.addresses.is_empty() => {
-                    tracing::warn!(%error, "CNI DEL failed after a failed ADD")
+                    tracing::warn!(%error, "CNI DEL failed after a failed ADD");
                 }
                 deleted => deleted?,
             },

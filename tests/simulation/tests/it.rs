@@ -4,7 +4,8 @@
 use std::process::{Command, Output};
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_barque-simulate")).args(arguments).output().unwrap()
+    // It takes every processor, and its time is simulated. The clusters of other tests have real timeouts.
+    Command::new("nice").arg(env!("CARGO_BIN_EXE_barque-simulate")).args(arguments).output().unwrap()
 }
 
 fn simulate(arguments: &[&str]) {
