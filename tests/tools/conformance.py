@@ -55,6 +55,7 @@ EXPECTED = {
     r"Kubectl version should check is all data is printed": "wants the long form that kubectl dropped in 1.28",
     r"PublishOpenAPI .* works for CRD with validation schema": "wants the wording of kubectl's own validation; the server validates since 1.27",
     r"Daemon set .* should update pod when spec was updated and update strategy is RollingUpdate": "compares revisions with a creationTimestamp of null, which Kubernetes leaves out by now",
+    r"Events API should ensure that an event can be fetched, patched": "patches the note of an Event, which Kubernetes no longer allows",
     r"Aggregator Should be able to support the 1.17 Sample API Server": "its image is not made here",
 }
 
