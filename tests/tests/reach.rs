@@ -123,23 +123,25 @@ async fn masters_on_and_off_the_pod_network_reach_pods() {
 
 #[tokio::test]
 async fn a_bridge_address_leads_to_the_right_pod_before_and_after_an_agent_upgrade() {
-    let Some(previous) = process::previous_barque() else {
-        barque_tests::missing("the previous release (make previous)");
-        return;
-    };
+    let previous = process::previous_barque();
     if !webhook_pod::available() {
         return;
     }
     let plan = Plan { init_arguments: vec!["--pod-network", "none"], ..Plan::new(&[Role::MasterAndNode, Role::Spare]) };
     let Some(hosts) = Hosts::launch(plan).await else { return };
-    hosts.set_program("h2", &previous);
+    match &previous {
+        Some(previous) => hosts.set_program("h2", previous),
+        None => barque_prerequisites::not_run("relaying by an old agent needs an earlier version (make previous)"),
+    }
     hosts.install("h2", Daemon::Agent).await;
     hosts.start("h2", Daemon::Agent);
     hosts.node_ready("h2").await;
     let client = hosts.client("h1");
     tokio::join!(webhook_pod::install(&client, "near", "h1"), webhook_pod::install(&client, "far", "h2"));
     assert_eq!(proxy(&client, "pods/near:8080").await["pod"], "near");
-    assert_proxy_fails(&client, "pods/far:8081", "too old").await;
+    if previous.is_some() {
+        assert_proxy_fails(&client, "pods/far:8081", "too old").await;
+    }
 
     deny_all_ingress(&client).await;
     let problems = status(&hosts).await["problems"].to_string();
