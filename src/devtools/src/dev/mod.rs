@@ -322,6 +322,10 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
             barque_agent::services::dns::stop(&agent.data_dir);
         }
     }
+    if engines.is_empty() {
+        // Nodes may have joined by hand. Where this is not permitted, they left no rules.
+        let _ = barque_agent::services::proxy::remove(&layout.cluster_id).await;
+    }
     for socket in engines {
         if let Err(error) =
             barque_agent::remove_cluster_containers_at(&socket.to_string_lossy(), &layout.cluster_id).await
