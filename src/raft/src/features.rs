@@ -9,6 +9,7 @@
 //! |---|---|
 //! | 1 | everything that the first version wrote |
 //! | 2 | large log entries are compressed; stored history leaves out objects that are found elsewhere |
+//! | 3 | history has one budget in bytes over all resources, and stores former versions as deltas |
 //!
 //! Whoever changes a format adds a level here, reads both forms, and writes
 //! the new one only at that level.
@@ -25,7 +26,7 @@ use tracing::info;
 use crate::store::Core;
 
 /// The newest level that this version reads.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
 /// The level of a new group.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 /// From this level on large log entries are compressed.
