@@ -21,6 +21,11 @@ use tracing::warn;
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Streams of one connection: a process of simulated nodes opens one for each.
 const MAX_STREAMS: u32 = 20_000;
+/// HTTP/2 receive window of a master's stream. Replication and snapshots move at most
+/// so much per round trip: 53 MiB/s at 150 ms.
+const PEER_STREAM_WINDOW_BYTES: u32 = 8 << 20;
+/// The same for its connection: streams that wait for the disk must leave room for heartbeats.
+const PEER_CONNECTION_WINDOW_BYTES: u32 = 4 * PEER_STREAM_WINDOW_BYTES;
 
 /// What serves connections, and pings those that are silent for `ping_after`.
 pub fn server(ping_after: Duration) -> Server {
@@ -50,7 +55,10 @@ pub async fn serve(
     shutdown: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
     let (to_raft, masters) = mpsc::unbounded();
-    let for_masters = server(KEEP_ALIVE).add_routes(routes.clone());
+    let for_masters = server(KEEP_ALIVE)
+        .initial_stream_window_size(PEER_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(PEER_CONNECTION_WINDOW_BYTES)
+        .add_routes(routes.clone());
     let for_masters = for_masters.serve_with_incoming_shutdown(masters, shutdown.clone().cancelled_owned());
     let for_masters = AbortOnDropHandle::new(raft.spawn(for_masters));
     let others = barque_raft::incoming(listener, tls).filter_map(move |accepted| {
