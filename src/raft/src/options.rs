@@ -199,6 +199,9 @@ pub struct Bounds {
     pub disk_reserve_bytes: u64,
     /// Memory for writes in each database, in bytes, or up to a quarter less.
     pub write_buffer_bytes: usize,
+    /// The storage quota that this master asks for, in bytes; the smallest of the
+    /// voters' applies.
+    pub storage_quota_bytes: Option<u64>,
 }
 
 impl Default for Bounds {
@@ -218,6 +221,7 @@ impl Default for Bounds {
             log_bytes: 1 << 30,
             disk_reserve_bytes: 64 << 20,
             write_buffer_bytes: 16 << 20,
+            storage_quota_bytes: None,
         }
     }
 }

@@ -77,6 +77,10 @@ pub struct Description {
     /// How much of the log masters are known to have acknowledged: one more
     /// than the index of the last such entry that is committed.
     pub acknowledged: BTreeMap<MasterId, u64>,
+    /// The storage quota that it asks for, in bytes; the smallest of the voters' applies.
+    pub storage_quota: Option<u64>,
+    /// What its objects count against the quota, in bytes.
+    pub storage_used: Option<u64>,
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -112,6 +116,8 @@ impl Description {
             role: self.role.clone(),
             digests,
             disk_low: self.disk_low,
+            storage_quota_bytes: self.storage_quota,
+            storage_used_bytes: self.storage_used,
             name: self.name.clone(),
             zone: self.zone.clone(),
             next_log_index: self.next_log_index,
@@ -154,6 +160,8 @@ impl Description {
             disk_free: reply.disk_free_bytes,
             disk_total: reply.disk_total_bytes,
             disk_low: reply.disk_low,
+            storage_quota: reply.storage_quota_bytes,
+            storage_used: reply.storage_used_bytes,
             feature_level: reply.feature_level,
             version: reply.version,
             sync: reply.sync.as_ref().map(measured),
@@ -195,6 +203,12 @@ impl Observed {
         self.0.lock().get(&peer).is_some_and(|peer| peer.told.is_some())
     }
 
+    /// The storage quota that a peer last reported, however long ago: the state
+    /// must still fit when the peer returns.
+    pub fn storage_quota(&self, peer: MasterId) -> Option<u64> {
+        self.0.lock().get(&peer)?.told.as_ref()?.0.storage_quota
+    }
+
     /// Descriptions that still count.
     pub fn fresh(&self) -> BTreeMap<MasterId, Description> {
         let peers = self.0.lock();
@@ -232,6 +246,8 @@ impl Core {
             disk_free: space.free,
             disk_total: space.total,
             disk_low: self.disk.is_low(),
+            storage_quota: self.own_storage_quota(),
+            storage_used: (!self.own.witness).then(|| self.storage_used()),
             feature_level: self.reads_level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sync: self.log.sync_time(),
