@@ -34,7 +34,7 @@ use super::{Api, body, busy, console, protobuf, record, review};
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User};
 use crate::fairness::Refused;
-use crate::pipeline::{Decoded, FieldValidation, Permission, RequestContext, decode_json, decode_yaml};
+use crate::pipeline::{Decoded, FieldValidation, Fingerprint, Permission, RequestContext, decode_json, decode_yaml};
 
 /// Longest `Idempotency-Key`, in bytes.
 const MAX_IDEMPOTENCY_KEY: usize = 256;
@@ -485,13 +485,15 @@ impl Call {
         } else {
             managed::manager_name(&options.field_manager, agent)
         };
+        let request_id = self.request_id()?;
         Ok(RequestContext {
             dry_run: options.dry_run,
             field_manager: Arc::from(manager.as_ref()),
             manager_is_guessed: options.field_manager.is_empty(),
             field_validation: options.field_validation,
             force: options.force,
-            request_id: self.request_id()?,
+            request_id,
+            fingerprint: request_id.map(|_| Fingerprint::of(self.query.pairs(), &self.body)),
             ..self.reader()
         })
     }

@@ -52,6 +52,8 @@ pub struct RequestContext {
     /// Derived from the client's `Idempotency-Key`; repeats get the first
     /// answer.
     pub request_id: Option<RequestId>,
+    /// What the request with that key asks for.
+    pub(crate) fingerprint: Option<super::Fingerprint>,
     /// Go through everything but write nothing.
     pub dry_run: bool,
     /// Owner of the fields that are set; "" if unknown.
@@ -83,6 +85,7 @@ impl RequestContext {
             trusted: false,
             actor_term: None,
             request_id: None,
+            fingerprint: None,
             dry_run: false,
             field_manager: Arc::from(""),
             manager_is_guessed: false,

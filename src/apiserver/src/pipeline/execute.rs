@@ -13,7 +13,7 @@ use barque_store::{
 };
 use tokio::time::Instant;
 
-use super::{Admitted, Notes, Pipeline, RequestContext, Target};
+use super::{Admitted, Fingerprint, Notes, Pipeline, RequestContext, Target};
 
 /// Text in the message of the error that answers a write of an old term.
 const STALE_TERM: &str = "decided under a term that is over";
@@ -141,7 +141,7 @@ impl Pipeline {
         if attempts.base.is_some() && !context.dry_run {
             self.barrier(deadline).await?;
             fresh = true;
-            if let Some(answer) = self.replay(&mut attempts, target) {
+            if let Some(answer) = self.replay(context, &mut attempts, target) {
                 return answer;
             }
         }
@@ -180,10 +180,8 @@ impl Pipeline {
                 Err(error) if fresh => {
                     // The first sending of this request may have been applied
                     // in the meantime, and be the reason of the error.
-                    return match self.replay(&mut attempts, target) {
-                        Some(Ok(answer)) => Ok(answer),
-                        _ => Err(error),
-                    };
+                    let first = if context.dry_run { None } else { self.replay(context, &mut attempts, target) };
+                    return first.unwrap_or(Err(error));
                 }
                 Ok(Planned::Unchanged(_)) | Err(_) => {
                     self.barrier(deadline).await?;
@@ -193,6 +191,7 @@ impl Pipeline {
             };
             if attempts.base.is_some() && !context.dry_run {
                 plan.keep_answer();
+                plan.ops.extend(context.fingerprint.map(Fingerprint::op));
             }
             self.check_size(&plan)?;
             if context.dry_run {
@@ -206,6 +205,8 @@ impl Pipeline {
             match outcome {
                 TxnOutcome::Committed { results, .. } => {
                     barque_faults::reach(Place::RequestCommitted);
+                    // A concurrent request with the same key may have come first.
+                    self.verify_retry(context, request_id)?;
                     let record = match plan.answer {
                         Some(record) => record,
                         None => self.first_record(results, target)?,
@@ -232,12 +233,18 @@ impl Pipeline {
     }
 
     /// The first answer to a repeated request, if it was answered.
-    fn replay(&self, attempts: &mut Attempts, target: &Target) -> Option<Result<Written, StatusError>> {
+    fn replay(
+        &self,
+        context: &RequestContext,
+        attempts: &mut Attempts,
+        target: &Target,
+    ) -> Option<Result<Written, StatusError>> {
         loop {
             let outcome = self.store.view().first_outcome(attempts.id()?)?;
             match outcome {
                 TxnOutcome::Committed { results, .. } => {
-                    let answer = self.first_record(results, target).map(|record| {
+                    let verified = self.verify_retry(context, attempts.id()?);
+                    let answer = verified.and_then(|()| self.first_record(results, target)).map(|record| {
                         let gone = self.store.view().snapshot().get(record.key()).is_none();
                         Written { removed: gone, ..Written::new(record, &Notes::default()) }
                     });
@@ -247,6 +254,10 @@ impl Pipeline {
                 TxnOutcome::StaleTerm { .. } => return None,
             }
         }
+    }
+
+    fn verify_retry(&self, context: &RequestContext, request: RequestId) -> Result<(), StatusError> {
+        context.fingerprint.map_or(Ok(()), |fingerprint| fingerprint.verify(self.store.view(), request))
     }
 
     fn first_record(&self, results: Vec<OpResult>, target: &Target) -> Result<Arc<Record>, StatusError> {

@@ -203,6 +203,25 @@ async fn an_idempotency_key_makes_retries_harmless() {
 }
 
 #[tokio::test]
+async fn an_idempotency_key_cannot_be_reused_for_another_request() {
+    let cluster = Cluster::start().await;
+    let send = async |method: Method, suffix: &str, body: serde_json::Value| {
+        let path = format!("{CONFIG_MAPS}{suffix}");
+        cluster.send(request(method, &path, &[("idempotency-key", "k")], Body::from(body.to_string()))).await.code
+    };
+    let object = |name: &str, value: &str| json!({"metadata": {"name": name}, "data": {"v": value}});
+    assert_eq!(send(Method::POST, "", object("a", "1")).await, 201);
+    assert_eq!(send(Method::POST, "?timeout=9s", object("a", "1")).await, 201);
+    assert_eq!(send(Method::POST, "", object("b", "1")).await, 422);
+    assert_eq!(cluster.get(&format!("{CONFIG_MAPS}/b")).await.code, 404);
+    assert_eq!(send(Method::PUT, "/a", object("a", "2")).await, 200);
+    assert_eq!(send(Method::PUT, "/a", object("a", "3")).await, 422);
+    assert_eq!(send(Method::DELETE, "/a", json!({})).await, 200);
+    assert_eq!(send(Method::DELETE, "/a", json!({})).await, 200);
+    assert_eq!(send(Method::DELETE, "/a?propagationPolicy=Orphan", json!({})).await, 422);
+}
+
+#[tokio::test]
 async fn events_are_served_in_both_groups() {
     let cluster = Cluster::start().await;
     let event = json!({
