@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_apiserver::HealthCheck;
+use barque_apiserver::pipeline::QuorumMonitor;
 use barque_store::Store;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -35,10 +36,12 @@ impl Readiness {
 
     /// Asks again and again whether this master is up to date, as a client does
     /// who reads.
-    pub async fn follow(self: Arc<Self>, shutdown: CancellationToken) {
+    pub async fn follow(self: Arc<Self>, quorum: Arc<QuorumMonitor>, shutdown: CancellationToken) {
+        quorum.confirm();
         loop {
             if self.store.read_barrier(self.patience).await.is_ok() {
                 *self.fresh_at.lock() = Some(Instant::now());
+                quorum.confirm();
             }
             tokio::select! {
                 () = sleep(self.patience / 10) => {}
@@ -128,7 +131,7 @@ mod tests {
         let readiness = Readiness::new(Arc::clone(&replica) as Arc<dyn Store>, false, Duration::from_millis(200));
         let shutdown = CancellationToken::new();
         let _end = shutdown.clone().drop_guard();
-        tokio::spawn(Arc::clone(&readiness).follow(shutdown));
+        tokio::spawn(Arc::clone(&readiness).follow(Arc::default(), shutdown));
         assert_eq!(readiness.check(), Err("this master has not caught up yet".to_owned()));
         for is_stuck in [false, true, false] {
             replica.is_stuck.send_replace(is_stuck);

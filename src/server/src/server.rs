@@ -189,7 +189,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let metrics = SharedRegistry::default();
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
-    tokio::spawn(Arc::clone(&readiness).follow(token.clone()));
+    tokio::spawn(Arc::clone(&readiness).follow(Arc::clone(pipeline.quorum()), token.clone()));
     let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))

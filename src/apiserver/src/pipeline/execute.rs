@@ -201,7 +201,7 @@ impl Pipeline {
             let request_id = attempts.id().unwrap_or_else(|| RequestId(self.world.new_request_id()));
             let txn =
                 Txn { request_id, actor_term: context.actor_term, preconditions: plan.preconditions, ops: plan.ops };
-            let outcome = self.store.propose(txn, remaining(deadline)?).await.map_err(|e| store_error(&e))?;
+            let outcome = self.quorum.propose(&*self.store, txn, remaining(deadline)?).await?;
             match outcome {
                 TxnOutcome::Committed { results, .. } => {
                     barque_faults::reach(Place::RequestCommitted);
@@ -229,7 +229,7 @@ impl Pipeline {
     /// Waits until the local view has everything acknowledged before.
     pub(super) async fn barrier(&self, deadline: Instant) -> Result<Revision, StatusError> {
         let timeout = remaining(deadline)?.min(self.options.read_timeout);
-        self.store.read_barrier(timeout).await.map_err(|e| store_error(&e))
+        self.quorum.read_barrier(&*self.store, timeout).await
     }
 
     /// The first answer to a repeated request, if it was answered.

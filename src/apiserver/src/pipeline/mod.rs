@@ -26,6 +26,7 @@ mod meta;
 mod model;
 mod patch;
 mod pods;
+mod quorum;
 mod read;
 mod requester;
 mod scale;
@@ -56,6 +57,7 @@ pub(crate) use idempotency::Fingerprint;
 pub use measured::Measurements;
 pub use memo::{Answer, Memo, NoAnswer, Question, QuestionId, Retry};
 pub(crate) use model::{Decoded, decode_json, decode_yaml, encode_yaml, shape_of, tidy, too_large, why_unreadable};
+pub use quorum::QuorumMonitor;
 pub use read::{Consistency, too_large_revision};
 pub use scale::scale_of;
 pub(crate) use scale::{replicas_path, scale_at};
@@ -87,6 +89,7 @@ pub struct Pipeline {
     outbound: Arc<Outbound>,
     caller: Arc<dyn JsonCaller>,
     gates: gate::Gates,
+    quorum: Arc<QuorumMonitor>,
     measurements: OnceLock<Arc<dyn Measurements>>,
 }
 
@@ -119,8 +122,15 @@ impl Pipeline {
             outbound,
             caller,
             gates: gate::Gates::default(),
+            quorum: Arc::default(),
             measurements: OnceLock::new(),
         }
+    }
+
+    /// What makes requests fail quickly without a quorum.
+    #[must_use]
+    pub fn quorum(&self) -> &Arc<QuorumMonitor> {
+        &self.quorum
     }
 
     /// The same pipeline with another authorizer.
@@ -248,7 +258,7 @@ impl Pipeline {
     /// Learns what was written through other masters, before somebody is
     /// refused. False if that takes too long, as without a quorum.
     pub(crate) async fn hear_news(&self) -> bool {
-        self.store.read_barrier(NEWS_TIMEOUT).await.is_ok()
+        self.quorum.read_barrier(&*self.store, NEWS_TIMEOUT).await.is_ok()
     }
 
     /// Why something that is allowed is allowed, "" if there is nothing to say.

@@ -1,0 +1,143 @@
+//! Fails requests quickly during a quorum outage.
+//!
+//! A request waits through an election, and `Retry-After` then sends it to another
+//! master. But client-go follows that header ten times in silence, so once the outage
+//! is established a request waits only briefly and its error invites no retry.
+
+use std::time::Duration;
+
+use barque_api::{Reason, StatusError};
+use barque_store::{Revision, Store, StoreError, Txn, TxnOutcome};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::store_error;
+
+/// This long without a confirmed read is an outage.
+const OUTAGE_AFTER: Duration = Duration::from_secs(10);
+/// How long a request waits during an outage, in case it has just ended.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Knows when a quorum last confirmed that this master is up to date. It reports no
+/// outage until [`QuorumMonitor::confirm`] is first called.
+#[derive(Debug, Default)]
+pub struct QuorumMonitor {
+    confirmed_at: Mutex<Option<Instant>>,
+}
+
+impl QuorumMonitor {
+    /// Call this at start-up, and after each success of a probe that runs about once a second.
+    pub fn confirm(&self) {
+        *self.confirmed_at.lock() = Some(Instant::now());
+    }
+
+    fn outage(&self) -> Option<Duration> {
+        self.confirmed_at.lock().map(|at| at.elapsed()).filter(|age| *age >= OUTAGE_AFTER)
+    }
+
+    /// [`Store::read_barrier`], shortened during an outage.
+    pub(super) async fn read_barrier(&self, store: &dyn Store, timeout: Duration) -> Result<Revision, StatusError> {
+        let Some(outage) = self.outage() else {
+            return store.read_barrier(timeout).await.map_err(|error| store_error(&error));
+        };
+        let revision = store.read_barrier(timeout.min(OUTAGE_TIMEOUT)).await.map_err(|error| match error {
+            StoreError::NoLeader | StoreError::ReadTimeout => no_quorum(outage, &error),
+            other => store_error(&other),
+        })?;
+        self.confirm();
+        Ok(revision)
+    }
+
+    /// [`Store::propose`], which is not begun during an outage and is abandoned when one begins.
+    pub(super) async fn propose(
+        &self,
+        store: &dyn Store,
+        txn: Txn,
+        timeout: Duration,
+    ) -> Result<TxnOutcome, StatusError> {
+        if self.outage().is_some() {
+            self.read_barrier(store, timeout).await?;
+        }
+        let outage = async {
+            sleep(OUTAGE_AFTER).await;
+            loop {
+                match self.outage() {
+                    Some(outage) => return outage,
+                    None => sleep(OUTAGE_TIMEOUT).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = store.propose(txn, timeout) => outcome.map_err(|error| store_error(&error)),
+            outage = outage => Err(no_quorum(outage, &StoreError::OutcomeUnknown)),
+        }
+    }
+}
+
+fn no_quorum(outage: Duration, error: &StoreError) -> StatusError {
+    let reason = if *error == StoreError::OutcomeUnknown { Reason::Timeout } else { Reason::ServiceUnavailable };
+    let message = format!(
+        "no quorum: this master has not been in sync with a majority of masters for {} s ({error}); \
+         see `barque cluster status`",
+        outage.as_secs()
+    );
+    StatusError::new(reason, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use barque_store::{Leadership, RequestId, View};
+    use futures::FutureExt;
+    use futures::future::BoxFuture;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    struct Partitioned;
+
+    impl Store for Partitioned {
+        fn propose(&self, _: Txn, timeout: Duration) -> BoxFuture<'_, Result<TxnOutcome, StoreError>> {
+            sleep(timeout).map(|()| Err(StoreError::OutcomeUnknown)).boxed()
+        }
+
+        fn read_barrier(&self, timeout: Duration) -> BoxFuture<'_, Result<Revision, StoreError>> {
+            sleep(timeout).map(|()| Err(StoreError::ReadTimeout)).boxed()
+        }
+
+        fn view(&self) -> &Arc<View> {
+            unreachable!()
+        }
+
+        fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_is_retried_once_and_then_told_why() {
+        let (monitor, start) = (QuorumMonitor::default(), Instant::now());
+        monitor.confirm();
+        let read = async || monitor.read_barrier(&Partitioned, OUTAGE_AFTER).await.unwrap_err();
+        assert_eq!(read().await.retry_after_seconds, Some(1));
+        let error = read().await;
+        assert_eq!((error.code(), error.retry_after_seconds, start.elapsed().as_secs()), (503, None, 11));
+        assert!(error.message.starts_with("no quorum"), "{error}");
+        monitor.confirm();
+        assert_eq!(read().await.retry_after_seconds, Some(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_write_that_was_proposed_has_an_unknown_outcome() {
+        let (monitor, start) = (QuorumMonitor::default(), Instant::now());
+        monitor.confirm();
+        for expected in [(504, None, 10), (503, None, 11)] {
+            let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: vec![], ops: vec![] };
+            let error = monitor.propose(&Partitioned, txn, TIMEOUT).await.unwrap_err();
+            assert_eq!((error.code(), error.retry_after_seconds, start.elapsed().as_secs()), expected);
+        }
+    }
+}
