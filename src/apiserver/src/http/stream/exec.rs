@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use barque_api::StatusError;
@@ -21,6 +22,9 @@ use crate::http::NodeProxy;
 const MAX_INPUT: usize = 16;
 /// How long a client may take to open its SPDY streams.
 const STREAMS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Output between unsolicited pongs. kubectl gives up after a minute without a pong, and
+/// the replies to a slow reader's pings wait behind all buffered output.
+const PONG_BYTES: usize = 64 << 10;
 
 /// A process to be run, and where.
 pub(super) struct Job {
@@ -99,10 +103,17 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Jo
                 }
             }
         };
+        let sent = AtomicUsize::new(0);
         let send = |lane: Lane, bytes: Bytes| {
             let frame = channels.frame(lane as u8, &bytes);
             let out = &out;
-            async move { out.send(frame).await }
+            let before = sent.fetch_add(frame.len(), Ordering::Relaxed);
+            async move {
+                if before % PONG_BYTES + frame.len() >= PONG_BYTES {
+                    out.send(websocket::encode(Opcode::Pong, &[])).await?;
+                }
+                out.send(frame).await
+            }
         };
         tokio::select! {
             ended = output(job, received, send) => ended,

@@ -23,9 +23,10 @@ const MAX_WAITING: usize = 64;
 const TUNNEL_BYTES: usize = 64 << 10;
 /// Bytes of one message of a tunnel.
 const TUNNEL_CHUNK: usize = 32 << 10;
-/// How long the last frames may take, and how long the client may take to
-/// close after them.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may be silent after the last frame. kubectl pings every 5 s.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a client that keeps pinging may take to read the last frames.
+const DRAIN_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A client's connection.
 pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -79,17 +80,19 @@ impl Out {
 #[derive(Debug)]
 pub(super) struct Gone;
 
-/// Waits until all is written and the client has closed, but not for long.
+/// Waits until all is written and the client has closed. Megabytes may still be in
+/// socket buffers then, and a ping that met a closed socket would reset the connection
+/// and discard them.
 pub(super) async fn close<R: AsyncRead + Unpin>(out: Out, writing: JoinHandle<io::Result<()>>, mut reader: R) {
     drop(out);
     let closing = async {
         if matches!(writing.await, Ok(Ok(()))) {
             let mut rest = [0; 1024];
-            while matches!(reader.read(&mut rest).await, Ok(read) if read > 0) {}
+            while matches!(tokio::time::timeout(CLOSE_TIMEOUT, reader.read(&mut rest)).await, Ok(Ok(1..))) {}
         }
     };
     // Whoever does not close by then is cut off.
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, closing).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, closing).await;
 }
 
 /// How channels are written in a WebSocket.
@@ -234,6 +237,21 @@ mod tests {
         assert_eq!(choose(&[]).as_deref(), Some(""));
         assert_eq!(choose(&["v6", "v5.channel.k8s.io", "channel.k8s.io"]).as_deref(), Some("v5.channel.k8s.io"));
         assert_eq!(choose(&["nothing"]), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_connection_stays_open_while_a_slow_reader_pings() {
+        let (server, mut client) = tokio::io::duplex(50);
+        let (reader, writer) = tokio::io::split(server);
+        let (out, writing) = Out::start(writer);
+        out.send(Bytes::from(vec![7; 60])).await.unwrap();
+        let closing = tokio::spawn(close(out, writing, reader));
+        for _ in 0..60 {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            client.write_u8(0).await.unwrap();
+            assert_eq!(client.read_u8().await.unwrap(), 7);
+        }
+        tokio::time::timeout(CLOSE_TIMEOUT * 2, closing).await.expect("a silent client is dropped").unwrap();
     }
 
     #[test]
