@@ -12,6 +12,7 @@ pub mod labels;
 mod logs;
 pub mod pause;
 mod probe;
+mod read_ahead;
 mod resolv;
 mod start;
 mod storage;

@@ -2,6 +2,7 @@
 //! of Pods.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
 
 use barque_proto::v1::{ExecOutput, ExecStart, PortStart, exec_input, exec_output, port_input};
 use bollard::container::LogOutput;
@@ -16,8 +17,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-use super::dial;
 use super::engine::{Engine, message};
+use super::{dial, read_ahead};
 use crate::pods::model::{Observed, RunState};
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PortInputs};
 
@@ -69,6 +70,25 @@ enum Terminal {
 }
 
 impl Terminal {
+    async fn pid(&self, engine: &Engine) -> Option<i64> {
+        match self {
+            Self::Exec(id) => engine.docker.inspect_exec(id).await.ok()?.pid,
+            Self::Container(id) => {
+                engine.docker.inspect_container(id, None::<InspectContainerOptions>).await.ok()?.state?.pid
+            }
+        }
+    }
+
+    /// Asks the kernel, because the engine holds a lock while it waits for the last output.
+    async fn is_running(&self, engine: &Engine, pid: &OnceLock<i64>) -> bool {
+        if pid.get().is_none()
+            && let Ok(Some(found @ 1..)) = tokio::time::timeout(read_ahead::POLL_INTERVAL * 3, self.pid(engine)).await
+        {
+            pid.get_or_init(|| found);
+        }
+        pid.get().is_some_and(|pid| std::path::Path::new(&format!("/proc/{pid}")).exists())
+    }
+
     async fn resize(&self, engine: &Engine, width: u32, height: u32) {
         let [width, height] = [width, height].map(|size| u16::try_from(size).unwrap_or(u16::MAX));
         // A process that is about to end has no terminal any more.
@@ -135,7 +155,7 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
 async fn copy(
     engine: &Engine,
     terminal: &Terminal,
-    mut said: impl Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
+    said: impl Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
     stdin: impl AsyncWrite + Unpin,
     mut input: ExecInputs,
     sender: &mpsc::Sender<Reply>,
@@ -161,15 +181,13 @@ async fn copy(
         close(&mut stdin).await;
         Ok(())
     };
-    let receiving = async {
-        while let Some(chunk) = said.next().await {
-            if sender.send(output(chunk.map_err(failed)?)).await.is_err() {
-                // Nobody listens: the task is about to be cut off.
-                break;
-            }
-        }
-        Ok(())
-    };
+    let chunks = said.map(|chunk| {
+        let chunk = chunk.map_err(failed)?;
+        let size = chunk.as_ref().len();
+        Ok((output(chunk), size))
+    });
+    let pid = OnceLock::new();
+    let receiving = read_ahead::forward(chunks, sender, || terminal.is_running(engine, &pid));
     tokio::pin!(sending, receiving);
     tokio::select! {
         ended = &mut receiving => ended,
