@@ -149,6 +149,10 @@ async fn one_and_five_masters() {
         }
     })
     .await;
+    // With `Retry-After`, kubectl would go on in silence.
+    let refusal = client.get(CONFIGMAPS).await.unwrap().expect(503);
+    assert!(refusal["message"].as_str().unwrap().starts_with("no quorum"), "{refusal}");
+    assert!(refusal["details"]["retryAfterSeconds"].is_null(), "{refusal}");
     five.restart(&leader.name).await;
     eventually("a majority is back", || async {
         let response = client.post(CONFIGMAPS, &configmap("again")).await.map_err(|error| error.to_string())?;

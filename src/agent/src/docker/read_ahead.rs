@@ -60,23 +60,27 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn output_is_read_ahead_only_after_the_exit() {
-        let (running, read) = (Cell::new(true), Cell::new(0));
+        let (running, read, polled) = (Cell::new(true), Cell::new(0), tokio::sync::Notify::new());
+        let is_running = || {
+            polled.notify_one();
+            std::future::ready(running.get())
+        };
         let chunks = futures::stream::iter(0..50).map(|n| Ok((n, 1024))).inspect(|_| read.set(read.get() + 1));
         let chunks = chunks.chain(futures::stream::iter([Err("reset")]));
         let (sender, mut receiver) = mpsc::channel(1);
         let reader = async {
-            tokio::time::sleep(Duration::from_secs(10)).await;
+            polled.notified().await;
             assert_eq!(read.get(), 2);
             running.set(false);
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            polled.notified().await;
             assert_eq!(read.get(), 50);
             for n in 0..50 {
                 assert_eq!(receiver.recv().await, Some(n));
             }
         };
-        let (end, ()) = tokio::join!(forward(chunks, &sender, || std::future::ready(running.get())), reader);
+        let (end, ()) = tokio::join!(forward(chunks, &sender, is_running), reader);
         assert_eq!(end, Err("reset"));
     }
 }

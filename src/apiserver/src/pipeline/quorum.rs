@@ -59,7 +59,6 @@ impl QuorumMonitor {
             self.read_barrier(store, timeout).await?;
         }
         let outage = async {
-            sleep(OUTAGE_AFTER).await;
             loop {
                 match self.outage() {
                     Some(outage) => return outage,
@@ -117,27 +116,32 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_read_is_retried_once_and_then_told_why() {
-        let (monitor, start) = (QuorumMonitor::default(), Instant::now());
-        monitor.confirm();
-        let read = async || monitor.read_barrier(&Partitioned, OUTAGE_AFTER).await.unwrap_err();
-        assert_eq!(read().await.retry_after_seconds, Some(1));
-        let error = read().await;
-        assert_eq!((error.code(), error.retry_after_seconds, start.elapsed().as_secs()), (503, None, 11));
-        assert!(error.message.starts_with("no quorum"), "{error}");
-        monitor.confirm();
-        assert_eq!(read().await.retry_after_seconds, Some(1));
+    fn begin_outage(monitor: &QuorumMonitor) {
+        *monitor.confirmed_at.lock() = Some(Instant::now() - OUTAGE_AFTER);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_a_write_that_was_proposed_has_an_unknown_outcome() {
-        let (monitor, start) = (QuorumMonitor::default(), Instant::now());
+    #[tokio::test]
+    async fn a_read_is_retried_only_before_an_outage() {
+        let monitor = QuorumMonitor::default();
+        let read = async |timeout| monitor.read_barrier(&Partitioned, timeout).await.unwrap_err();
+        begin_outage(&monitor);
+        let error = tokio::time::timeout(TIMEOUT / 2, read(TIMEOUT)).await.unwrap();
+        assert_eq!((error.code(), error.retry_after_seconds), (503, None));
+        assert!(error.message.starts_with("no quorum"), "{error}");
         monitor.confirm();
-        for expected in [(504, None, 10), (503, None, 11)] {
+        assert_eq!(read(Duration::ZERO).await.retry_after_seconds, Some(1));
+    }
+
+    #[tokio::test]
+    async fn only_a_write_that_was_proposed_has_an_unknown_outcome() {
+        let monitor = QuorumMonitor::default();
+        for code in [504, 503] {
             let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: vec![], ops: vec![] };
-            let error = monitor.propose(&Partitioned, txn, TIMEOUT).await.unwrap_err();
-            assert_eq!((error.code(), error.retry_after_seconds, start.elapsed().as_secs()), expected);
+            let (outcome, ()) =
+                tokio::join!(biased; monitor.propose(&Partitioned, txn, TIMEOUT), async { begin_outage(&monitor) });
+            let error = outcome.unwrap_err();
+            assert_eq!((error.code(), error.retry_after_seconds), (code, None));
+            assert!(error.message.starts_with("no quorum"), "{error}");
         }
     }
 }

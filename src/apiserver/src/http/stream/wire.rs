@@ -83,12 +83,16 @@ pub(super) struct Gone;
 /// Waits until all is written and the client has closed. Megabytes may still be in
 /// socket buffers then, and a ping that met a closed socket would reset the connection
 /// and discard them.
-pub(super) async fn close<R: AsyncRead + Unpin>(out: Out, writing: JoinHandle<io::Result<()>>, mut reader: R) {
+pub(super) async fn close<R: AsyncRead + Unpin>(out: Out, writing: JoinHandle<io::Result<()>>, reader: R) {
     drop(out);
+    linger(writing, reader, CLOSE_TIMEOUT).await;
+}
+
+async fn linger<R: AsyncRead + Unpin>(writing: JoinHandle<io::Result<()>>, mut reader: R, idle: Duration) {
     let closing = async {
         if matches!(writing.await, Ok(Ok(()))) {
             let mut rest = [0; 1024];
-            while matches!(tokio::time::timeout(CLOSE_TIMEOUT, reader.read(&mut rest)).await, Ok(Ok(1..))) {}
+            while matches!(tokio::time::timeout(idle, reader.read(&mut rest)).await, Ok(Ok(1..))) {}
         }
     };
     // Whoever does not close by then is cut off.
@@ -239,15 +243,16 @@ mod tests {
         assert_eq!(choose(&["nothing"]), None);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn the_connection_stays_open_while_a_slow_reader_pings() {
         let (server, mut client) = tokio::io::duplex(50);
         let (reader, writer) = tokio::io::split(server);
         let (out, writing) = Out::start(writer);
         out.send(Bytes::from(vec![7; 60])).await.unwrap();
-        let closing = tokio::spawn(close(out, writing, reader));
+        drop(out);
+        let closing = tokio::spawn(linger(writing, reader, Duration::from_secs(1)));
         for _ in 0..60 {
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            tokio::time::sleep(Duration::from_millis(30)).await;
             client.write_u8(0).await.unwrap();
             assert_eq!(client.read_u8().await.unwrap(), 7);
         }
