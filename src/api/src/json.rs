@@ -5,7 +5,12 @@
 //!
 //! And the way to a part of such a text, for those who need not read the rest.
 
+mod parse;
+
 use serde_json::Value;
+
+pub(crate) use parse::{RESERVED_PREFIX, depth, map_has_reserved_key};
+pub use parse::{from_untrusted, read};
 
 /// First byte of U+2028 and U+2029, which Go escapes, and of many other characters.
 const PUNCTUATION: u8 = 0xe2;

@@ -5,6 +5,7 @@
 //! (JSON maps) everywhere except where logic wants fields by name; there the
 //! typed views of [`k8s_openapi`] are decoded from the same bytes ([`typed`]).
 
+pub mod budget;
 pub mod crd;
 pub mod cron;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub mod schema;
 pub mod selector;
 pub mod service_addresses;
 pub mod status;
+pub mod storable;
 pub mod sysctls;
 pub mod table;
 #[cfg(test)]

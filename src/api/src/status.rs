@@ -368,9 +368,15 @@ impl StatusError {
     /// message says the same thing only once.
     #[must_use]
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> Self {
+        /// Errors that one response lists.
+        const MAX_CAUSES: usize = 1_000;
+        let (errors, omitted) = errors.split_at(errors.len().min(MAX_CAUSES));
         let mut seen = HashSet::new();
-        let texts: Vec<String> =
+        let mut texts: Vec<String> =
             errors.iter().map(ToString::to_string).filter(|text| seen.insert(text.clone())).collect();
+        if !omitted.is_empty() {
+            texts.push("and more".to_owned());
+        }
         let list = match texts.as_slice() {
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),

@@ -143,11 +143,11 @@ pub fn from_value<T: Decode>(object: Value) -> Result<T, Error> {
 /// The fields of something typed, for those who look them up by name.
 #[must_use]
 pub fn to_value<T: Encode>(typed: &T) -> Value {
-    serde_json::from_slice(&typed.encode()).expect("it was just encoded")
+    crate::json::read(&typed.encode()).expect("it was just encoded")
 }
 
 fn with_zero_times(json: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut object: Value = serde_json::from_slice(json)?;
+    let mut object = crate::json::read(json)?;
     let (group, version) = split_api_version(object["apiVersion"].as_str().unwrap_or_default());
     let shape = schema::builtin().kind(group, version, object["kind"].as_str().unwrap_or_default());
     if let (Some(shape), Some(fields)) = (shape, object.as_object_mut()) {

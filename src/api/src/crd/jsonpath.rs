@@ -365,7 +365,7 @@ fn operand(text: &str) -> Result<Operand, String> {
     if text.starts_with(['@', '.', '$']) {
         return Ok(Operand::Path(Path::parse(text)?));
     }
-    match serde_json::from_str(text) {
+    match crate::json::from_untrusted(text.as_bytes()) {
         Ok(value @ (Value::Number(_) | Value::Bool(_))) => Ok(Operand::Literal(value)),
         _ => Err(format!("unrecognized character in a filter: {text:?}")),
     }

@@ -211,7 +211,7 @@ fn list(value: Option<&Value>) -> Vec<Value> {
 fn take_annotations(object: &mut Object) -> [Option<Value>; 4] {
     let mut taken = [METRICS, CURRENT_METRICS, CONDITIONS, BEHAVIOR].map(|key| {
         let text = object.remove(&["metadata", "annotations", key])?;
-        serde_json::from_str(text.as_str()?).ok()
+        crate::json::from_untrusted(text.as_str()?.as_bytes()).ok()
     });
     if object.get(&["metadata", "annotations"]).and_then(Value::as_object).is_some_and(Map::is_empty) {
         object.remove(&["metadata", "annotations"]);

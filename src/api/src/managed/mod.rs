@@ -524,7 +524,7 @@ fn conflicts_of_client_side_apply(live: &Object, write: &Write<'_>) -> Option<Ma
         return None;
     }
     let text = live.annotation(LAST_APPLIED).filter(|text| !text.is_empty())?;
-    let last = Object::from_value(serde_json::from_str(text).ok()?).ok()?;
+    let last = Object::from_value(crate::json::from_untrusted(text.as_bytes()).ok()?).ok()?;
     if last.api_version() != live.api_version() {
         return None;
     }

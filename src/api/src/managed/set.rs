@@ -182,7 +182,7 @@ pub(super) fn display_element(element: &str) -> String {
     match element.split_once(':') {
         Some(("f", name)) => format!(".{name}"),
         Some(("k", keys)) => {
-            let keys: Set = serde_json::from_str(keys).unwrap_or_default();
+            let keys: Set = crate::json::from_untrusted(keys.as_bytes()).unwrap_or_default();
             let list: Vec<String> = keys.iter().map(|(key, value)| format!("{key}={value}")).collect();
             format!("[{}]", list.join(","))
         }
@@ -198,8 +198,8 @@ pub(super) fn check(set: &Set) -> Result<(), String> {
         let Value::Object(inner) = node else { return Err(format!("{key:?} is not an object")) };
         let known = match key.split_at_checked(2) {
             Some(("f:", _)) => true,
-            Some(("k:", keys)) => is_one_plain_key(keys) || serde_json::from_str::<Set>(keys).is_ok(),
-            Some(("v:", value)) => serde_json::from_str::<Value>(value).is_ok(),
+            Some(("k:", keys)) => is_one_plain_key(keys) || crate::json::from_untrusted::<Set>(keys.as_bytes()).is_ok(),
+            Some(("v:", value)) => crate::json::from_untrusted::<Value>(value.as_bytes()).is_ok(),
             Some(("i:", index)) => index.parse::<i64>().is_ok(),
             _ => key == SELF,
         };

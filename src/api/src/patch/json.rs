@@ -8,6 +8,8 @@
 use serde_json::Value;
 
 use super::{DECODING, MAX_JSON_PATCH_OPERATIONS, undecodable, unprocessable};
+use crate::budget::weight;
+use crate::json::depth;
 use crate::object::Object;
 use crate::status::{Reason, StatusError};
 
@@ -15,8 +17,8 @@ use crate::status::{Reason, StatusError};
 /// otherwise nest it until the stack is used up.
 const MAX_DEPTH: usize = 120;
 const TOO_DEEP: &str = "the patched document is nested more than 120 levels deep";
-/// How many values may be copied, or moved further down, in sum.
-const MAX_COPIED_VALUES: usize = 100_000;
+/// How many decoded bytes may be copied, or moved further down, in sum.
+const MAX_COPIED_BYTES: usize = 16 << 20;
 const NOWHERE: &str = "the document has no such place";
 
 pub(super) fn apply(target: &Object, patch: &Value) -> Result<Value, StatusError> {
@@ -42,10 +44,10 @@ pub(super) fn apply(target: &Object, patch: &Value) -> Result<Value, StatusError
         }
         perform(&mut document, operation, &mut copied)
             .map_err(|why| unprocessable(format!("operation {index} at {path:?}: {why}")))?;
-        if copied > MAX_COPIED_VALUES {
+        if copied > MAX_COPIED_BYTES {
             return Err(StatusError::new(
                 Reason::RequestEntityTooLarge,
-                format!("the copy operations of a JSON patch may add {MAX_COPIED_VALUES} values at most"),
+                format!("the copy operations of a JSON patch may add {MAX_COPIED_BYTES} bytes at most"),
             ));
         }
     }
@@ -84,7 +86,7 @@ fn perform(document: &mut Value, operation: &Value, copied: &mut usize) -> Resul
             let from = operation["from"].as_str().ok_or("`from` is missing")?;
             let taken = if verb == "copy" { read(document, from)?.clone() } else { remove(document, from)? };
             if verb == "copy" || levels(path) > levels(from) {
-                *copied += count(&taken);
+                *copied += weight(&taken);
                 if levels(path) + depth(&taken) > MAX_DEPTH {
                     return Err(TOO_DEEP);
                 }
@@ -180,22 +182,4 @@ fn place(index: &str, places: usize) -> Result<usize, &'static str> {
 
 fn levels(path: &str) -> usize {
     path.matches('/').count()
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
-        Value::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
-}
-
-fn count(value: &Value) -> usize {
-    match value {
-        Value::Array(list) => 1 + list.iter().map(count).sum::<usize>(),
-        Value::Object(map) => 1 + map.values().map(count).sum::<usize>(),
-        // Long text counts by its length.
-        Value::String(text) => 1 + text.len() / 32,
-        _ => 1,
-    }
 }

@@ -1,5 +1,5 @@
-//! A JSON reader for request bodies: bounded in size and depth, and it tells
-//! which fields occur twice.
+//! A JSON reader for request bodies: bounded in size, depth and memory, and it
+//! tells which fields occur twice.
 
 use std::fmt;
 
@@ -7,6 +7,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
+use crate::budget::{Budget, entry_cost, item_cost, text_cost};
 use crate::status::{Reason, StatusError};
 
 /// Bounds of a request body.
@@ -52,6 +53,12 @@ pub struct Decoded {
 /// How many duplicate fields are reported.
 pub(crate) const MAX_DUPLICATES: usize = 100;
 
+/// Deepest nesting that is parsed, safely below the limit of `serde_json`.
+pub(crate) const MAX_PARSED_DEPTH: usize = 120;
+
+/// Characters of a key that a path shows: each finding below a key repeats it.
+const MAX_SHOWN_CHARS: usize = 512;
+
 /// A step of a path.
 #[derive(Debug, Clone, Copy)]
 enum Segment<'a> {
@@ -93,8 +100,8 @@ impl fmt::Display for Path<'_> {
         }
         match self.segment {
             None => Ok(()),
-            Some(Segment::Field(name)) if first => f.write_str(name),
-            Some(Segment::Field(name)) => write!(f, ".{name}"),
+            Some(Segment::Field(name)) if first => write!(f, "{name:.MAX_SHOWN_CHARS$}"),
+            Some(Segment::Field(name)) => write!(f, ".{name:.MAX_SHOWN_CHARS$}"),
             Some(Segment::Index(index)) => write!(f, "[{index}]"),
         }
     }
@@ -106,29 +113,41 @@ impl fmt::Display for Path<'_> {
 /// 413 when it is too large; 400, with the position, when it is no JSON, no
 /// UTF-8 or too deep.
 pub fn decode_json(bytes: &[u8], limits: Limits) -> Result<Decoded, StatusError> {
+    decode_json_within(bytes, limits, &Budget::default())
+}
+
+/// As [`decode_json`], charging the given budget.
+///
+/// # Errors
+/// Also those of [`Budget::explain`].
+pub fn decode_json_within(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<Decoded, StatusError> {
     limits.check_size(bytes.len())?;
+    parse_json(bytes, limits.max_depth.min(MAX_PARSED_DEPTH), budget)
+        .map_err(|error| budget.explain(StatusError::bad_request(format!("json parse error: {error}"))))
+}
+
+pub(crate) fn parse_json(bytes: &[u8], depth: usize, budget: &Budget<'_>) -> serde_json::Result<Decoded> {
     // UTF-8 is checked faster as a whole than text by text, which tells the position.
     match std::str::from_utf8(bytes) {
-        Ok(text) => read(serde_json::Deserializer::from_str(text), limits),
-        Err(_) => read(serde_json::Deserializer::from_slice(bytes), limits),
+        Ok(text) => read(serde_json::Deserializer::from_str(text), depth, budget),
+        Err(_) => read(serde_json::Deserializer::from_slice(bytes), depth, budget),
     }
 }
 
 fn read<'de, R: serde_json::de::Read<'de>>(
     mut reader: serde_json::Deserializer<R>,
-    limits: Limits,
-) -> Result<Decoded, StatusError> {
+    depth: usize,
+    budget: &Budget<'_>,
+) -> serde_json::Result<Decoded> {
     let mut duplicates = Vec::new();
-    let seed = Seed { duplicates: &mut duplicates, path: &Path::ROOT, depth: limits.max_depth.min(120) };
-    let value = seed
-        .deserialize(&mut reader)
-        .and_then(|value| reader.end().map(|()| value))
-        .map_err(|error| StatusError::bad_request(format!("json parse error: {error}")))?;
+    let value = Seed { duplicates: &mut duplicates, budget, path: &Path::ROOT, depth }.deserialize(&mut reader)?;
+    reader.end()?;
     Ok(Decoded { value, duplicates })
 }
 
 struct Seed<'d, 'p> {
     duplicates: &'d mut Vec<String>,
+    budget: &'d Budget<'d>,
     path: &'p Path<'p>,
     depth: usize,
 }
@@ -164,12 +183,9 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         Ok(Number::from_f64(value).map_or(Value::Null, Value::Number))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Value, E> {
+        self.budget.charge(text_cost(value)).map_err(E::custom)?;
         Ok(Value::String(value.to_owned()))
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(Value::String(value))
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
@@ -177,23 +193,30 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
+        let budget = self.budget;
         let depth = self.depth.checked_sub(1).ok_or_else(|| A::Error::custom("exceeded max depth"))?;
         let mut list = Vec::new();
         loop {
             let path = self.path.index(list.len());
-            match access.next_element_seed(Seed { duplicates: &mut *self.duplicates, path: &path, depth })? {
-                Some(value) => list.push(value),
+            match access.next_element_seed(Seed { duplicates: &mut *self.duplicates, budget, path: &path, depth })? {
+                Some(value) => {
+                    budget.charge(item_cost(list.len(), &value)).map_err(A::Error::custom)?;
+                    list.push(value);
+                }
                 None => return Ok(Value::Array(list)),
             }
         }
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
+        let budget = self.budget;
         let depth = self.depth.checked_sub(1).ok_or_else(|| A::Error::custom("exceeded max depth"))?;
         let mut map = Map::new();
         while let Some(key) = access.next_key::<String>()? {
             let path = self.path.field(&key);
-            let value = access.next_value_seed(Seed { duplicates: &mut *self.duplicates, path: &path, depth })?;
+            let value =
+                access.next_value_seed(Seed { duplicates: &mut *self.duplicates, budget, path: &path, depth })?;
+            budget.charge(entry_cost(map.len(), &key)).map_err(A::Error::custom)?;
             match map.entry(key) {
                 Entry::Vacant(field) => {
                     field.insert(value);
@@ -201,6 +224,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
                 Entry::Occupied(mut field) => {
                     if self.duplicates.len() < MAX_DUPLICATES {
                         let text = self.path.field(field.key()).to_string();
+                        budget.charge(text_cost(&text)).map_err(A::Error::custom)?;
                         if !self.duplicates.contains(&text) {
                             self.duplicates.push(text);
                         }

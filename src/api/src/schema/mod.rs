@@ -25,8 +25,8 @@ pub use alike::alike;
 pub use check::{Findings, check, normalize, normalize_whole, undecodable};
 pub(crate) use check::{kind_of, normalize_struct};
 pub use complete::{complete, is_whole};
-pub(crate) use decode::MAX_DUPLICATES;
-pub use decode::{Decoded, Limits, decode_json};
+pub use decode::{Decoded, Limits, decode_json, decode_json_within};
+pub(crate) use decode::{MAX_DUPLICATES, MAX_PARSED_DEPTH, parse_json};
 pub use strict::Faults;
 
 /// Whether and how a list is merged by server-side apply.

@@ -77,7 +77,9 @@ fn parse(text: &str, micro: bool) -> Result<Option<String>, String> {
     if rest == "Z" || micro && zone == "Z" && rest.starts_with('.') {
         return Ok(None);
     }
-    Ok(Some(if micro { format_micro_time(time) } else { format_time(time) }))
+    let utc = if micro { format_micro_time(time) } else { format_time(time) };
+    // An offset can lead to a negative year, which RFC 3339 cannot express.
+    if utc.starts_with('-') { Err(beyond("year")) } else { Ok(Some(utc)) }
 }
 
 /// Whether a canonical text is the zero of Go, which stands for no time.

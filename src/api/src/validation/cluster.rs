@@ -75,7 +75,12 @@ fn node_resources(report: &mut Report, node: &Object) {
 fn node_annotations(report: &mut Report, node: &Object) {
     let path = Path::root("metadata");
     let path = path.child("annotations");
-    let read = |key: &str| node.annotation(key).filter(|text| !text.is_empty()).map(serde_json::from_str::<Value>);
+    let read = |key: &str| {
+        node.annotation(key)
+            .filter(|text| !text.is_empty())
+            .map(str::as_bytes)
+            .map(crate::json::from_untrusted::<Value>)
+    };
     match read(TAINTS) {
         None => {}
         Some(Ok(taints)) => super::pod::taints(report, &json!({"taints": taints}), &path.child(TAINTS)),

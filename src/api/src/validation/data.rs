@@ -112,9 +112,9 @@ pub(crate) fn validate_secret(secret: &Object) -> Vec<FieldError> {
 fn json_document(report: &mut Report, data: &Value, key: &str, path: &Path) {
     let Some(text) = data.get(key) else { return report.required(&path.key(key), "") };
     let bytes = base64::engine::general_purpose::STANDARD.decode(text.as_str().unwrap_or_default());
-    let parsed = bytes
-        .map_err(|e| e.to_string())
-        .and_then(|b| serde_json::from_slice::<Option<serde_json::Map<String, Value>>>(&b).map_err(|e| e.to_string()));
+    let parsed = bytes.map_err(|e| e.to_string()).and_then(|b| {
+        crate::json::from_untrusted::<Option<serde_json::Map<String, Value>>>(&b).map_err(|e| e.to_string())
+    });
     if let Err(error) = parsed {
         report.invalid(&path.key(key), REDACTED, &error);
     }

@@ -7,6 +7,11 @@ use serde_json::{Map, Value};
 
 use crate::status::{FieldError, FieldErrorKind};
 
+/// Errors that a report keeps: a few bytes of input can cause several.
+const MAX_ERRORS: usize = 10_000;
+/// Characters of a key that a path shows: each error below a key repeats it.
+const MAX_SHOWN_CHARS: usize = 512;
+
 /// Where in an object a rule looks: a chain on the stack.
 #[derive(Clone, Copy)]
 pub(crate) struct Path<'a> {
@@ -54,10 +59,10 @@ impl fmt::Display for Path<'_> {
             parent.fmt(f)?;
         }
         match self.segment {
-            Segment::Field(name) if self.parent.is_some() => write!(f, ".{name}"),
+            Segment::Field(name) if self.parent.is_some() => write!(f, ".{name:.MAX_SHOWN_CHARS$}"),
             Segment::Field(name) => f.write_str(name),
             Segment::Index(index) => write!(f, "[{index}]"),
-            Segment::Key(key) => write!(f, "[{key}]"),
+            Segment::Key(key) => write!(f, "[{key:.MAX_SHOWN_CHARS$}]"),
         }
     }
 }
@@ -69,42 +74,56 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Records an error. Beyond [`MAX_ERRORS`] a single one stands for the rest.
+    fn add(&mut self, error: impl FnOnce() -> FieldError) {
+        match self.errors.len() {
+            0..MAX_ERRORS => self.errors.push(error()),
+            MAX_ERRORS => self.errors.push(FieldError::forbidden(error().field, "too many errors")),
+            _ => {}
+        }
+    }
+
+    /// Whether no error has been found since there were `before`.
+    pub(crate) fn is_unchanged(&self, before: usize) -> bool {
+        self.errors.len() == before && before <= MAX_ERRORS
+    }
+
     pub(crate) fn required(&mut self, path: &Path, detail: &str) {
-        self.errors.push(FieldError::required(path.to_string(), detail));
+        self.add(|| FieldError::required(path.to_string(), detail));
     }
 
     pub(crate) fn invalid(&mut self, path: &Path, value: impl Into<Value>, detail: &str) {
-        self.errors.push(FieldError::invalid(path.to_string(), &value.into(), detail));
+        self.add(|| FieldError::invalid(path.to_string(), &value.into(), detail));
     }
 
     /// "Invalid" without showing the value.
     pub(crate) fn invalid_at(&mut self, path: &Path, detail: &str) {
         let message = format!("Invalid value: {detail}");
-        self.errors.push(FieldError::new(FieldErrorKind::Invalid, path.to_string(), message));
+        self.add(|| FieldError::new(FieldErrorKind::Invalid, path.to_string(), message));
     }
 
     pub(crate) fn too_many(&mut self, path: &Path, actual: usize, limit: usize) {
-        self.errors.push(FieldError::too_many(path.to_string(), actual, limit));
+        self.add(|| FieldError::too_many(path.to_string(), actual, limit));
     }
 
     pub(crate) fn forbidden(&mut self, path: &Path, detail: &str) {
-        self.errors.push(FieldError::forbidden(path.to_string(), detail));
+        self.add(|| FieldError::forbidden(path.to_string(), detail));
     }
 
     pub(crate) fn duplicate(&mut self, path: &Path, value: impl Into<Value>) {
-        self.errors.push(FieldError::duplicate(path.to_string(), &value.into()));
+        self.add(|| FieldError::duplicate(path.to_string(), &value.into()));
     }
 
     pub(crate) fn not_found(&mut self, path: &Path, value: impl Into<Value>) {
-        self.errors.push(FieldError::not_found(path.to_string(), &value.into()));
+        self.add(|| FieldError::not_found(path.to_string(), &value.into()));
     }
 
     pub(crate) fn not_supported(&mut self, path: &Path, value: impl Into<Value>, supported: &[&str]) {
-        self.errors.push(FieldError::not_supported(path.to_string(), &value.into(), supported));
+        self.add(|| FieldError::not_supported(path.to_string(), &value.into(), supported));
     }
 
     pub(crate) fn too_long(&mut self, path: &Path, limit: usize) {
-        self.errors.push(FieldError::too_long(path.to_string(), limit));
+        self.add(|| FieldError::too_long(path.to_string(), limit));
     }
 
     /// One "invalid" per text.
@@ -114,7 +133,7 @@ impl Report {
         }
         let value = value.into();
         for text in texts {
-            self.errors.push(FieldError::invalid(path.to_string(), &value, &text));
+            self.add(|| FieldError::invalid(path.to_string(), &value, &text));
         }
     }
 

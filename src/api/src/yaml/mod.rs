@@ -6,14 +6,14 @@
 //! reading works on the events of a parser; writing leaves the styling of
 //! difficult text to `serde_yaml`.
 //!
-//! Reading is bounded in bytes, depth and what aliases may expand to.
+//! Reading is bounded in bytes, depth, memory and what aliases may expand to.
 
 mod emit;
 mod read;
 mod scalar;
 
 pub use emit::encode_yaml;
-pub use read::{decode_yaml, decode_yaml_documents};
+pub use read::{decode_yaml, decode_yaml_documents, decode_yaml_within};
 
 #[cfg(test)]
 mod tests;

@@ -2,15 +2,24 @@
 
 use std::collections::HashMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
+use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Tag};
 use serde_json::{Map, Value};
 
 use super::scalar;
+use crate::budget::{Budget, entry_cost, item_cost, weight};
+use crate::json::depth;
 use crate::schema::{Decoded, Limits, MAX_DUPLICATES};
 use crate::status::StatusError;
 
-/// What aliases may expand to, in bytes of text plus 32 per value.
-const MAX_ALIAS_WEIGHT: usize = 4 * 1024 * 1024;
+/// Decoded bytes that the anchors and aliases of a whole body may copy.
+const MAX_ALIAS_WEIGHT: usize = 16 << 20;
+/// Bytes of an anchor's entries in our table and in the parser's.
+const ANCHOR_BYTES: usize = 128;
+/// Longest key without `?`. The parser buffers this much input as tokens. YAML
+/// allows 1,024 characters, but JSON is read as YAML too.
+const MAX_KEY_CHARS: usize = 16 << 10;
+/// Namespace of the tags that begin with `!!`.
+const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
 /// Decodes a request body of one YAML document.
 ///
@@ -18,7 +27,15 @@ const MAX_ALIAS_WEIGHT: usize = 4 * 1024 * 1024;
 /// 413 when it is too large; 400 when it is no YAML, too deep, expands to too
 /// much by aliases, or holds several documents.
 pub fn decode_yaml(bytes: &[u8], limits: Limits) -> Result<Decoded, StatusError> {
-    let mut documents = decode_yaml_documents(bytes, limits)?;
+    decode_yaml_within(bytes, limits, &Budget::default())
+}
+
+/// As [`decode_yaml`], charging the given budget.
+///
+/// # Errors
+/// Also those of [`Budget::explain`].
+pub fn decode_yaml_within(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<Decoded, StatusError> {
+    let mut documents = read_documents(bytes, limits, budget)?;
     match documents.len() {
         0 => Ok(Decoded { value: Value::Null, duplicates: Vec::new() }),
         1 => Ok(documents.remove(0)),
@@ -33,17 +50,36 @@ pub fn decode_yaml(bytes: &[u8], limits: Limits) -> Result<Decoded, StatusError>
 /// # Errors
 /// As [`decode_yaml`], several documents excepted.
 pub fn decode_yaml_documents(bytes: &[u8], limits: Limits) -> Result<Vec<Decoded>, StatusError> {
+    read_documents(bytes, limits, &Budget::default())
+}
+
+fn read_documents(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<Vec<Decoded>, StatusError> {
     limits.check_size(bytes.len())?;
     let text = std::str::from_utf8(bytes)
         .map_err(|error| refuse(None, &format!("invalid UTF-8 at byte {}", error.valid_up_to())))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut reader = Reader { limits, ..Reader::default() };
-    for event in Parser::new_from_str(text) {
-        let (event, span) = event.map_err(|error: ScanError| refuse(Some(error.marker().line()), error.info()))?;
+    let mut reader = Reader {
+        limits,
+        budget,
+        copies: Budget::new(MAX_ALIAS_WEIGHT),
+        frames: Vec::new(),
+        anchors: HashMap::new(),
+        duplicates: Vec::new(),
+        documents: Vec::new(),
+    };
+    let mut options = Options::default();
+    options.set_emit_comments(false);
+    options.simple_key_max_lookahead = MAX_KEY_CHARS;
+    for event in Parser::new_from_str_with_options(text, options) {
+        let (event, span) = event.map_err(|error: ScanError| refuse(Some(error.marker().line()), &error.info()))?;
         let line = span.start.line();
-        reader.event(event, line).map_err(|why| refuse(Some(line), &why))?;
+        reader.event(event, line).map_err(|why| budget.explain(refuse(Some(line), &why)))?;
     }
     Ok(reader.documents)
+}
+
+fn charge(budget: &Budget<'_>, bytes: usize) -> Result<(), String> {
+    budget.charge(bytes).map_err(|error| error.to_string())
 }
 
 fn refuse(line: Option<usize>, why: &str) -> StatusError {
@@ -70,47 +106,43 @@ enum Key {
     Merge,
 }
 
-#[derive(Default)]
-struct Reader {
+struct Reader<'a> {
     limits: Limits,
+    budget: &'a Budget<'a>,
+    /// The part of the budget that anchors and aliases may use.
+    copies: Budget<'static>,
     frames: Vec<Frame>,
     anchors: HashMap<usize, Value>,
-    alias_weight: usize,
     duplicates: Vec<String>,
     documents: Vec<Decoded>,
 }
 
-impl Reader {
+impl Reader<'_> {
     fn event(&mut self, event: Event<'_>, line: usize) -> Result<(), String> {
         match event {
-            Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => Ok(()),
-            Event::DocumentStart(_) => {
+            Event::DocumentStart(..) => {
                 self.anchors.clear();
-                self.alias_weight = 0;
                 Ok(())
             }
             Event::Alias(id) => {
                 let value = self.anchors.get(&id).ok_or("an anchor's value contains itself")?;
-                self.alias_weight += weight(value);
-                if self.alias_weight > MAX_ALIAS_WEIGHT {
-                    return Err("document contains excessive aliasing".to_owned());
-                }
-                let value = value.clone();
-                if self.frames.len() + depth(&value) > self.limits.max_depth {
+                if self.frames.len() + depth(value) > self.limits.max_depth {
                     return Err("exceeded max depth".to_owned());
                 }
+                let value = self.copy(value)?;
                 self.value(value, false, Start { line, anchor: 0 })
             }
             Event::Scalar(text, style, anchor, tag) => {
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let merge = plain && text == "<<";
                 let value = scalar_value(&text, style, tag.as_deref())?;
+                charge(self.budget, weight(&value))?;
                 self.value(value, merge, Start { line, anchor })
             }
-            Event::SequenceStart(anchor, _) => {
+            Event::SequenceStart(_, anchor, _) => {
                 self.open(Frame::List { items: Vec::new(), start: Start { line, anchor } })
             }
-            Event::MappingStart(anchor, _) => {
+            Event::MappingStart(_, anchor, _) => {
                 let start = Start { line, anchor };
                 self.open(Frame::Map { map: Map::new(), key: None, merges: Vec::new(), start })
             }
@@ -122,7 +154,17 @@ impl Reader {
                 }
                 None => Err("unbalanced collection".to_owned()),
             },
+            // With these options no other event carries data.
+            _ => Ok(()),
         }
+    }
+
+    /// Copies a value for an anchor or an alias.
+    fn copy(&self, value: &Value) -> Result<Value, String> {
+        let bytes = weight(value);
+        self.copies.charge(bytes).map_err(|_| "document contains excessive aliasing")?;
+        charge(self.budget, bytes)?;
+        Ok(value.clone())
     }
 
     fn open(&mut self, frame: Frame) -> Result<(), String> {
@@ -139,22 +181,21 @@ impl Reader {
     /// Takes a finished value to where it belongs.
     fn value(&mut self, value: Value, merge: bool, start: Start) -> Result<(), String> {
         if start.anchor > 0 {
-            // Keeping the copy costs memory like an alias does.
-            self.alias_weight += weight(&value);
-            if self.alias_weight > MAX_ALIAS_WEIGHT {
-                return Err("document contains excessive aliasing".to_owned());
-            }
-            self.anchors.insert(start.anchor, value.clone());
+            charge(self.budget, ANCHOR_BYTES)?;
+            let copy = self.copy(&value)?;
+            self.anchors.insert(start.anchor, copy);
         }
         let duplicate = match self.frames.last_mut() {
             None => {
                 let duplicates = std::mem::take(&mut self.duplicates);
                 if !value.is_null() {
+                    charge(self.budget, 2 * size_of::<Decoded>())?;
                     self.documents.push(Decoded { value, duplicates });
                 }
                 return Ok(());
             }
             Some(Frame::List { items, .. }) => {
+                charge(self.budget, item_cost(items.len(), &value))?;
                 items.push(value);
                 None
             }
@@ -164,10 +205,13 @@ impl Reader {
                     None
                 }
                 Some(Key::Merge) => {
+                    charge(self.budget, item_cost(merges.len(), &value))?;
                     merges.push(value);
                     None
                 }
                 Some(Key::Name(name)) => {
+                    // The key has been charged as a scalar.
+                    charge(self.budget, entry_cost(map.len(), ""))?;
                     let duplicate = map.contains_key(&name).then(|| name.clone());
                     map.insert(name, value);
                     duplicate
@@ -178,7 +222,9 @@ impl Reader {
             && self.duplicates.len() < MAX_DUPLICATES
         {
             // In the words of Go's reader.
-            self.duplicates.push(format!("line {}: key {name:?} already set in map", start.line));
+            let text = format!("line {}: key {name:?} already set in map", start.line);
+            charge(self.budget, size_of::<String>() + text.capacity())?;
+            self.duplicates.push(text);
         }
         Ok(())
     }
@@ -186,14 +232,14 @@ impl Reader {
 
 fn scalar_value(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     let bad = |wanted: &str| format!("cannot decode {text:?} as a !!{wanted}");
-    let Some(tag) = tag.filter(|tag| tag.is_yaml_core_schema()) else {
+    let Some(tag) = tag.and_then(|tag| tag.suffix_in_namespace(STANDARD_TAGS)) else {
         return match style {
             // A tag of somebody's own makes it text.
             ScalarStyle::Plain if tag.is_none() => scalar::resolve(text),
             _ => Ok(Value::String(text.to_owned())),
         };
     };
-    match tag.suffix.as_str() {
+    match &*tag {
         "bool" => match scalar::resolve(text)? {
             value @ Value::Bool(_) => Ok(value),
             _ => Err(bad("bool")),
@@ -243,21 +289,4 @@ fn merge_into(map: &mut Map<String, Value>, merges: Vec<Value>) -> Result<(), St
         }
     }
     Ok(())
-}
-
-fn weight(value: &Value) -> usize {
-    32 + match value {
-        Value::String(text) => text.len(),
-        Value::Array(list) => list.iter().map(weight).sum(),
-        Value::Object(map) => map.iter().map(|(key, value)| key.len() + weight(value)).sum(),
-        _ => 0,
-    }
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
-        Value::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
 }

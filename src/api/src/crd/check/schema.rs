@@ -59,12 +59,12 @@ pub(super) fn validate(report: &mut Report, version: &Value, has_status: bool, m
     }
     let before = report.errors.len();
     report.errors.extend(structure::validate(schema, &root));
-    if report.errors.len() == before {
+    if report.is_unchanged(before) {
         defaults(report, schema, &root, true, &[]);
     }
     let mut of_nodes = Report::default();
     openapi(&mut of_nodes, schema, &root, &Walk { no_defaults: None, inside_meta: false }, true);
-    if report.errors.len() == before {
+    if report.is_unchanged(before) {
         let name = version.text("name");
         let old = mode.old.and_then(|old| old.list("versions").iter().find(|version| version.text("name") == name));
         let unchanged = old.is_some_and(|old| old.at("schema") == version.at("schema"));

@@ -34,7 +34,7 @@ pub(super) fn validate(report: &mut Report, annotations: &Value, spec: &Value, p
                 report.invalid(&path.key(key), value, text);
             }
         } else if key == TOLERATIONS && !value.is_empty() {
-            match serde_json::from_str::<Option<Vec<Value>>>(value) {
+            match crate::json::from_untrusted::<Option<Vec<Value>>>(value.as_bytes()) {
                 Ok(list) => {
                     let holder = json!({"tolerations": list});
                     scheduling::tolerations(report, &holder, &path.child(key));

@@ -174,7 +174,7 @@ fn same_containers(report: &mut Report, new: &Value, old: &Value, path: &Path) -
             report.forbidden(&path.index(at).child("name"), &text);
         }
     }
-    report.errors.len() == known
+    report.is_unchanged(known)
 }
 
 /// The resources of the Pod as a whole obey the same rules.

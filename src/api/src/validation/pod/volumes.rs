@@ -63,7 +63,7 @@ pub(super) fn validate(report: &mut Report, spec: &Value, is_pod: bool, path: &P
         if volumes.contains_key(name) {
             report.duplicate(&path.child("name"), name);
         }
-        if report.errors.len() == known {
+        if report.is_unchanged(known) {
             // Mounts only want to know which source it is.
             volumes.insert(name.to_owned(), Value::from(kind.unwrap_or_default()));
         }

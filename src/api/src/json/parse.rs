@@ -1,0 +1,86 @@
+//! Parsing JSON outside request bodies.
+//!
+//! `serde_json::from_slice::<Value>` is not the inverse of writing a value. It
+//! stops at 128 levels, and it replaces a map whose first key is
+//! `$serde_json::private::RawValue` by that key's string, parsed as JSON with
+//! a fresh depth limit. Nor does it bound its memory.
+
+use std::collections::BTreeMap;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::value::RawValue;
+use serde_json::{Error, Map, Number, Value};
+
+use crate::budget::Budget;
+use crate::schema::{MAX_PARSED_DEPTH, parse_json};
+
+/// Prefix of the map keys that `serde_json` gives a meaning.
+pub(crate) const RESERVED_PREFIX: &str = "$serde_json::private::";
+
+/// Levels that [`read`] follows beyond the parser's own limit. Earlier versions
+/// stored up to 127 levels of embedded JSON below 100 of protobuf.
+const EXTRA_DEPTH: usize = 120;
+
+/// Parses a stored object, or JSON that contains one. Every key is an ordinary key.
+///
+/// # Errors
+/// When it is not JSON, or nested more than 240 levels deep.
+pub fn read(json: &[u8]) -> Result<Value, Error> {
+    read_nested(json, EXTRA_DEPTH)
+}
+
+/// Where the parser gives up, splits off one level and tries each part.
+fn read_nested(json: &[u8], extra_depth: usize) -> Result<Value, Error> {
+    let error = match parse_json(json, MAX_PARSED_DEPTH, &Budget::new(usize::MAX)) {
+        Ok(decoded) => return Ok(decoded.value),
+        Err(error) => error,
+    };
+    let part = |raw: &RawValue| read_nested(raw.get().as_bytes(), extra_depth - 1);
+    match json.trim_ascii_start().first() {
+        Some(b'[') if extra_depth > 0 => {
+            serde_json::from_slice::<Vec<&RawValue>>(json)?.into_iter().map(part).collect()
+        }
+        Some(b'{') if extra_depth > 0 => {
+            let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json)?;
+            members.into_iter().map(|(key, raw)| part(raw).map(|value| (key, value))).collect()
+        }
+        // The parser's rounding can take the largest floats out of range.
+        _ => {
+            let text = serde_json::from_slice::<&RawValue>(json)?.get();
+            text.parse().ok().and_then(Number::from_f64).map(Value::Number).ok_or(error)
+        }
+    }
+}
+
+/// As `serde_json::from_slice`, for JSON that a client or a node controls.
+///
+/// # Errors
+/// Also when it is too deep, exceeds the default [`Budget`] or has a reserved key.
+pub fn from_untrusted<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
+    let value = parse_json(json, MAX_PARSED_DEPTH, &Budget::default())?.value;
+    if has_reserved_key(&value) {
+        return Err(Error::custom(format!("map keys that begin with {RESERVED_PREFIX:?} are reserved")));
+    }
+    serde_json::from_value(value)
+}
+
+fn has_reserved_key(value: &Value) -> bool {
+    match value {
+        Value::Array(list) => list.iter().any(has_reserved_key),
+        Value::Object(map) => map_has_reserved_key(map),
+        _ => false,
+    }
+}
+
+pub(crate) fn map_has_reserved_key(map: &Map<String, Value>) -> bool {
+    map.iter().any(|(key, value)| key.starts_with(RESERVED_PREFIX) || has_reserved_key(value))
+}
+
+/// Levels of nested lists and maps.
+pub(crate) fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
+        Value::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
