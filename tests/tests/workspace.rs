@@ -24,13 +24,14 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "runtime", "store"]),
     ("dns", &[]),
-    ("agent", &["api", "dns", "network", "proto"]),
+    ("agent", &["api", "dns", "network", "proto", "tls"]),
     ("network", &["api"]),
     ("kubeconfig", &[]),
     ("process", &[]),
+    ("tls", &[]),
     ("config", &["agent", "api", "apiserver", "controllers", "network", "process", "raft", "scheduler"]),
-    ("pki", &["api", "apiserver", "config", "process", "raft"]),
-    ("admin", &["api", "apiserver", "config", "kubeconfig", "network", "pki", "process", "raft"]),
+    ("pki", &["api", "apiserver", "config", "process", "raft", "tls"]),
+    ("admin", &["api", "apiserver", "config", "kubeconfig", "network", "pki", "process", "raft", "tls"]),
     (
         "server",
         &[
@@ -49,6 +50,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "scheduler",
             "sessions",
             "store",
+            "tls",
         ],
     ),
     (

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use barque_tls::Verifier;
+use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -48,7 +50,7 @@ pub enum RequestError {
 }
 
 /// Fetches the authority's certificates, and gives those that the token names.
-async fn authority(server: &str, token: &Token) -> Result<Vec<reqwest::Certificate>, RequestError> {
+async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'static>>, RequestError> {
     let http = |source| RequestError::Http { server: server.to_owned(), source };
     // Who answers is not known yet; what it says is checked by the hash.
     let unsure = reqwest::Client::builder()
@@ -64,16 +66,18 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<reqwest::Certifica
     if trusted.is_empty() {
         return Err(RequestError::Authority { server: server.to_owned() });
     }
-    trusted.iter().map(|certificate| reqwest::Certificate::from_der(certificate).map_err(http)).collect()
+    Ok(trusted)
 }
 
 /// A client that talks to the token's cluster and to nobody else.
 pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
+    let tls = Verifier::control_plane(authority(server, token).await?).client();
+    let tls = tls.map_err(|error| RequestError::Answer { server: server.to_owned(), problem: error.to_string() })?;
     reqwest::Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(ANSWER_TIMEOUT)
         .no_proxy()
-        .tls_certs_only(authority(server, token).await?)
+        .tls_backend_preconfigured(tls.with_no_client_auth())
         .build()
         .map_err(|source| RequestError::Http { server: server.to_owned(), source })
 }

@@ -6,6 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use barque_kubeconfig::Selected;
+use barque_tls::Verifier;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
@@ -153,7 +154,11 @@ impl Transport {
         tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
         #[cfg(target_os = "linux")]
         tcp.set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT));
-        let mut tls = HttpsConnectorBuilder::new().with_tls_config(config.rustls_client_config()?).https_or_http();
+        let mut tls = config.rustls_client_config()?;
+        if let Some(ca) = selected.ca.as_ref().filter(|_| !selected.insecure) {
+            tls.dangerous().set_certificate_verifier(Verifier::control_plane(barque_tls::roots(ca.as_bytes())?));
+        }
+        let mut tls = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         if let Some(name) = &selected.server_name {
             let name = ServerName::try_from(name.clone()).map_err(|error| format!("tls-server-name: {error}"))?;
             tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name));

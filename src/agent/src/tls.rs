@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use barque_tls::Verifier;
+use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use crate::error::AgentError;
 use crate::options::Tls;
@@ -21,14 +22,15 @@ fn read(path: &Path) -> Result<Vec<u8>, AgentError> {
 /// no pings, which thousands of nodes would make dear: every call has a deadline, and
 /// a session misses the answers to its heartbeats.
 pub(crate) fn endpoint(tls: &Tls, address: &str) -> Result<Endpoint, AgentError> {
+    let roots = barque_tls::roots(&read(&tls.ca)?)
+        .map_err(|error| AgentError::Certificates { what: "CA bundle", problem: error.to_string() })?;
     let config = ClientTlsConfig::new()
         .domain_name(tls.server_name.clone())
         .timeout(CONNECT_TIMEOUT)
-        .ca_certificate(Certificate::from_pem(read(&tls.ca)?))
         .identity(Identity::from_pem(read(&tls.cert)?, read(&tls.key)?));
     let endpoint = Endpoint::from_shared(format!("https://{address}")).map_err(AgentError::Tls)?;
     Ok(endpoint
-        .tls_config(config)
+        .tls_config_with_verifier(config, Verifier::control_plane(roots))
         .map_err(AgentError::Tls)?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)

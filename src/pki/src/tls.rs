@@ -8,12 +8,14 @@ use std::time::Duration;
 use barque_apiserver::auth::front_proxy::{FrontProxy, FrontProxyOptions};
 use barque_config::TlsConfig;
 use barque_process::files::{self, FileError};
+use barque_raft::master_of;
+use barque_tls::Verifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{RootCertStore, ServerConfig};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 use crate::authority::{CertificatePaths, MASTER_SERVER_NAME};
 
@@ -151,14 +153,17 @@ pub fn api_server(pem: &Pem, proxy: Option<&Arc<FrontProxy>>) -> Result<ServerCo
 /// # Errors
 /// When the files cannot be used.
 pub fn lazy_channel(address: &str, authority: &Path, client: &CertificatePaths) -> Result<Channel, TlsError> {
+    // By subject, because a witness's certificate has none of the masters' names.
+    let roots = certificates(&files::read_text(authority)?, "authority")?;
+    let verifier =
+        Verifier::subject(roots, "a member".to_owned(), |der| master_of(Some(std::slice::from_ref(der))).is_ok());
     let tls = ClientTlsConfig::new()
         .domain_name(MASTER_SERVER_NAME)
-        .ca_certificate(Certificate::from_pem(files::read_text(authority)?))
         .identity(Identity::from_pem(files::read_text(&client.certificate)?, files::read_text(&client.key)?));
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
         .connect_timeout(Duration::from_secs(1))
         .tcp_nodelay(true)
-        .tls_config(tls)?;
+        .tls_config_with_verifier(tls, verifier)?;
     Ok(endpoint.connect_lazy())
 }
 
@@ -167,12 +172,32 @@ pub fn lazy_channel(address: &str, authority: &Path, client: &CertificatePaths) 
 /// # Errors
 /// When the files cannot be used.
 pub fn http_client(authority: &Path, client: &CertificatePaths) -> Result<reqwest::Client, TlsError> {
-    let authority = reqwest::Certificate::from_pem(files::read_text(authority)?.as_bytes())?;
-    let identity = format!("{}\n{}", files::read_text(&client.certificate)?, files::read_text(&client.key)?);
+    let verifier = Verifier::control_plane(certificates(&files::read_text(authority)?, "authority")?);
+    let tls = https_config(verifier, &files::read_text(&client.certificate)?, &files::read_text(&client.key)?)?;
     Ok(reqwest::Client::builder()
-        .tls_certs_only([authority])
-        .identity(reqwest::Identity::from_pem(identity.as_bytes())?)
+        .tls_backend_preconfigured(tls)
         .connect_timeout(Duration::from_secs(1))
         .no_proxy()
         .build()?)
+}
+
+/// Accepts only the member with this id as a server.
+///
+/// # Errors
+/// When the CA bundle is not PEM.
+pub fn member_verifier(authority: &str, id: u64) -> Result<Arc<Verifier>, TlsError> {
+    Ok(Verifier::subject(certificates(authority, "authority")?, format!("master {id}"), move |der| {
+        master_of(Some(std::slice::from_ref(der))).is_ok_and(|found| found.0 == id)
+    }))
+}
+
+/// TLS settings for an HTTPS client with a certificate and key (PEM).
+///
+/// # Errors
+/// When they cannot be used.
+pub fn https_config(verifier: Arc<Verifier>, certificate: &str, key: &str) -> Result<ClientConfig, TlsError> {
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|source| TlsError::Pem { what: "key", source })?;
+    let mut config = verifier.client()?.with_client_auth_cert(certificates(certificate, "certificate")?, key)?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(config)
 }

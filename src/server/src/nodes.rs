@@ -18,6 +18,7 @@ use barque_proto::v1::{
     port_input,
 };
 use barque_store::Store;
+use barque_tls::Verifier;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -26,7 +27,7 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 /// How long an agent may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +55,7 @@ impl NodeStreams {
             stream_address(record.object())
                 .ok_or_else(|| unreachable_node(node, "its agent has not said where it listens"))?
         };
-        let channel = self.connect(&host, port).await.map_err(|error| unreachable_node(node, &error))?;
+        let channel = self.connect(node, &host, port).await.map_err(|error| unreachable_node(node, &error))?;
         Ok(AgentStreamsClient::new(channel))
     }
 
@@ -155,12 +156,15 @@ impl NodeStreams {
         Ok(output.map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, WHAT, &status))).boxed())
     }
 
-    async fn connect(&self, host: &str, port: u16) -> Result<Channel, String> {
+    async fn connect(&self, node: &str, host: &str, port: u16) -> Result<Channel, String> {
         let pem = self.certificates.current();
-        let tls = ClientTlsConfig::new()
-            .domain_name(host)
-            .ca_certificate(Certificate::from_pem(&pem.authority))
-            .identity(Identity::from_pem(&pem.certificate, &pem.key));
+        // By subject: a node on a master's machine has no certificate for its address.
+        let roots = barque_tls::roots(pem.authority.as_bytes()).map_err(|error| error.to_string())?;
+        let node = node.to_owned();
+        let verifier = Verifier::subject(roots, format!("node {node}"), move |der| {
+            barque_sessions::Identity::from_certificate(der).is_some_and(|agent| agent.may_open(&node))
+        });
+        let tls = ClientTlsConfig::new().domain_name(host).identity(Identity::from_pem(&pem.certificate, &pem.key));
         let describe = |error: tonic::transport::Error| {
             let mut text = error.to_string();
             let mut cause = std::error::Error::source(&error);
@@ -176,7 +180,7 @@ impl NodeStreams {
                     .connect_timeout(CONNECT_TIMEOUT)
                     .http2_keep_alive_interval(KEEPALIVE)
                     .keep_alive_timeout(KEEPALIVE)
-                    .tls_config(tls)
+                    .tls_config_with_verifier(tls, verifier)
             })
             .map_err(describe)?
             .connect()

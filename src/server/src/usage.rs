@@ -11,6 +11,7 @@ use barque_api::{Object, Reason, StatusError};
 use barque_apiserver::Measurements;
 use barque_pki::MASTER_SERVER_NAME;
 use barque_pki::certificates::Certificates;
+use barque_pki::tls::{TlsError, member_verifier};
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{ContainerUsage, NodeUsage, PodUsage, UsageRequest};
 use barque_raft::RaftStore;
@@ -21,7 +22,7 @@ use futures::{FutureExt, TryStreamExt};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 /// How long a leader's answer is used again.
 const FRESH: Duration = Duration::from_secs(3);
@@ -68,21 +69,22 @@ impl UsageMetrics {
     async fn ask_leader(&self) -> Result<Vec<Arc<NodeUsage>>, String> {
         let status = self.store.status();
         let leader = status.members.iter().find(|member| Some(member.member.id) == status.leader);
-        let address = leader.map(|leader| leader.member.address.clone()).ok_or("there is none")?;
-        let channel = self.connect(&address).await.map_err(|error| error.to_string())?;
+        let leader = &leader.ok_or("there is none")?.member;
+        let channel = self.connect(leader).await.map_err(|error| error.to_string())?;
         let mut client = SessionsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         let told = |status: tonic::Status| status.message().to_owned();
         let answer = client.usage(UsageRequest {}).await.map_err(told)?;
         answer.into_inner().map_ok(Arc::new).try_collect().await.map_err(told)
     }
 
-    async fn connect(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+    async fn connect(&self, leader: &barque_raft::Member) -> Result<Channel, TlsError> {
         let pem = self.certificates.current();
         let tls = ClientTlsConfig::new()
             .domain_name(MASTER_SERVER_NAME)
-            .ca_certificate(Certificate::from_pem(&pem.authority))
             .identity(Identity::from_pem(&pem.certificate, &pem.key));
-        Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)?.connect().await
+        let verifier = member_verifier(&pem.authority, leader.id.0)?;
+        let endpoint = Endpoint::from_shared(format!("https://{}", leader.address))?;
+        Ok(endpoint.tls_config_with_verifier(tls, verifier)?.connect().await?)
     }
 }
 

@@ -9,9 +9,10 @@ use barque_admin::bootstrap::{self, RequestError};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{OwnAnswer, OwnRequest};
 use barque_pki::MASTER_SERVER_NAME;
+use barque_pki::tls::{self, TlsError};
 use barque_process::errors::chain;
 use barque_raft::{MASTER_PREFIX, MASTERS_GROUP, Member, MemberRole, MemberStatus};
-use reqwest::{Certificate, Identity, StatusCode};
+use reqwest::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -64,7 +65,7 @@ impl ClusterPaths {
             StatusError::new(Reason::ServiceUnavailable, text)
         };
         let addresses = resolve(&master.url).await.map_err(|error| silent(&error))?;
-        let client = self.master_client(&addresses).map_err(|error| silent(&error))?;
+        let client = self.master_client(master, &addresses).map_err(|error| silent(&error))?;
         let server = format!("https://{MASTER_SERVER_NAME}:{}", addresses.first().map_or(0, SocketAddr::port));
         match bootstrap::post(&client, &server, path, order).await {
             Ok(answer) => serde_json::from_value(answer).map_err(|error| silent(&error)),
@@ -73,19 +74,18 @@ impl ClusterPaths {
         }
     }
 
-    /// A client that speaks as a master, and to masters only, whatever names
-    /// their certificates have besides.
-    fn master_client(&self, addresses: &[SocketAddr]) -> Result<reqwest::Client, reqwest::Error> {
+    /// A client for exactly this master: requests may carry keys.
+    fn master_client(&self, master: &Member, addresses: &[SocketAddr]) -> Result<reqwest::Client, TlsError> {
         let pem = self.certificates.current();
-        let identity = Identity::from_pem(format!("{}\n{}", pem.certificate, pem.key).as_bytes())?;
+        let verifier = tls::member_verifier(&pem.authority, master.id.0)?;
         reqwest::Client::builder()
-            .tls_certs_only(Certificate::from_pem_bundle(pem.authority.as_bytes())?)
-            .identity(identity)
+            .tls_backend_preconfigured(tls::https_config(verifier, &pem.certificate, &pem.key)?)
             .resolve_to_addrs(MASTER_SERVER_NAME, addresses)
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(ANSWER_TIMEOUT)
             .no_proxy()
             .build()
+            .map_err(TlsError::from)
     }
 
     /// Lets only masters give orders. Witnesses have certificates of masters, too,
