@@ -10,6 +10,7 @@ mod cluster_port;
 mod duties;
 mod error;
 mod leadership;
+mod master_names;
 mod metrics;
 mod nodes;
 mod otlp;

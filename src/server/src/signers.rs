@@ -20,6 +20,8 @@ use serde_json::Value;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, Pem, X509CertificationRequest};
 
+use crate::master_names::MasterNames;
+
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
@@ -119,6 +121,14 @@ impl Signers {
         Self { config, pipeline }
     }
 
+    /// A master's name in a node's certificate (PEM). Reads the result, not the
+    /// request, so that two parsers cannot disagree.
+    fn reserved_name(&self, certificate: &str) -> Option<String> {
+        let issued = inspect::first(certificate).filter(|issued| issued.name.starts_with(NODE_PREFIX))?;
+        let reserved = MasterNames::read(&self.config, &self.pipeline.store().view().snapshot());
+        issued.names.into_iter().find(|name| reserved.contains(name))
+    }
+
     /// Whether whoever made a request may have the certificate of a node: of
     /// any one, or only their own again.
     fn may(&self, request: &Object, subresource: &str) -> bool {
@@ -174,7 +184,10 @@ impl CertificateAuthority for Signers {
         };
         let pem = STANDARD.decode(request.text(&["spec", "request"])).unwrap_or_default();
         match authority.sign_as_asked(&String::from_utf8_lossy(&pem), &wish, now) {
-            Ok(certificate) => Signed::Certificate(certificate),
+            Ok(certificate) => match self.reserved_name(&certificate) {
+                Some(name) => Signed::Refused(format!("subjectAltName {name:?} is reserved for masters")),
+                None => Signed::Certificate(certificate),
+            },
             Err(error) => Signed::Refused(errors::chain(&error)),
         }
     }
@@ -186,6 +199,12 @@ impl CertificateAuthority for Signers {
         let asked = Asked::of(request).ok().filter(|asked| asked.is_kubelet_client().is_ok())?;
         if asked.name == request.text(&["spec", "username"]) && self.may(request, "selfnodeclient") {
             return Some("Auto approving self kubelet client certificate after SubjectAccessReview.");
+        }
+        // A bootstrap token must not take over an existing node without a person's approval.
+        let node = asked.name.strip_prefix(NODE_PREFIX)?;
+        let is_own = asked.name == request.text(&["spec", "username"]);
+        if !is_own && self.pipeline.store().view().snapshot().find("nodes", "", node).is_some() {
+            return None;
         }
         self.may(request, "nodeclient")
             .then_some("Auto approving kubelet client certificate after SubjectAccessReview.")

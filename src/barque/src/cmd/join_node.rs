@@ -129,6 +129,13 @@ pub async fn run(args: JoinNodeArgs) -> Result<(), JoinError> {
     let text = serde_yaml::to_string(&document).expect("configurations are plain data");
     let path = dir.join(CONFIGURATION);
     files::write(&path, format!("# Every option is explained in docs/configuration.md.\n{text}").as_bytes())?;
+    let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
+    for name in &asked.names {
+        let name = name.parse::<IpAddr>().map_or_else(|_| name.clone(), |address| address.to_string());
+        if !issued.contains(&name) {
+            eprintln!("note: {name} is reserved for masters and was left out of the node's certificate");
+        }
+    }
     println!("{} joins as a node. Start it:", args.name);
     println!("  barque agent --config {}", path.display());
     Ok(())

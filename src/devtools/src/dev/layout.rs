@@ -294,7 +294,11 @@ fn prepare_master(
     let paths = CertificatePaths::new(&data_dir.join("pki"), "master");
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), master.name.clone(), api.ip().to_string()];
     names.extend(overlay.services.as_ref().and_then(ServicesConfig::api_address));
-    authority.ensure(&paths, &Subject::master(master.id, &names), now)?;
+    let mut subject = Subject::master(master.id, &names);
+    if master.role == MemberRole::Witness {
+        subject.alternative_names = vec![master.name.clone()];
+    }
+    authority.ensure(&paths, &subject, now)?;
     let front_directory = dir.join("pki").join("front-proxy");
     let front = CertificatePaths::new(&data_dir.join("pki"), "front-proxy");
     Authority::open_or_create(&front_directory, now)?.ensure(&front, &Subject::front_proxy(), now)?;

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use super::{CHANGE_WAIT, ClusterPaths, MAX_NAMES, check_address, check_name, membership_error, token};
 use crate::access;
+use crate::master_names::{self, MasterNames};
 
 fn read(path: &Path) -> Result<String, StatusError> {
     files::read_text(path).map_err(|error| StatusError::internal(format!("{error}: {}", error.source)))
@@ -61,8 +62,12 @@ impl ClusterPaths {
         }
         let id = self.take_id(&asked.name, &asked.address).await?;
         let names: Vec<String> = asked.names.into_iter().chain(networks.services.api_address()).collect();
+        let mut subject = Subject::master(id.0, &names);
+        if role == MemberRole::Witness {
+            subject = MasterNames::read(&self.config, &snapshot).strip(subject);
+        }
         let certificate = authority
-            .sign(&asked.request, &Subject::master(id.0, &names), now)
+            .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
         let shared = if role == MemberRole::Witness { None } else { Some(self.shared()?) };
         let member =
@@ -70,6 +75,11 @@ impl ClusterPaths {
         if let Err(error) = self.store.admit(&member, CHANGE_WAIT).await {
             warn!(%id, name = member.name, %error, "a member was not admitted");
             return Err(membership_error(&error));
+        }
+        if role != MemberRole::Witness
+            && let Err(error) = master_names::publish(&self.store, &self.world, id, &subject.alternative_names).await
+        {
+            warn!(%id, %error, "the new master's names are not reserved until it starts");
         }
         info!(%id, name = member.name, role = %member.role, token = token.id, "a member joins");
         let admitted = Admitted {

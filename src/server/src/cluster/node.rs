@@ -15,6 +15,7 @@ use tracing::info;
 
 use super::token::{self, Entrant};
 use super::{ClusterPaths, MAX_NAMES};
+use crate::master_names::MasterNames;
 use crate::sessions;
 
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
@@ -70,6 +71,13 @@ impl ClusterPaths {
         for address in &asked.names {
             self.check_outside_pod_range(&asked.name, address)?;
         }
+        if self.store.view().snapshot().find("nodes", "", &asked.name).is_some() {
+            let name = &asked.name;
+            let text = format!(
+                "node {name} already exists: choose another name, or run `kubectl delete node {name}` to reinstall it"
+            );
+            return Err(StatusError::new(Reason::Conflict, text));
+        }
         let subject = Subject::node(&asked.name, &asked.names);
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
@@ -86,6 +94,7 @@ impl ClusterPaths {
                 }
             }
         }
+        let subject = MasterNames::read(&self.config, &self.store.view().snapshot()).strip(subject);
         let certificate = self
             .signing_authority()?
             .sign(&asked.request, &subject, now)

@@ -1,0 +1,167 @@
+//! The names and addresses by which clients recognize masters. No certificate
+//! issued to a node or witness may contain them.
+//!
+//! A name may be in one master's certificate only, so each master publishes its
+//! names in the store.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use barque_api::Object;
+use barque_api::object::texts;
+use barque_api::world::World;
+use barque_config::ServerConfig;
+use barque_pki::{Subject, inspect};
+use barque_process::files;
+use barque_raft::{MemberRole, RaftStore, feature_level, is_removed};
+use barque_store::{Draft, Key, MasterId, Op, RequestId, Snapshot, Store, StoreError, Txn};
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+/// One record for each master, named by its id. Not served by the API.
+const RESOURCE: &str = "masternames.barque";
+/// From this feature level on, masters publish their names and verify agents by subject.
+const LEVEL: u32 = 3;
+const PUBLISH_PERIOD: Duration = Duration::from_secs(2);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reserved names, in canonical form.
+pub struct MasterNames {
+    /// Those that all masters share.
+    service: BTreeSet<String>,
+    /// Those of machines and load balancers.
+    hosts: BTreeSet<String>,
+}
+
+/// One spelling for all that a TLS client may treat as equal.
+fn canonical(name: &str) -> String {
+    let name = name.trim_end_matches('.').trim_matches(['[', ']']);
+    name.parse::<IpAddr>().map_or_else(|_| name.to_ascii_lowercase(), |address| address.to_canonical().to_string())
+}
+
+fn host(address: &str) -> String {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned()
+}
+
+fn own_names(config: &ServerConfig) -> Option<Vec<String>> {
+    Some(inspect::first(&files::read_text(&config.tls.certificate).ok()?)?.names)
+}
+
+impl MasterNames {
+    /// From this master's configuration and certificate, and what the others have published.
+    pub fn read(config: &ServerConfig, snapshot: &Snapshot) -> Self {
+        let mut hosts = own_names(config).unwrap_or_default();
+        for member in &config.members {
+            if member.role != MemberRole::Witness && !is_removed(snapshot, MasterId(member.id)) {
+                hosts.extend([member.name.clone(), host(&member.address)]);
+            }
+        }
+        for record in snapshot.list(RESOURCE, None) {
+            let object = record.object();
+            if object.name().parse().is_ok_and(|id| !is_removed(snapshot, MasterId(id))) {
+                hosts.extend(texts(object.get(&["names"])));
+            }
+        }
+        Self::new(config.services.api_address().as_slice(), &hosts, feature_level(snapshot))
+    }
+
+    fn new(service_addresses: &[String], hosts: &[String], level: u32) -> Self {
+        let service = Subject::master(0, service_addresses).alternative_names;
+        // Older masters verify an agent by its IP address, which it may share with a master.
+        let hosts =
+            hosts.iter().map(|name| canonical(name)).filter(|name| level >= LEVEL || name.parse::<IpAddr>().is_err());
+        Self { service: service.iter().map(|name| canonical(name)).collect(), hosts: hosts.collect() }
+    }
+
+    /// Whether agents or Pods use this name for any master, under any cluster domain.
+    pub fn is_service_name(&self, name: &str) -> bool {
+        let name = canonical(name);
+        self.service.contains(&name) || name.starts_with("kubernetes.default.")
+    }
+
+    /// Whether a certificate for this name could pass for a master's. Any wildcard could,
+    /// and so could a name that a client cuts short at a control character.
+    pub fn contains(&self, name: &str) -> bool {
+        name.contains(|c: char| c == '*' || !c.is_ascii_graphic())
+            || self.is_service_name(name)
+            || self.hosts.contains(&canonical(name))
+    }
+
+    /// Removes the reserved names. That is no error: a node may run on a master's machine.
+    pub fn strip(&self, mut subject: Subject) -> Subject {
+        subject.alternative_names.retain(|name| !self.contains(name));
+        subject
+    }
+}
+
+/// Records a master's names, unless the store has them already.
+pub async fn publish(store: &RaftStore, world: &World, id: MasterId, names: &[String]) -> Result<(), StoreError> {
+    let key = Key::new(RESOURCE, "", id.to_string());
+    let snapshot = store.view().snapshot();
+    let is_current = snapshot.get(&key).is_some_and(|record| texts(record.object().get(&["names"])) == names);
+    if is_current || feature_level(&snapshot) < LEVEL {
+        return Ok(());
+    }
+    let object = json!({"metadata": {"name": id.to_string(), "uid": format!("names-{id}")}, "names": names});
+    let ops = vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))];
+    let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions: Vec::new(), ops };
+    store.propose(txn, PUBLISH_TIMEOUT).await.map(drop)
+}
+
+/// Keeps this master's record equal to its certificate, until `shutdown`.
+pub async fn keep_published(store: RaftStore, config: ServerConfig, world: World, shutdown: CancellationToken) {
+    let publishing = async {
+        loop {
+            if let Some(names) = own_names(&config)
+                && let Err(error) = publish(&store, &world, store.id(), &names).await
+            {
+                debug!(%error, "publishing this master's names failed; retrying");
+            }
+            tokio::time::sleep(PUBLISH_PERIOD).await;
+        }
+    };
+    tokio::select! {
+        () = publishing => {}
+        () = shutdown.cancelled() => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reserved(level: u32) -> MasterNames {
+        let hosts = ["LB.example.com".to_owned(), host("10.0.0.1:6444"), host("[2001:db8::1]:6444")];
+        MasterNames::new(&["172.20.0.1".to_owned()], &hosts, level)
+    }
+
+    #[test]
+    fn every_spelling_of_a_masters_name_is_reserved() {
+        let names = reserved(LEVEL);
+        for name in [
+            "Barque-Master.",
+            "barque-master\0.x",
+            "kubernetes",
+            "kubernetes.default.svc.corp",
+            "*.default.svc",
+            "172.20.0.1",
+            "lb.example.com",
+            "::ffff:10.0.0.1",
+            "2001:DB8:0::1",
+        ] {
+            assert!(names.contains(name), "{name}");
+        }
+        for name in ["worker.example.com", "kubernetes-1", "10.0.0.10"] {
+            assert!(!names.contains(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_shared_address_stays_only_while_older_masters_need_it() {
+        let subject = Subject::node("kubernetes", &["10.0.0.1", "172.20.0.1", "lb.example.com", "n"].map(String::from));
+        assert_eq!(reserved(LEVEL - 1).strip(subject.clone()).alternative_names, ["10.0.0.1", "n"]);
+        assert_eq!(reserved(LEVEL).strip(subject).alternative_names, ["n"]);
+    }
+}
