@@ -25,7 +25,7 @@ use barque_config::webhook::{WebhookError, kubeconfig};
 use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig};
 use barque_pki::SERVICE_ACCOUNT_KEY;
 use barque_process::files::{self, FileError};
-use barque_raft::is_removed;
+use barque_raft::{MemberRole, RaftStore, is_removed};
 use barque_store::{MasterId, Snapshot};
 use tracing::warn;
 
@@ -86,7 +86,7 @@ pub struct Access {
 ///
 /// # Errors
 /// When one of them cannot be used.
-pub fn build(config: &ServerConfig, pipeline: &Arc<Pipeline>) -> Result<Access, AccessError> {
+pub fn build(config: &ServerConfig, pipeline: &Arc<Pipeline>, group: &RaftStore) -> Result<Access, AccessError> {
     let (store, world) = (pipeline.store(), pipeline.world());
     let tokens = Arc::new(service_accounts(&config.auth.service_accounts, &config.tls.ca)?);
     let audiences = tokens.audiences().to_vec();
@@ -118,7 +118,7 @@ pub fn build(config: &ServerConfig, pipeline: &Arc<Pipeline>) -> Result<Access, 
         let tokens = WebhookTokens::new(remote, audiences, lifetime).asking_older(older);
         identity = identity.with_tokens(Arc::new(tokens));
     }
-    let authorizers = authorizers(&config.auth.authorization, pipeline)?;
+    let authorizers = authorizers(&config.auth.authorization, pipeline, group)?;
     Ok(Access { authorizers, identity: Arc::new(identity), tokens, issuers })
 }
 
@@ -155,17 +155,21 @@ fn document(path: &Path) -> Result<serde_json::Value, AccessError> {
     barque_config::document(path).map_err(|source| AccessError::Document(Box::new(source)))
 }
 
-/// Keeps former members out: their certificates outlive their membership.
-struct FormerMembers;
+/// Denies witnesses and former members. Their certificates look like a master's,
+/// so only the membership tells them apart.
+struct Membership(RaftStore);
 
-impl Authorizer for FormerMembers {
+impl Authorizer for Membership {
     fn authorize(&self, user: &User, _: &Attributes, snapshot: &Snapshot) -> Decision {
         let id = user.name.strip_prefix(barque_raft::MASTER_PREFIX).and_then(|id| id.parse().ok());
-        match id {
-            Some(id) if is_removed(snapshot, MasterId(id)) => {
-                Decision::Deny(format!("master {id} was removed from the cluster"))
-            }
-            _ => Decision::NoOpinion(String::new()),
+        let Some(id) = id.map(MasterId) else { return Decision::NoOpinion(String::new()) };
+        if is_removed(snapshot, id) {
+            return Decision::Deny(format!("master {id} was removed from the cluster"));
+        }
+        match self.0.members().iter().find(|member| member.id == id).map(|member| member.role) {
+            Some(MemberRole::Voter | MemberRole::Learner) => Decision::NoOpinion(String::new()),
+            Some(MemberRole::Witness) => Decision::Deny("a witness has no access to the API".to_owned()),
+            None => Decision::Deny(format!("master {id} is not a member of the cluster")),
         }
     }
 }
@@ -174,9 +178,13 @@ impl Authorizer for FormerMembers {
 ///
 /// # Errors
 /// When a file that is named cannot be used.
-pub fn authorizers(config: &AuthorizationConfig, pipeline: &Pipeline) -> Result<Vec<Arc<dyn Authorizer>>, AccessError> {
-    // Former masters first: their certificates say that they may everything.
-    let mut list: Vec<Arc<dyn Authorizer>> = vec![Arc::new(FormerMembers), Arc::new(Privileged)];
+pub fn authorizers(
+    config: &AuthorizationConfig,
+    pipeline: &Pipeline,
+    group: &RaftStore,
+) -> Result<Vec<Arc<dyn Authorizer>>, AccessError> {
+    // Membership first: the certificates of all members name `system:masters`.
+    let mut list: Vec<Arc<dyn Authorizer>> = vec![Arc::new(Membership(group.clone())), Arc::new(Privileged)];
     if let Some(path) = &config.config_file {
         let structured = AuthorizationConfiguration::parse(&document(path)?)
             .map_err(|source| AccessError::Structured { path: path.clone(), source })?;

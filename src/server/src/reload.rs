@@ -10,6 +10,7 @@ use barque_apiserver::auth::token::Issuers;
 use barque_apiserver::{Authenticator, Pipeline};
 use barque_config::ServerConfig;
 use barque_process::{errors, files};
+use barque_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -56,6 +57,8 @@ pub struct Structured {
     pub pipeline: Arc<Pipeline>,
     /// Gets where anonymous requests are let through.
     pub identity: Arc<Authenticator>,
+    /// Tells masters from witnesses.
+    pub group: RaftStore,
     /// Gets the issuers.
     pub issuers: Arc<Issuers>,
     /// The server's own audiences.
@@ -86,7 +89,11 @@ impl Structured {
     }
 
     fn authorization(&self) -> Result<(), AccessError> {
-        self.pipeline.set_authorizers(access::authorizers(&self.config.auth.authorization, &self.pipeline)?);
+        self.pipeline.set_authorizers(access::authorizers(
+            &self.config.auth.authorization,
+            &self.pipeline,
+            &self.group,
+        )?);
         Ok(())
     }
 }

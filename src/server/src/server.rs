@@ -36,7 +36,7 @@ use crate::replica::{check_certificate, form, open, replica_options_with};
 use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
-use crate::{access, announce, cluster_port, duties, metrics, otlp, reload, sessions, witness};
+use crate::{access, announce, cluster_port, duties, master_names, metrics, otlp, reload, sessions, witness};
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
 /// admission may delay a heartbeat. A second one applies while the first talks, but
@@ -139,7 +139,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     pipeline.take_measurements_from(Arc::new(usage));
     form(&store, &config).await?;
 
-    let access = access::build(&config, &pipeline)?;
+    let access = access::build(&config, &pipeline, &store)?;
     pipeline.set_authorizers(access.authorizers);
 
     // Duties, whenever this master leads.
@@ -160,6 +160,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let duties = tokio::spawn(run_duties(Arc::clone(&replicated), client, world, all, off, duty_token.clone()));
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
+    tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
     if let Some(scheduled) = config.backup.clone() {
         let (name, world) = (config.name.clone(), World::system());
         tokio::spawn(backup::run(store.clone(), scheduled, name, world, token.clone()));
@@ -171,6 +172,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         config: config.clone(),
         pipeline: Arc::clone(&pipeline),
         identity: Arc::clone(&identity),
+        group: store.clone(),
         issuers: access.issuers,
         audiences: tokens.audiences().to_vec(),
     };
