@@ -118,7 +118,7 @@ impl ClusterPaths {
             ["v1", "cluster", "members", member] if delete => self.remove(member, request.flag("force")?).await,
             ["v1", "cluster", "members", member, "promote"] if post => self.promote(member).await,
             ["v1", "cluster", "tokens"] if get => self.list_tokens().await,
-            ["v1", "cluster", "tokens"] if post => self.create_token(body(&request)?).await,
+            ["v1", "cluster", "tokens"] if post => self.create_token(&request.user, body(&request)?).await,
             ["v1", "cluster", "tokens", id] if delete => self.delete_token(id).await,
             ["v1", "cluster", "network"] if get => self.network().await,
             ["v1", "cluster", "survive"] if get => self.survive().await,

@@ -6,7 +6,8 @@ use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::OwnAnswer;
+use barque_apiserver::auth::{Attributes, Decision};
+use barque_apiserver::{OwnAnswer, User};
 use barque_raft::MemberRole;
 use barque_store::{Draft, Key, Op, Precondition, RequestId, Snapshot, Store, Txn, TxnOutcome};
 use reqwest::StatusCode;
@@ -151,7 +152,24 @@ impl ClusterPaths {
         Ok(matches!(outcome, TxnOutcome::Committed { .. }))
     }
 
-    pub(super) async fn create_token(&self, body: CreateBody) -> Result<OwnAnswer, StatusError> {
+    /// Voters and learners get the CA key, and a witness sees every Secret in the log.
+    /// So only a user who may do everything already can let a member in.
+    async fn check_escalation(&self, user: &User, role: Entrant) -> Result<(), StatusError> {
+        let any = || "*".to_owned();
+        let everything = Attributes { verb: any(), group: any(), resource: any(), ..Attributes::default() };
+        if role == Entrant::Node || matches!(self.pipeline.decide_finally(user, &everything).await, Decision::Allow) {
+            return Ok(());
+        }
+        let text = format!(
+            "user {:?} cannot create a {} token: that requires cluster-admin, because members hold the cluster's secrets",
+            user.name,
+            role.as_str()
+        );
+        Err(StatusError::new(Reason::Forbidden, text))
+    }
+
+    pub(super) async fn create_token(&self, user: &User, body: CreateBody) -> Result<OwnAnswer, StatusError> {
+        self.check_escalation(user, body.role).await?;
         if body.minutes == 0 || body.minutes > MAX_MINUTES {
             return Err(StatusError::bad_request(format!("minutes must be between 1 and {MAX_MINUTES}")));
         }
