@@ -70,6 +70,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no room for writes"
           action: "Make room on its disk; deletions are still taken."
+      - alert: BarqueStorageQuotaNearlyFull
+        expr: max(barque_storage_used_bytes{job="barque"} / barque_storage_quota_bytes{job="barque"}) > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Objects take {{ $value | humanizePercentage }} of the storage quota"
+          action: "Delete objects, or give the masters more memory."
+      - alert: BarqueStorageQuotaExceeded
+        expr: max(barque_storage_used_bytes{job="barque"} / barque_storage_quota_bytes{job="barque"}) >= 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The storage quota is exceeded: writes that add data are refused"
+          action: "Stop the client that fills the store and delete its objects; writes resume without a restart."
       - alert: BarqueBackupFails
         expr: increase(barque_backup_failures_total{job="barque"}[15m]) > 5
         labels: { severity: warning }

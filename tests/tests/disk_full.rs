@@ -1,7 +1,7 @@
 //! A full disk: writes are refused with a clear error, reads go on, and the
 //! cluster recovers by itself when there is room again.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,6 +10,8 @@ use barque_tests::{Client, Cluster, Options, eventually, process, skip_unless};
 use http::Method;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+
+use crate::storage_quota::{create_deletable, delete_to_completion};
 
 /// A small file system that goes away with this value.
 struct Tmpfs {
@@ -32,6 +34,13 @@ impl Tmpfs {
             let block = vec![0xAA; size];
             while file.write_all(&block).is_ok() {}
         }
+    }
+
+    /// Fills it until so many bytes are free.
+    fn leave(&self, bytes: u64) {
+        let space = nix::sys::statvfs::statvfs(&self.at).unwrap();
+        let mut zeros = std::io::repeat(0).take(space.blocks_available() * space.fragment_size() - bytes);
+        std::io::copy(&mut zeros, &mut std::fs::File::create(self.filler()).unwrap()).unwrap();
     }
 
     fn empty(&self) {
@@ -125,6 +134,45 @@ async fn a_full_disk_refuses_writes_and_recovers() {
     }
     let now: Vec<_> = cluster.masters().iter().map(|master| master.pid()).collect();
     assert_eq!(now, pids, "recovery took a restart");
+}
+
+/// Keeps out: deletions that are refused because they take writes, and elections
+/// that cannot be stored once another program has taken the last byte.
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_and_elections_complete_on_full_disks() {
+    let directory = tempfile::Builder::new().prefix("barque-test-").tempdir().unwrap();
+    let mount = Tmpfs::mount(&directory.path().join("disk"), 700);
+    skip_unless!(mount.is_some(), "root, to mount a tmpfs");
+    let disk = mount.unwrap();
+    let cluster = Cluster::start(Options { directory: Some(disk.at.clone()), ..Options::simulated(1) }).await;
+    let deletable = create_deletable(&cluster).await;
+    let (client, path) = (cluster.client(), "/api/v1/namespaces/default/configmaps");
+    disk.leave(24 << 20);
+    eventually("writes are refused", || async {
+        let text = write(&client, path).await?.text();
+        if text.contains("the disk is full") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    delete_to_completion(&client, &deletable).await;
+
+    eventually("all that the masters release is taken", || async {
+        let status = client.get("/barque/v1/cluster").await.unwrap().json();
+        let full = status["members"].as_array().unwrap().iter().all(|member| member["diskFreeBytes"] == 0);
+        let released =
+            cluster.masters().iter().all(|master| master.data_dir.join("reserve").metadata().unwrap().len() < 8 << 20);
+        disk.fill();
+        if full && released { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    let client = cluster.client_of(&cluster.follower().await);
+    cluster.kill(&cluster.leader().await).await;
+    eventually("a new leader serves linearizable reads", || async {
+        let response = client.get(path).await.map_err(|error| error.to_string())?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
+    disk.empty();
+    writable(&client, path).await;
 }
 
 /// The disk of one master is full, be it the leader's. Keeps out: one bad

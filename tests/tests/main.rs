@@ -25,6 +25,7 @@ mod network;
 mod reach;
 mod releases;
 mod scheduling;
+mod storage_quota;
 mod upgrade;
 mod workloads;
 mod workspace;

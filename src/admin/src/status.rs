@@ -32,6 +32,16 @@ pub struct ClusterStatus {
     pub problems: Vec<String>,
 }
 
+/// The size of the state and its limit: `storage` in the response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StorageView {
+    /// What all objects count against the quota.
+    pub used_bytes: u64,
+    /// The smallest quota of any voter.
+    pub quota_bytes: u64,
+}
+
 /// A member at a glance.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -71,6 +81,10 @@ pub struct MemberView {
     pub disk_total_bytes: Option<u64>,
     /// It refuses writes that add data.
     pub disk_full: bool,
+    /// The storage quota that it asks for, in bytes.
+    pub storage_quota_bytes: Option<u64>,
+    /// What its objects count against the quota, in bytes.
+    pub storage_used_bytes: Option<u64>,
     /// Highest feature level that it reads.
     pub feature_level: Option<u32>,
     /// Its version.

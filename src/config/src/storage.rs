@@ -1,5 +1,6 @@
 //! `storage`: disk use and encryption at rest.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct StorageConfig {
     /// Writes are refused when less than this is free, in MiB.
     pub reserve_mib: u64,
+    /// Growth is refused once all objects take this much, in MiB. The default
+    /// follows from the master's memory; the smallest of the voters' applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota_mib: Option<NonZeroU32>,
     /// A snapshot is made and the log cut after this many entries.
     pub snapshot_entries: u64,
     /// File of keys under which everything stored is encrypted; see
@@ -25,6 +30,12 @@ pub struct StorageConfig {
 
 impl Default for StorageConfig {
     fn default() -> Self {
-        Self { reserve_mib: 64, snapshot_entries: 10_000, encryption_keys: None, max_feature_level: None }
+        Self {
+            reserve_mib: 64,
+            quota_mib: None,
+            snapshot_entries: 10_000,
+            encryption_keys: None,
+            max_feature_level: None,
+        }
     }
 }

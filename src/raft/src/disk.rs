@@ -5,7 +5,8 @@
 //! compaction have room to make room. Below an eighth nothing is written any
 //! more: this replica stops acknowledging and waits, without failing, until
 //! there is room again. Only elections may use half of what is left then, and
-//! votes all of it.
+//! votes all of it. Another program may take every byte that is given back, so the
+//! end of the ballast is kept for elections, and released just before each write.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,6 +22,11 @@ use tracing::{error, info, warn};
 
 /// A smaller reserve, in bytes, needs no ballast.
 const MIN_RESERVE: u64 = 4 << 10;
+
+/// This fraction of the reserve stays in the ballast for elections.
+const ELECTION_DIVISOR: u64 = 16;
+/// Released on top of an election's write, for framing and partly filled blocks.
+const ELECTION_SLACK_BYTES: u64 = 16 << 10;
 
 /// Free and total space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +70,8 @@ pub struct DiskGuard {
     low: AtomicBool,
     /// A write failed for lack of space since the last probe that saw room.
     failed: AtomicBool,
-    ballast: Mutex<bool>,
+    /// Length of the ballast file, in bytes.
+    ballast: Mutex<u64>,
 }
 
 impl DiskGuard {
@@ -79,7 +86,7 @@ impl DiskGuard {
             reserve: AtomicU64::new(wanted_reserve),
             low: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            ballast: Mutex::new(ballast_path(dir).exists()),
+            ballast: Mutex::new(ballast_bytes(dir)),
         };
         guard.check();
         guard
@@ -99,9 +106,12 @@ impl DiskGuard {
         self.free.store(space.free, Ordering::Relaxed);
         self.total.store(space.total, Ordering::Relaxed);
         let was_low = self.low.load(Ordering::Relaxed);
+        let for_elections = reserve / ELECTION_DIVISOR;
+        let mut ballast = self.ballast.lock();
+        let is_held = *ballast > for_elections;
         // Ballasts that were given back (masters may share a file system) look
         // like room and are not: they must fit in again first.
-        let owed = if *self.ballast.lock() { 0 } else { reserve.saturating_mul(2) };
+        let owed = if is_held { 0 } else { reserve.saturating_mul(2) };
         let is_low = if was_low {
             space.free < reserve.saturating_add(reserve / 4).saturating_add(owed)
         } else {
@@ -118,15 +128,14 @@ impl DiskGuard {
                 info!(free = space.free, reserve, "the disk has room again");
             }
         }
-        let mut ballast = self.ballast.lock();
-        if *ballast && (space.free < reserve / 4 || self.failed.load(Ordering::Relaxed)) {
-            match fs::remove_file(ballast_path(&self.dir)) {
-                Ok(()) => *ballast = false,
+        if is_held && (space.free < reserve / 4 || self.failed.load(Ordering::Relaxed)) {
+            match shorten_ballast(&self.dir, for_elections) {
+                Ok(()) => *ballast = for_elections,
                 Err(error) => error!(%error, "cannot give the disk reserve back"),
             }
-        } else if !*ballast && reserve >= MIN_RESERVE && space.free > reserve.saturating_mul(2) {
-            match take_ballast(&self.dir, reserve / 2) {
-                Ok(()) => *ballast = true,
+        } else if !is_held && reserve >= MIN_RESERVE && space.free > reserve.saturating_mul(2) {
+            match take_ballast(&self.dir, *ballast, reserve / 2) {
+                Ok(()) => *ballast = reserve / 2,
                 Err(error) => warn!(%error, "cannot set the disk reserve aside"),
             }
         }
@@ -157,6 +166,27 @@ impl DiskGuard {
         self.free.load(Ordering::Relaxed) >= kept.saturating_add(bytes)
     }
 
+    /// Finds room for an election's write of so many bytes, from the ballast if
+    /// need be. Returns whether there is room.
+    pub(crate) fn make_room_for_election(&self, bytes: u64) -> bool {
+        if !self.is_exhausted() || self.can_spare(bytes) {
+            return true;
+        }
+        let mut ballast = self.ballast.lock();
+        let Some(rest) = ballast.checked_sub(bytes + ELECTION_SLACK_BYTES) else { return false };
+        if let Err(error) = shorten_ballast(&self.dir, rest) {
+            error!(%error, "cannot release disk space for an election");
+            return false;
+        }
+        *ballast = rest;
+        true
+    }
+
+    /// Free space as a percentage of the reserve.
+    pub(crate) fn reserve_left_percent(&self) -> u64 {
+        self.free.load(Ordering::Relaxed).saturating_mul(100) / self.reserve.load(Ordering::Relaxed).max(1)
+    }
+
     /// The space as it was last looked at.
     #[must_use]
     pub fn space(&self) -> Space {
@@ -176,12 +206,19 @@ fn ballast_path(dir: &Path) -> PathBuf {
     dir.join("reserve")
 }
 
-fn take_ballast(dir: &Path, bytes: u64) -> io::Result<()> {
-    let path = ballast_path(dir);
-    let file = File::create(&path)?;
+fn ballast_bytes(dir: &Path) -> u64 {
+    fs::metadata(ballast_path(dir)).map_or(0, |file| file.len())
+}
+
+fn shorten_ballast(dir: &Path, bytes: u64) -> io::Result<()> {
+    File::options().write(true).open(ballast_path(dir))?.set_len(bytes)
+}
+
+fn take_ballast(dir: &Path, held: u64, bytes: u64) -> io::Result<()> {
+    let file = File::options().write(true).create(true).truncate(false).open(ballast_path(dir))?;
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     posix_fallocate(&file, 0, length).map_err(|error| {
-        let _ = fs::remove_file(&path);
+        let _ = file.set_len(held);
         io::Error::from(error)
     })
 }
@@ -199,20 +236,22 @@ mod tests {
             Arc::new(move |_| Ok(Space { free: free.load(Ordering::Relaxed), total: 1 << 30 }))
         };
         let guard = DiskGuard::new(dir.path(), 1 << 20, probe);
-        assert!(!guard.is_low() && ballast_path(dir.path()).exists());
+        assert!(!guard.is_low() && ballast_bytes(dir.path()) == 512 << 10);
         free.store(900 << 10, Ordering::Relaxed);
         guard.check();
-        assert!(guard.is_low() && !guard.is_exhausted() && ballast_path(dir.path()).exists());
+        assert!(guard.is_low() && !guard.is_exhausted() && ballast_bytes(dir.path()) == 512 << 10);
         free.store(100 << 10, Ordering::Relaxed);
         guard.check();
-        assert!(guard.is_low() && guard.is_exhausted() && !ballast_path(dir.path()).exists());
+        assert!(guard.is_low() && guard.is_exhausted() && ballast_bytes(dir.path()) == 64 << 10);
         assert!(guard.can_spare(30 << 10) && !guard.can_spare(40 << 10), "some of it stays for votes");
+        assert!(guard.make_room_for_election(40 << 10) && ballast_bytes(dir.path()) == 8 << 10);
+        assert!(!guard.make_room_for_election(40 << 10), "the ballast is used up");
         free.store(1100 << 10, Ordering::Relaxed);
         guard.check();
         assert!(guard.is_low(), "recovery needs some more room than the reserve");
         free.store(100 << 20, Ordering::Relaxed);
         guard.check();
-        assert!(!guard.is_low() && ballast_path(dir.path()).exists());
+        assert!(!guard.is_low() && ballast_bytes(dir.path()) == 512 << 10);
     }
 
     #[test]

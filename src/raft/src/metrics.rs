@@ -74,6 +74,7 @@ impl Metrics {
             StoreError::OutcomeUnknown => "outcome_unknown",
             StoreError::NoLeader => "no_leader",
             StoreError::Overloaded => "overloaded",
+            _ if error.quota_refusal().is_some() => "storage_quota",
             StoreError::DiskFull(_) => "disk_full",
             StoreError::TooLarge { .. } => "too_large",
             _ => "other",
@@ -229,6 +230,12 @@ impl Collector for Replica {
         ];
         for (name, help, value) in gauges {
             gauge(&mut encoder, &format!("barque_raft_{name}"), help, value)?;
+        }
+        if let Some(usage) = core.storage_usage().filter(|_| !core.own.witness) {
+            let help = "What all objects count against the storage quota";
+            gauge(&mut encoder, "barque_storage_used_bytes", help, number(usage.used_bytes))?;
+            let help = "The storage quota: the smallest of any voter";
+            gauge(&mut encoder, "barque_storage_quota_bytes", help, number(usage.quota_bytes))?;
         }
         let (changes, without) = core.changes.totals();
         counter(&mut encoder, "barque_raft_leader_changes", "Leaders that this master saw coming", changes as f64)?;

@@ -11,6 +11,7 @@ mod duties;
 mod error;
 mod leadership;
 mod master_names;
+mod memory;
 mod metrics;
 mod nodes;
 mod otlp;

@@ -14,6 +14,7 @@ use tracing::{error, info};
 
 use crate::announce;
 use crate::error::ServerError;
+use crate::memory;
 
 /// Opens the replica. One that is damaged says so, serves nothing, and is built
 /// anew from its peers; it never guesses.
@@ -121,11 +122,17 @@ pub(crate) fn replica_options_with(
         ..Timings::default()
     };
     options.reads = config.storage.max_feature_level.unwrap_or(options.reads);
+    let fitting = memory::limit().map_or_else(Bounds::default, memory::bounds);
+    let quota = config.storage.quota_mib.map(|mib| u64::from(mib.get()) << 20).or(fitting.storage_quota_bytes);
+    if quota.is_none() {
+        tracing::warn!("cannot read the memory size from /proc: set storage.quotaMib");
+    }
     options.bounds = Bounds {
+        storage_quota_bytes: quota,
         disk_reserve_bytes: config.storage.reserve_mib << 20,
         snapshot_entries: config.storage.snapshot_entries,
         keep_entries: Bounds::default().keep_entries.min(config.storage.snapshot_entries),
-        ..Bounds::default()
+        ..fitting
     };
     Ok(options)
 }

@@ -336,6 +336,11 @@ pub fn is_stale_term(error: &StatusError) -> bool {
 /// the answer invites a retry.
 #[must_use]
 pub fn store_error(error: &StoreError) -> StatusError {
+    if let Some(message) = error.quota_refusal() {
+        // Not 503: no other master would accept it, and this one is healthy.
+        let status = serde_json::json!({"code": 507, "reason": "InsufficientStorage", "message": message});
+        return StatusError { reason: Reason::ServiceUnavailable, ..StatusError::of_status(status) };
+    }
     let text = error.to_string();
     let (reason, retry) = match error {
         StoreError::NoLeader | StoreError::ReadTimeout | StoreError::ShuttingDown => {

@@ -317,6 +317,8 @@ impl Flusher {
             // and without a leader there are no reads either.
             if group.bytes > 0 {
                 self.wait_for_room(group.bytes)?;
+            } else if group.urgent > 0 && attempts == 0 {
+                self.shared.disk().make_room_for_election(0);
             }
             // The batch is applied again as a whole: all its operations are
             // idempotent. The database must not be held while it is reopened.
@@ -362,7 +364,7 @@ impl Flusher {
         }
         let mut waited = false;
         while disk.is_exhausted() {
-            if self.urgent.load(Ordering::Relaxed) > 0 && disk.can_spare(bytes as u64) {
+            if self.urgent.load(Ordering::Relaxed) > 0 && disk.make_room_for_election(bytes as u64) {
                 info!(bytes, "the disk is exhausted: writing what an election needs");
                 return Ok(());
             }

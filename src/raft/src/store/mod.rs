@@ -10,6 +10,7 @@ pub(crate) mod identity;
 mod pace;
 pub(crate) mod placement;
 pub(crate) mod propose;
+pub mod quota;
 pub(crate) mod reads;
 pub mod register;
 pub mod status;

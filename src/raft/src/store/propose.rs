@@ -13,7 +13,7 @@ use std::time::Duration;
 use barque_faults::{Bug, Place};
 use barque_proto::v1::Envelope;
 use barque_store::trace::{self, SpanContext};
-use barque_store::{MasterId, Op, StoreError, Term, Txn, TxnOutcome, codec};
+use barque_store::{MasterId, StoreError, Term, Txn, TxnOutcome, codec};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,7 @@ use crate::state::awaited::Place as Waiter;
 use crate::store::Core;
 use crate::store::company::Company;
 use crate::store::pace::{Pace, Room};
+use crate::store::quota::{Admission, InFlight, Reservation};
 use crate::types::{Batch, size_of};
 
 /// Pause before looking for the leader again, unless it changes sooner: the
@@ -216,10 +217,6 @@ impl Arrivals {
     }
 }
 
-fn adds_data(txn: &Txn) -> bool {
-    txn.ops.iter().any(|op| matches!(op, Op::Put(..)))
-}
-
 impl Core {
     /// See `Store::propose`.
     pub(crate) async fn propose(&self, txn: Txn, wait: Duration) -> Result<TxnOutcome, StoreError> {
@@ -390,9 +387,9 @@ fn gather(first: Pending, queue: &mut Arrivals, txns: usize, bytes: usize) -> Ve
 }
 
 /// What can be said of a transaction before it is in any log.
-fn refusal(core: &Core, now: Term, txn: &Txn, retry: bool) -> Option<Attempt> {
-    if core.disk.is_exhausted() || (core.disk.is_low() && adds_data(txn)) {
-        return Some(Attempt::Refused(Refusal::DiskFull(core.disk.message())));
+fn refusal(admission: &mut Admission<'_>, now: Term, txn: &Txn, retry: bool) -> Option<Attempt> {
+    if let Err(refusal) = admission.admit(txn) {
+        return Some(Attempt::Refused(refusal));
     }
     stale_term(txn, now).filter(|_| !retry).map(|stale| Attempt::Done(stale, 0))
 }
@@ -417,16 +414,19 @@ impl Proposer {
 /// Makes log entries of what waits, while this master leads.
 pub(crate) async fn run_local(core: Arc<Core>, mut queue: Arrivals) {
     let mut pace = Pace::new(Arc::clone(&core.entries), &core.bounds);
+    let in_flight = InFlight::default();
     while let Some((waiting, room)) = queue.next_batch(&mut pace, &core.bounds).await {
         let leadership = *core.leadership.borrow();
         let mut txns = Vec::with_capacity(waiting.iter().map(|pending| pending.txns.len()).sum());
+        let mut admission = Admission::new(&core, &in_flight);
         let mut proposers = Vec::with_capacity(waiting.len());
         for pending in waiting {
             if leadership.leader != Some(core.id) || core.own.witness {
                 pending.answer(Attempt::NotProposed);
                 continue;
             }
-            let refusals = pending.txns.iter().map(|(txn, retry)| refusal(&core, leadership.term, txn, *retry));
+            let refusals =
+                pending.txns.iter().map(|(txn, retry)| refusal(&mut admission, leadership.term, txn, *retry));
             let refused: Vec<_> = refusals.collect();
             if refused.iter().all(Option::is_some) {
                 Proposer { refused, answer: pending.answer }.tell(&mut std::iter::empty());
@@ -437,12 +437,12 @@ pub(crate) async fn run_local(core: Arc<Core>, mut queue: Arrivals) {
             }
         }
         if !txns.is_empty() {
-            write(&core, txns, proposers, room).await;
+            write(&core, txns, proposers, room, admission.reserve()).await;
         }
     }
 }
 
-async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room: Room) {
+async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room: Room, growth: Reservation) {
     let count = txns.len();
     barque_faults::reach(Place::ProposeEntry);
     let (responder, answered) = ProgressResponder::complete_only();
@@ -467,6 +467,7 @@ async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room:
             (Ok(()), Ok(Err(ClientWriteError::ForwardToLeader(_)))) => all(Attempt::NotProposed),
             (Ok(()), Ok(Err(_)) | Err(_)) => all(Attempt::Unknown),
         };
+        drop(growth);
         barque_faults::reach(Place::ProposeCommitted);
         let mut attempts = attempts.into_iter();
         for proposer in proposers {

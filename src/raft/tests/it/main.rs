@@ -13,6 +13,7 @@ mod handover;
 mod members;
 mod partition;
 mod port;
+mod quota;
 mod rebuild;
 mod recovery;
 mod steady;

@@ -127,8 +127,8 @@ async fn a_removal_is_tried_again_while_the_members_cannot_be_recorded() {
     let group = start(2, 1, patient, |_| MemberRole::Voter).await;
     group.settled(1).await;
     let (store, disk) = (group.store(1), &group.masters[&1].disk);
-    // Within the reserve: the membership can be changed, and no record written.
-    disk.set_free(32 << 20);
+    // Deep in the reserve: the membership can be changed, and no record written.
+    disk.set_free(12 << 20);
     eventually("it sees its full disk", || store.status().disk_full.then_some(())).await;
     store.admit(&Member { role: MemberRole::Learner, ..group.member(2) }, PATIENCE).await.unwrap();
     eventually("it is a member", || (store.status().members.len() == 2).then_some(())).await;

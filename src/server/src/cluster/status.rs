@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use barque_admin::status::{ClusterStatus, MemberView, TimingView};
+use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::OwnAnswer;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
-use barque_store::{MasterId, Store};
+use barque_store::{MasterId, Store, StoreError};
 
 use super::ClusterPaths;
 use super::orders::report;
@@ -54,6 +54,8 @@ fn view(
         disk_free_bytes: Some(told.disk_free),
         disk_total_bytes: Some(told.disk_total),
         disk_full: told.disk_low,
+        storage_quota_bytes: told.storage_quota,
+        storage_used_bytes: told.storage_used,
         feature_level: Some(told.feature_level),
         version: told.version.clone(),
         sync: told.sync.map(timing),
@@ -151,13 +153,23 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
     found
 }
 
+#[derive(serde::Serialize)]
+struct Response {
+    #[serde(flatten)]
+    status: ClusterStatus,
+    storage: Option<StorageView>,
+}
+
 impl ClusterPaths {
     /// What all members tell now.
     pub(super) async fn overview(&self) -> ClusterStatus {
         let told = self.store.describe_all().await;
         let members = self.store.status().members;
         let level = feature_level(&self.store.view().snapshot());
-        compose(self.store.cluster_id(), self.store.id(), level, &members, &told)
+        let mut status = compose(self.store.cluster_id(), self.store.id(), level, &members, &told);
+        let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
+        status.problems.extend(exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes)));
+        status
     }
 
     pub(super) async fn status(&self) -> Result<OwnAnswer, StatusError> {
@@ -166,7 +178,9 @@ impl ClusterPaths {
             let text = "this master was removed from the cluster: ask another one";
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
-        report(&status)
+        let usage = self.store.storage_usage();
+        let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
+        report(&Response { status, storage })
     }
 }
 

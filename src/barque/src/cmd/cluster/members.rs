@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_admin::masters::url_of;
 use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
-use barque_admin::status::{ClusterStatus, MemberView};
+use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
 use clap::Subcommand;
 use futures::future::join_all;
@@ -132,6 +132,8 @@ pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteErr
             // Of the majority, which a second question might not reach.
             remote.remember(&answer);
             let below = network::add_to(&mut answer, remote).await.as_ref().map(network::text).unwrap_or_default();
+            let storage = serde_json::from_value(answer["storage"].clone()).map(storage_text).unwrap_or_default();
+            let below = storage + below.as_str();
             return show(remote, output, answer, |status: &ClusterStatus| status_text(status) + below.as_str());
         }
         MemberAction::TransferLeader { to } => transfer(remote, to).await,
@@ -349,6 +351,11 @@ fn status_text(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "! {problem}");
     }
     out
+}
+
+fn storage_text(StorageView { used_bytes, quota_bytes }: StorageView) -> String {
+    let percent = used_bytes.saturating_mul(100) / quota_bytes.max(1);
+    format!("\nStorage quota: {} of {} used ({percent}%).\n", bytes(used_bytes), bytes(quota_bytes))
 }
 
 fn row(member: &MemberView, leader: &str) -> Vec<String> {
