@@ -55,8 +55,8 @@ impl PipelineOptions {
 pub struct ServerOptions {
     /// Largest request body, in bytes.
     pub body_limit_bytes: usize,
-    /// Memory for request bodies that are being read or worked on, in bytes;
-    /// requests beyond it are answered 429.
+    /// Memory for request bodies in bytes: half for unfinished uploads, half for
+    /// complete bodies and their decoded forms. Beyond its share a user gets 429.
     pub body_memory_bytes: usize,
     /// A body must have arrived after this long.
     pub body_timeout: Duration,

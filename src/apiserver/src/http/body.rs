@@ -1,15 +1,19 @@
 //! Request bodies: read within a limit and within a time, and never
 //! decompressed, so that the limit is one of memory too.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
-use barque_api::StatusError;
+use barque_api::{StatusError, budget};
 use bytes::Bytes;
 use http::HeaderMap;
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http_body::Frame;
 use http_body_util::BodyExt;
 
+use super::memory::Reservation;
 use crate::gather::{GatherError, gather};
 use crate::pipeline::too_large;
 
@@ -60,18 +64,60 @@ fn uncompressed(headers: &HeaderMap, bytes: Bytes) -> Result<Bytes, BodyError> {
     Ok(bytes)
 }
 
-/// Reads a whole body.
-pub(super) async fn read(headers: &HeaderMap, body: Body, limit: usize, timeout: Duration) -> Result<Bytes, BodyError> {
-    let declared = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<usize>().ok());
+/// A body that is charged for what has arrived whenever it has to wait for more.
+struct Upload<'a> {
+    body: &'a mut Body,
+    memory: Reservation,
+    declared: Option<usize>,
+    received: usize,
+    charged: usize,
+}
+
+impl http_body::Body for Upload<'_> {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let polled = Pin::new(&mut *this.body).poll_frame(context);
+        match &polled {
+            Poll::Ready(Some(Ok(frame))) => this.received += frame.data_ref().map_or(0, Bytes::len),
+            Poll::Ready(_) => {}
+            Poll::Pending if this.memory.grow(this.received - this.charged) => this.charged = this.received,
+            // Only the end of the stream is missing, and there is no memory to wait for it.
+            Poll::Pending if this.declared == Some(this.received) => return Poll::Ready(None),
+            Poll::Pending => return Poll::Ready(Some(Err(BodyError::Refused(budget::no_memory())))),
+        }
+        polled.map_err(|_| BodyError::TimedOut)
+    }
+}
+
+/// Reads a whole body, charging `memory` until it is complete.
+pub(super) async fn read(
+    headers: &HeaderMap,
+    body: Body,
+    limit: usize,
+    timeout: Duration,
+    memory: Reservation,
+) -> Result<Bytes, BodyError> {
+    let declared = headers
+        .get(CONTENT_LENGTH)
+        .filter(|_| !headers.contains_key(TRANSFER_ENCODING))
+        .and_then(|v| v.to_str().ok())
+        .and_then(|v| v.parse::<usize>().ok());
     let mut body = body;
     let reading = async {
-        if declared.is_none_or(|length| length <= limit) {
-            match gather(&mut body, limit).await {
+        let refusal = if declared.is_none_or(|length| length <= limit) {
+            let upload = Upload { body: &mut body, memory, declared, received: 0, charged: 0 };
+            match gather(upload, limit).await {
                 Ok(bytes) => return uncompressed(headers, bytes),
-                Err(GatherError::TooLarge) => {}
-                Err(GatherError::Broken(_)) => return Err(BodyError::TimedOut),
+                Err(GatherError::TooLarge) => too_large(limit),
+                Err(GatherError::Broken(BodyError::Refused(error))) => error,
+                Err(GatherError::Broken(BodyError::TimedOut)) => return Err(BodyError::TimedOut),
             }
-        }
+        } else {
+            too_large(limit)
+        };
         let mut room = limit.saturating_mul(DISCARDED_LIMITS);
         // One that sends nothing (it waits for a 100, say) is answered soon.
         while let Ok(Some(Ok(frame))) = tokio::time::timeout(DISCARD_PAUSE, body.frame()).await {
@@ -79,7 +125,7 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limit: usize, timeout:
             let Some(left) = room.checked_sub(bytes) else { break };
             room = left;
         }
-        Err(BodyError::Refused(too_large(limit)))
+        Err(BodyError::Refused(refusal))
     };
     tokio::time::timeout(timeout, reading).await.unwrap_or(Err(BodyError::TimedOut))
 }

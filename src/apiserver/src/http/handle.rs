@@ -7,13 +7,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use axum::body::Body;
-use barque_api::schema::{self, Faults, Findings};
+use barque_api::budget::{Budget, no_memory};
+use barque_api::schema::{self, Faults, Findings, Limits, decode_json_within};
+use barque_api::yaml::decode_yaml_within;
 use barque_api::{Object, Reason, Resource, StatusError, managed, names};
 use barque_store::RequestId;
 use barque_store::trace::{self, SpanContext, SpanKind};
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::{CACHE_CONTROL, CONTENT_LENGTH, EXPECT, HeaderName, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
+use http::header::{CACHE_CONTROL, EXPECT, HeaderName, HeaderValue, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
@@ -23,6 +25,7 @@ use tracing::error;
 
 use super::body::BodyError;
 use super::info::{self, method_verb};
+use super::memory::Reservation;
 use super::metrics::{self, Subject};
 use super::negotiate::{Accepted, BodyFormat, ErrorForm, Format, Offer, accepted, body_format, takes_json};
 use super::path::{Route, parse};
@@ -30,11 +33,11 @@ use super::present::encode;
 use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
 use super::stream::{Listener, is_stream};
-use super::{Api, body, busy, console, protobuf, record, review};
+use super::{Api, body, console, protobuf, record, review};
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User};
 use crate::fairness::Refused;
-use crate::pipeline::{Decoded, FieldValidation, Fingerprint, Permission, RequestContext, decode_json, decode_yaml};
+use crate::pipeline::{Decoded, FieldValidation, Fingerprint, Permission, RequestContext};
 
 /// Longest `Idempotency-Key`, in bytes.
 const MAX_IDEMPOTENCY_KEY: usize = 256;
@@ -52,6 +55,8 @@ pub(super) struct Call {
     pub headers: HeaderMap,
     pub query: Query,
     pub body: Bytes,
+    /// Covers the body and what it decodes to.
+    memory: Reservation,
 }
 
 pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
@@ -250,7 +255,7 @@ impl Api {
             let answer = self.stream(extension, &user, &asked, &route, parts, std::mem::take(body), subject);
             return Box::pin(answer).await.map_err(Failure::from);
         }
-        let (bytes, _room) = self.take_body(&parts, body).await?;
+        let (bytes, memory) = self.take_body(&user, &parts, body).await?;
         let snapshot = self.pipeline.store().view().snapshot();
         let stored = record::stored(self, &asked, &route, &query, &snapshot);
         let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await;
@@ -259,7 +264,7 @@ impl Api {
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
         let Parts { method, uri, version, headers, .. } = parts;
-        let call = Call { user, permission, method, uri, version, headers, query, body: bytes };
+        let call = Call { user, permission, method, uri, version, headers, query, body: bytes, memory };
         let private = matches!(route, Route::Own(_));
         if let Some(trail) = trail.filter(|trail| trail.wants_body() && !call.body.is_empty() && !private) {
             trail.body(self.recorded_body(&call));
@@ -293,24 +298,19 @@ impl Api {
     /// Reads the body, as long as there is room for it in memory.
     async fn take_body(
         &self,
+        user: &Arc<User>,
         parts: &Parts,
         body: &mut Body,
-    ) -> Result<(Bytes, Option<tokio::sync::OwnedSemaphorePermit>), Failure> {
+    ) -> Result<(Bytes, Reservation), Failure> {
+        let memory = self.body_memory.requests.reservation(user);
         if body.is_end_stream() {
-            return Ok((Bytes::new(), None));
+            return Ok((Bytes::new(), memory));
         }
-        let limit = self.options.body_limit_bytes;
-        let declared = parts
-            .headers
-            .get(CONTENT_LENGTH)
-            .filter(|_| !parts.headers.contains_key(TRANSFER_ENCODING))
-            .and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-        let expected_kib = declared.unwrap_or(limit).min(limit) / 1024 + 1;
-        let room = Arc::clone(&self.body_room)
-            .try_acquire_many_owned(u32::try_from(expected_kib).unwrap_or(u32::MAX))
-            .map_err(|_| busy())?;
-        match body::read(&parts.headers, std::mem::take(body), limit, self.options.body_timeout).await {
-            Ok(bytes) => Ok((bytes, Some(room))),
+        let (limit, timeout) = (self.options.body_limit_bytes, self.options.body_timeout);
+        let upload = self.body_memory.uploads.reservation(user);
+        match body::read(&parts.headers, std::mem::take(body), limit, timeout, upload).await {
+            Ok(bytes) if memory.grow(bytes.len()) => Ok((bytes, memory)),
+            Ok(_) => Err(no_memory().into()),
             Err(BodyError::Refused(error)) => Err(error.into()),
             Err(BodyError::TimedOut) => Err(Failure::TimedOut),
         }
@@ -455,8 +455,10 @@ impl Call {
         api_version: &str,
         kind: &str,
     ) -> Result<Decoded, StatusError> {
+        let reserve = |bytes: usize| self.memory.grow(bytes);
+        let budget = Budget::pooled(&reserve);
         if format == BodyFormat::Protobuf {
-            return protobuf::decode_as(&self.body, api_version, kind);
+            return protobuf::decode_as(&self.body, api_version, kind, &budget);
         }
         if self.body.iter().all(u8::is_ascii_whitespace) {
             return Err(StatusError::bad_request("the body of the request is empty"));
@@ -464,9 +466,10 @@ impl Call {
         if std::str::from_utf8(&self.body).is_err() {
             return Err(StatusError::bad_request("the body of the request is not valid UTF-8"));
         }
+        let limits = Limits { max_bytes: api.options.body_limit_bytes, ..Limits::default() };
         match format {
-            BodyFormat::Json | BodyFormat::Protobuf => decode_json(&self.body, api.options.body_limit_bytes),
-            BodyFormat::Yaml => decode_yaml(&self.body, api.options.body_limit_bytes),
+            BodyFormat::Json | BodyFormat::Protobuf => decode_json_within(&self.body, limits, &budget),
+            BodyFormat::Yaml => decode_yaml_within(&self.body, limits, &budget),
         }
     }
 

@@ -13,6 +13,7 @@ mod info;
 mod leave;
 mod list;
 mod logs;
+mod memory;
 mod metrics;
 mod negotiate;
 mod own;
@@ -104,7 +105,7 @@ pub struct Api {
     fairness: Fairness,
     audit: Option<Audit>,
     streams: Arc<Semaphore>,
-    body_room: Arc<Semaphore>,
+    body_memory: memory::BodyMemory,
     /// `/readyz` fails from here on.
     draining: CancellationToken,
     /// Watches and other streams end from here on.
@@ -203,7 +204,6 @@ impl ApiBuilder {
     #[must_use]
     pub fn build(self) -> Arc<Api> {
         let options = self.options;
-        let room_kib = options.body_memory_bytes / 1024;
         let fairness = Fairness::new(options.max_in_flight, options.max_queueing);
         {
             let mut registry = self.registry.lock();
@@ -219,7 +219,7 @@ impl ApiBuilder {
             fairness,
             audit: self.audit,
             streams: Arc::new(Semaphore::new(options.max_streams)),
-            body_room: Arc::new(Semaphore::new(room_kib.min(Semaphore::MAX_PERMITS))),
+            body_memory: memory::BodyMemory::new(options.body_memory_bytes),
             draining: CancellationToken::new(),
             stopping: CancellationToken::new(),
             pipeline: self.pipeline,

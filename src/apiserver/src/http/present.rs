@@ -188,7 +188,7 @@ impl Presenter {
     /// A frame around an object that is JSON.
     pub(super) fn frame(&self, kind: &str, object: &[u8]) -> Result<Bytes, StatusError> {
         if self.format == Format::Protobuf {
-            return Ok(protobuf::watch_frame(kind, &protobuf::encode(&reparse(object)?)?));
+            return Ok(protobuf::watch_frame(kind, &protobuf::encode_response(&reparse(object)?)?));
         }
         Ok(json_frame(kind, object))
     }

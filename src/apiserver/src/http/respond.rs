@@ -37,7 +37,7 @@ pub(super) fn json_response(
 ) -> Result<Response<Body>, StatusError> {
     let body = match accepted.format {
         Format::Yaml => Bytes::from(encode_yaml(&reparse(&json)?)?),
-        Format::Protobuf => protobuf::encode(&reparse(&json)?)?,
+        Format::Protobuf => protobuf::encode_response(&reparse(&json)?)?,
         Format::Json if accepted.pretty => pretty(&json)?,
         Format::Json => json,
     };
@@ -68,7 +68,7 @@ pub(super) fn finished_response(
 }
 
 pub(super) fn reparse(json: &[u8]) -> Result<Value, StatusError> {
-    serde_json::from_slice(json).map_err(|error| StatusError::internal(format!("an answer is not JSON: {error}")))
+    barque_api::json::read(json).map_err(|error| StatusError::internal(format!("an answer is not JSON: {error}")))
 }
 
 fn pretty(json: &[u8]) -> Result<Bytes, StatusError> {

@@ -56,7 +56,7 @@ pub use execute::{Written, is_stale_term, store_error};
 pub(crate) use idempotency::Fingerprint;
 pub use measured::Measurements;
 pub use memo::{Answer, Memo, NoAnswer, Question, QuestionId, Retry};
-pub(crate) use model::{Decoded, decode_json, decode_yaml, encode_yaml, shape_of, tidy, too_large, why_unreadable};
+pub(crate) use model::{Decoded, encode_yaml, shape_of, tidy, too_large, why_unreadable};
 pub use quorum::QuorumMonitor;
 pub use read::{Consistency, too_large_revision};
 pub use scale::scale_of;

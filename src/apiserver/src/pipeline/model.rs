@@ -228,7 +228,8 @@ pub(super) fn for_each_plan(
     move || match (text, object.take()) {
         (Some(_), Some(first)) => Ok(first),
         (Some(body), None) => {
-            let again = accept(Object::from_value(decode_json(body, body.len())?.value).unwrap_or_default())?;
+            let limits = Limits { max_bytes: body.len(), ..Limits::default() };
+            let again = accept(Object::from_value(schema::decode_json(body, limits)?.value).unwrap_or_default())?;
             text = None;
             object = Some(again.clone());
             Ok(again)
@@ -243,20 +244,6 @@ pub(super) fn for_each_plan(
 /// 413 in upstream's words.
 pub(crate) fn too_large(limit: usize) -> StatusError {
     StatusError::new(Reason::RequestEntityTooLarge, format!("Request entity too large: limit is {limit}"))
-}
-
-fn limits(max_bytes: usize) -> Limits {
-    Limits { max_bytes, ..Limits::default() }
-}
-
-/// Decodes a JSON body.
-pub(crate) fn decode_json(bytes: &[u8], max_bytes: usize) -> Result<Decoded, StatusError> {
-    schema::decode_json(bytes, limits(max_bytes))
-}
-
-/// Decodes a YAML body of one document.
-pub(crate) fn decode_yaml(bytes: &[u8], max_bytes: usize) -> Result<Decoded, StatusError> {
-    barque_api::yaml::decode_yaml(bytes, limits(max_bytes))
 }
 
 /// Encodes an answer as YAML.

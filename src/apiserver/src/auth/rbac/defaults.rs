@@ -287,7 +287,7 @@ mod tests {
             "namespace-role-bindings",
         ] {
             let text = std::fs::read_to_string(format!("{upstream}/rbac/{file}.yaml")).expect("a file");
-            let list = crate::pipeline::decode_yaml(text.as_bytes(), usize::MAX).expect("YAML").value;
+            let list = barque_api::yaml::decode_yaml(text.as_bytes(), Default::default()).expect("YAML").value;
             for item in list["items"].as_array().expect("items") {
                 let object = Object::from_value(item.clone()).expect("an object");
                 if foreign.iter().any(|word| object.name().contains(word)) {

@@ -1,6 +1,8 @@
 //! From messages to JSON.
 
+use barque_api::budget::{Budget, entry_cost, item_cost, text_cost};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::schema::{self, decode_json_within};
 use barque_api::world::{format_micro_time, format_time};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -47,14 +49,52 @@ fn utf8(bytes: &[u8]) -> Result<&str, Malformed> {
     std::str::from_utf8(bytes).map_err(|_| Malformed)
 }
 
-/// Reads a message into a map, at most `depth` levels deep.
+/// The nesting and the memory that are left.
+#[derive(Clone, Copy)]
+pub(super) struct Limits<'a> {
+    pub depth: usize,
+    pub budget: &'a Budget<'a>,
+}
+
+impl Limits<'_> {
+    fn deeper(self) -> Result<Self, Malformed> {
+        Ok(Self { depth: self.depth.checked_sub(1).ok_or(Malformed)?, ..self })
+    }
+
+    /// The budget remembers a refusal, and explains it to the client.
+    fn charge(self, bytes: usize) -> Result<(), Malformed> {
+        self.budget.charge(bytes).map_err(|_| Malformed)
+    }
+
+    fn push(self, list: &mut Vec<Value>, item: Value) -> Result<(), Malformed> {
+        self.charge(item_cost(list.len(), &item) + item.as_str().map_or(0, text_cost))?;
+        list.push(item);
+        Ok(())
+    }
+
+    fn insert(self, map: &mut Map<String, Value>, key: String, value: Value) -> Result<(), Malformed> {
+        self.charge(entry_cost(map.len(), &key) + value.as_str().map_or(0, text_cost))?;
+        map.insert(key, value);
+        Ok(())
+    }
+
+    /// The collection of a repeated field, which starts as `empty`.
+    fn slot<'m>(self, map: &'m mut Map<String, Value>, name: &str, empty: Value) -> Result<&'m mut Value, Malformed> {
+        if !map.contains_key(name) {
+            self.insert(map, name.to_owned(), empty)?;
+        }
+        map.get_mut(name).ok_or(Malformed)
+    }
+}
+
+/// Reads a message into a map.
 pub(super) fn read_message(
     message: &Message,
     bytes: &[u8],
-    depth: usize,
+    limits: Limits<'_>,
     out: &mut Map<String, Value>,
 ) -> Result<(), Malformed> {
-    let depth = depth.checked_sub(1).ok_or(Malformed)?;
+    let limits = limits.deeper()?;
     let mut fields = Fields(bytes);
     while let Some((number, value)) = fields.next()? {
         // Unknown numbers belong to versions newer than this one.
@@ -62,24 +102,24 @@ pub(super) fn read_message(
         match &field.form {
             Form::Inlined(inner) => {
                 let Wire::Bytes(bytes) = value else { return Err(Malformed) };
-                read_message(table().message(*inner), bytes, depth, out)?;
+                read_message(table().message(*inner), bytes, limits, out)?;
             }
             Form::List(items) => {
-                let slot = out.entry(field.name).or_insert_with(|| json!([]));
+                let slot = limits.slot(out, field.name, json!([]))?;
                 let Value::Array(list) = slot else { return Err(Malformed) };
-                read_element(items, value, depth, list)?;
+                read_element(items, value, limits, list)?;
             }
             Form::Map(values) => {
-                let slot = out.entry(field.name).or_insert_with(|| json!({}));
+                let slot = limits.slot(out, field.name, json!({}))?;
                 let Value::Object(map) = slot else { return Err(Malformed) };
-                let (key, value) = read_entry(values, value, depth)?;
-                map.insert(key, value);
+                let (key, value) = read_entry(values, value, limits)?;
+                limits.insert(map, key, value)?;
             }
             form => {
-                let value = read_value(form, value, depth)?;
+                let value = read_value(form, value, limits)?;
                 // Go writes no bytes that are not set.
                 if field.by_pointer || *form == Form::Bytes || !is_zero(&value) {
-                    out.insert(field.name.to_owned(), value);
+                    limits.insert(out, field.name.to_owned(), value)?;
                 }
             }
         }
@@ -97,29 +137,29 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-fn read_element(items: &Form, value: Wire<'_>, depth: usize, list: &mut Vec<Value>) -> Result<(), Malformed> {
+fn read_element(items: &Form, value: Wire<'_>, limits: Limits<'_>, list: &mut Vec<Value>) -> Result<(), Malformed> {
     let is_number = matches!(items, Form::Int32 | Form::Int64 | Form::Bool);
     match value {
         Wire::Bytes(packed) if is_number => {
             let mut numbers = Fields(packed);
             while !numbers.0.is_empty() {
                 let number = Wire::Varint(numbers.varint()?);
-                list.push(read_value(items, number, depth)?);
+                limits.push(list, read_value(items, number, limits)?)?;
             }
         }
-        other => list.push(read_value(items, other, depth)?),
+        other => limits.push(list, read_value(items, other, limits)?)?,
     }
     Ok(())
 }
 
-fn read_entry(values: &Form, entry: Wire<'_>, depth: usize) -> Result<(String, Value), Malformed> {
+fn read_entry(values: &Form, entry: Wire<'_>, limits: Limits<'_>) -> Result<(String, Value), Malformed> {
     let Wire::Bytes(bytes) = entry else { return Err(Malformed) };
     let (mut key, mut value) = (String::new(), None);
     let mut fields = Fields(bytes);
     while let Some(field) = fields.next()? {
         match field {
             (1, Wire::Bytes(text)) => utf8(text)?.clone_into(&mut key),
-            (2, inner) => value = Some(read_value(values, inner, depth)?),
+            (2, inner) => value = Some(read_value(values, inner, limits)?),
             _ => {}
         }
     }
@@ -134,8 +174,8 @@ fn read_entry(values: &Form, entry: Wire<'_>, depth: usize) -> Result<(String, V
     Ok((key, value))
 }
 
-fn read_value(form: &Form, value: Wire<'_>, depth: usize) -> Result<Value, Malformed> {
-    let depth = depth.checked_sub(1).ok_or(Malformed)?;
+fn read_value(form: &Form, value: Wire<'_>, limits: Limits<'_>) -> Result<Value, Malformed> {
+    let limits = limits.deeper()?;
     match (form, value) {
         (Form::String, Wire::Bytes(text)) => Ok(json!(utf8(text)?)),
         (Form::Bytes, Wire::Bytes(bytes)) => Ok(json!(STANDARD.encode(bytes))),
@@ -152,37 +192,40 @@ fn read_value(form: &Form, value: Wire<'_>, depth: usize) -> Result<Value, Malfo
         (Form::Time | Form::MicroTime, Wire::Bytes(bytes)) => read_time(bytes, *form == Form::MicroTime),
         (Form::IntOrString, Wire::Bytes(bytes)) => read_int_or_string(bytes),
         (Form::Raw, Wire::Bytes(bytes)) => match only_field(bytes)? {
-            Some(Wire::Bytes(raw)) if !raw.is_empty() => serde_json::from_slice(raw).map_err(|_| Malformed),
+            Some(Wire::Bytes(raw)) if !raw.is_empty() => {
+                let bounds = schema::Limits { max_bytes: raw.len(), max_depth: limits.depth };
+                decode_json_within(raw, bounds, limits.budget).map(|decoded| decoded.value).map_err(|_| Malformed)
+            }
             Some(Wire::Bytes(_)) | None => Ok(Value::Null),
             Some(_) => Err(Malformed),
         },
-        (Form::Message(id), Wire::Bytes(bytes)) => object(*id, bytes, depth),
+        (Form::Message(id), Wire::Bytes(bytes)) => object(*id, bytes, limits),
         (Form::Wrapped(items), Wire::Bytes(bytes)) => {
             let mut list = Vec::new();
             let mut fields = Fields(bytes);
             while let Some((_, element)) = fields.next()? {
-                read_element(items, element, depth, &mut list)?;
+                read_element(items, element, limits, &mut list)?;
             }
             Ok(Value::Array(list))
         }
-        (Form::OrArray(id), Wire::Bytes(bytes)) => read_union(bytes, 1, *id, depth, |fields| {
+        (Form::OrArray(id), Wire::Bytes(bytes)) => read_union(bytes, 1, *id, limits, |fields| {
             let list = fields.iter().filter(|(number, _)| *number == 2);
-            list.map(|(_, value)| read_value(&Form::Message(*id), *value, depth)).collect()
+            list.map(|(_, value)| read_value(&Form::Message(*id), *value, limits)).collect()
         }),
-        (Form::OrStrings(id), Wire::Bytes(bytes)) => read_union(bytes, 1, *id, depth, |fields| {
+        (Form::OrStrings(id), Wire::Bytes(bytes)) => read_union(bytes, 1, *id, limits, |fields| {
             let list = fields.iter().filter(|(number, _)| *number == 2);
-            list.map(|(_, value)| read_value(&Form::String, *value, depth)).collect()
+            list.map(|(_, value)| read_value(&Form::String, *value, limits)).collect()
         }),
-        (Form::OrBool(id), Wire::Bytes(bytes)) => read_union(bytes, 2, *id, depth, |fields| {
+        (Form::OrBool(id), Wire::Bytes(bytes)) => read_union(bytes, 2, *id, limits, |fields| {
             Ok(json!(fields.iter().any(|field| matches!(field, (1, Wire::Varint(number)) if *number != 0))))
         }),
         _ => Err(Malformed),
     }
 }
 
-fn object(id: MessageId, bytes: &[u8], depth: usize) -> Result<Value, Malformed> {
+fn object(id: MessageId, bytes: &[u8], limits: Limits<'_>) -> Result<Value, Malformed> {
     let mut map = Map::new();
-    read_message(table().message(id), bytes, depth, &mut map)?;
+    read_message(table().message(id), bytes, limits, &mut map)?;
     Ok(Value::Object(map))
 }
 
@@ -191,16 +234,18 @@ fn read_union(
     bytes: &[u8],
     schema: u64,
     id: MessageId,
-    depth: usize,
+    limits: Limits<'_>,
     otherwise: impl FnOnce(&[(u64, Wire<'_>)]) -> Result<Value, Malformed>,
 ) -> Result<Value, Malformed> {
     let mut all = Vec::new();
     let mut fields = Fields(bytes);
     while let Some(field) = fields.next()? {
+        // Its slots here and in the list that it may become part of.
+        limits.charge(2 * (size_of_val(&field) + size_of::<Value>()))?;
         all.push(field);
     }
     match all.iter().rfind(|(number, _)| *number == schema) {
-        Some((_, Wire::Bytes(inner))) => object(id, inner, depth),
+        Some((_, Wire::Bytes(inner))) => object(id, inner, limits),
         Some(_) => Err(Malformed),
         None => otherwise(&all),
     }

@@ -27,7 +27,7 @@ type Written = Result<(), Mismatch>;
 
 /// Writes the fields of a message.
 pub(super) fn write_message(message: &Message, map: &Map<String, Value>, out: &mut Backwards) -> Written {
-    message.fields.iter().rev().try_for_each(|field| write_field(field, map, out))
+    message.fields.iter().rev().try_for_each(|field| out.attempt(|out| write_field(field, map, out)))
 }
 
 fn write_field(field: &Field, map: &Map<String, Value>, out: &mut Backwards) -> Written {

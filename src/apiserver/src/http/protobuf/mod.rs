@@ -12,12 +12,13 @@ mod table;
 mod wire;
 
 use barque_api::StatusError;
+use barque_api::budget::Budget;
 use barque_api::resource::split_api_version;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use crate::pipeline::Decoded;
-use decode::{Envelope, read_message};
+use decode::{Envelope, Limits, read_message};
 use encode::{Mismatch, write_message};
 use table::{Message, table};
 use wire::{Backwards, heading};
@@ -36,14 +37,19 @@ const ENVELOPE_END: &[u8] = &[3 << 3 | 2, 0, 4 << 3 | 2, 0];
 /// # Errors
 /// 400 when it is no such body or of a kind that is not known.
 pub(super) fn decode(body: &[u8]) -> Result<Decoded, StatusError> {
-    decode_as(body, "", "")
+    decode_as(body, "", "", &Budget::default())
 }
 
 /// As [`decode`], with the version and kind of a body that names none.
 ///
 /// # Errors
 /// See there.
-pub(super) fn decode_as(body: &[u8], api_version: &str, kind: &str) -> Result<Decoded, StatusError> {
+pub(super) fn decode_as(
+    body: &[u8],
+    api_version: &str,
+    kind: &str,
+    budget: &Budget<'_>,
+) -> Result<Decoded, StatusError> {
     let refuse = |why: &str| StatusError::bad_request(format!("the protobuf body cannot be decoded: {why}"));
     let body = body.strip_prefix(MAGIC).ok_or_else(|| refuse("it does not begin with the expected prefix"))?;
     if body.is_empty() {
@@ -67,7 +73,8 @@ pub(super) fn decode_as(body: &[u8], api_version: &str, kind: &str) -> Result<De
         ))
     })?;
     let mut object = Map::new();
-    read_message(message, envelope.raw, MAX_DEPTH, &mut object).map_err(|_| refuse("it is malformed"))?;
+    read_message(message, envelope.raw, Limits { depth: MAX_DEPTH, budget }, &mut object)
+        .map_err(|_| budget.explain(refuse("it is malformed")))?;
     for (field, text) in [("apiVersion", envelope.api_version), ("kind", envelope.kind)] {
         if !text.is_empty() {
             object.insert(field.to_owned(), json!(text));
@@ -93,14 +100,34 @@ pub(super) fn knows(api_version: &str, kind: &str) -> bool {
 /// than its kind says.
 pub(super) fn encode(value: &Value) -> Result<Bytes, StatusError> {
     let empty = Map::new();
-    encode_object(value.as_object().unwrap_or(&empty))
+    encode_into(value.as_object().unwrap_or(&empty), Backwards::default())
 }
 
-/// As [`encode`].
+/// As [`encode_object`], of any response.
+pub(super) fn encode_response(value: &Value) -> Result<Bytes, StatusError> {
+    encode_object(value.as_object().unwrap_or(&Map::new()))
+}
+
+/// As [`encode`], for a stored object. A field of the wrong type is logged and
+/// omitted: one such object must not fail every list and watch of its kind.
 ///
 /// # Errors
-/// See there.
+/// 406 when its kind has no protobuf form.
 pub(super) fn encode_object(map: &Map<String, Value>) -> Result<Bytes, StatusError> {
+    encode_into(map, Backwards::default()).or_else(|error| {
+        let bytes = encode_into(map, Backwards::lenient())?;
+        report_omission(map, &error);
+        Ok(bytes)
+    })
+}
+
+fn report_omission(object: &Map<String, Value>, error: &StatusError) {
+    let metadata = object.get("metadata").unwrap_or(&Value::Null);
+    let (namespace, name) = (metadata["namespace"].as_str(), metadata["name"].as_str());
+    tracing::warn!(namespace, name, %error, "omitting a field from a protobuf response");
+}
+
+fn encode_into(map: &Map<String, Value>, mut out: Backwards) -> Result<Bytes, StatusError> {
     let text = |name: &str| map.get(name).and_then(Value::as_str).unwrap_or_default();
     let (api_version, kind) = (text("apiVersion"), text("kind"));
     // Some discovery documents have no version.
@@ -109,7 +136,6 @@ pub(super) fn encode_object(map: &Map<String, Value>) -> Result<Bytes, StatusErr
         let why = format!("objects of kind {kind:?} in version {api_version:?} cannot be shown as {MEDIA_TYPE}");
         StatusError::new(barque_api::Reason::NotAcceptable, why)
     })?;
-    let mut out = Backwards::default();
     out.bytes(ENVELOPE_END);
     out.message(2, |out| write_message(message, map, out)).map_err(|error| mismatch(&error))?;
     write_type(api_version, kind, &mut out);
@@ -148,14 +174,16 @@ impl Items {
         message_of(api_version, kind).map(Self)
     }
 
-    /// One item with its tag and length.
-    ///
-    /// # Errors
-    /// 500 when a field has another type than its kind says.
+    /// One item with its tag and length; as lenient as [`encode_object`].
     pub(super) fn encode(self, object: &Map<String, Value>) -> Result<Vec<u8>, StatusError> {
-        let mut out = Backwards::default();
-        out.message(2, |out| write_message(self.0, object, out)).map_err(|error| mismatch(&error))?;
-        Ok(out.finish())
+        let write = |mut out: Backwards| -> Result<Vec<u8>, StatusError> {
+            out.message(2, |out| write_message(self.0, object, out)).map_err(|error| mismatch(&error))?;
+            Ok(out.finish())
+        };
+        write(Backwards::default()).or_else(|error| {
+            report_omission(object, &error);
+            write(Backwards::lenient())
+        })
     }
 }
 

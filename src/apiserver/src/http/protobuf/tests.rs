@@ -30,9 +30,11 @@ fn a_config_map_becomes_json() {
 
 #[test]
 fn a_body_without_a_kind_has_the_expected_one() {
-    let value = decode_as(&body("", "", &field(1, &field(1, b"a"))), "v1", "ConfigMap").expect("valid").value;
+    let value = decode_as(&body("", "", &field(1, &field(1, b"a"))), "v1", "ConfigMap", &Budget::default())
+        .expect("valid")
+        .value;
     assert_eq!(value, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}));
-    assert!(decode_as(MAGIC, "v1", "ConfigMap").is_err());
+    assert!(decode_as(MAGIC, "v1", "ConfigMap", &Budget::default()).is_err());
 }
 
 #[test]

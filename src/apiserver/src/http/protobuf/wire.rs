@@ -68,15 +68,34 @@ const MAX_VARINT: usize = 10;
 
 /// Writes a message from its end to its beginning.
 #[derive(Debug, Default)]
-pub(super) struct Backwards(Vec<u8>);
+pub(super) struct Backwards {
+    reversed: Vec<u8>,
+    is_lenient: bool,
+}
 
 impl Backwards {
     pub(super) fn with_capacity(bytes: usize) -> Self {
-        Self(Vec::with_capacity(bytes))
+        Self { reversed: Vec::with_capacity(bytes), is_lenient: false }
+    }
+
+    /// A writer that omits what fails in [`Backwards::attempt`].
+    pub(super) fn lenient() -> Self {
+        Self { is_lenient: true, ..Self::default() }
+    }
+
+    /// Writes a part that a lenient writer takes back if it fails.
+    pub(super) fn attempt<E>(&mut self, write: impl FnOnce(&mut Self) -> Result<(), E>) -> Result<(), E> {
+        let before = self.reversed.len();
+        let written = write(self);
+        if written.is_err() && self.is_lenient {
+            self.reversed.truncate(before);
+            return Ok(());
+        }
+        written
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        self.0.extend(bytes.iter().rev());
+        self.reversed.extend(bytes.iter().rev());
     }
 
     pub(super) fn varint(&mut self, value: u64) {
@@ -108,17 +127,17 @@ impl Backwards {
         number: u64,
         content: impl FnOnce(&mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        let behind = self.0.len();
+        let behind = self.reversed.len();
         content(self)?;
-        self.varint((self.0.len() - behind) as u64);
+        self.varint((self.reversed.len() - behind) as u64);
         self.tag(number, BYTES);
         Ok(())
     }
 
     /// The bytes in their order.
     pub(super) fn finish(mut self) -> Vec<u8> {
-        self.0.reverse();
-        self.0
+        self.reversed.reverse();
+        self.reversed
     }
 }
 

@@ -264,7 +264,8 @@ async fn a_collection_is_deleted_as_it_was_at_a_version() {
 }
 
 fn yaml_to_json(bytes: &[u8]) -> String {
-    crate::pipeline::decode_yaml(bytes, usize::MAX >> 1).expect("YAML").value.to_string()
+    let limits = barque_api::schema::Limits { max_bytes: usize::MAX, ..Default::default() };
+    barque_api::yaml::decode_yaml(bytes, limits).expect("YAML").value.to_string()
 }
 
 fn protobuf_to_json(bytes: &[u8]) -> Value {
