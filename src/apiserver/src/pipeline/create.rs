@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use barque_api::validation::metadata;
-use barque_api::{Object, Reason, StatusError};
+use barque_api::{Object, Reason, StatusError, storable};
 use barque_store::{Precondition, Snapshot};
 
 use super::execute::{Plan, Planned};
@@ -129,6 +129,7 @@ impl Pipeline {
             custom.prepare_create(&mut object);
         }
         let target = target.named(object.name());
+        storable::check(&object, None)?;
 
         let mut plan = Plan { created: true, ..Plan::default() };
         let mut errors = metadata::validate(row, &object);

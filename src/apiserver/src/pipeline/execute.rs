@@ -22,6 +22,9 @@ const STALE_TERM_CAUSE: &str = "StaleTerm";
 /// Storage name under which answers stand that are no version of their object.
 /// Nobody can watch it.
 const ANSWERS: &str = "answers.barque";
+/// What deletion may add to an object of the largest size: timestamp, finalizers
+/// and conditions.
+const DELETION_MARGIN_BYTES: usize = 16 << 10;
 
 /// Plans a write over a snapshot. The notes are the plan's own: what is in them
 /// goes with the answer, also when that is an error.
@@ -68,11 +71,14 @@ pub(super) struct Plan {
     /// What is answered in place of the last stored version: a change that an
     /// object did not survive.
     pub answer: Option<Arc<Record>>,
+    /// The object is being deleted.
+    pub terminating: bool,
 }
 
 impl Plan {
     /// Adds a write of the object.
     pub(super) fn put(&mut self, key: Key, object: &barque_api::Object) {
+        self.terminating |= object.is_terminating();
         self.ops.push(Op::Put(key, Draft::encode(object)));
     }
 
@@ -270,7 +276,8 @@ impl Pipeline {
     }
 
     fn check_size(&self, plan: &Plan) -> Result<(), StatusError> {
-        let limit = self.options.max_object_bytes;
+        let margin = if plan.terminating || plan.removed { DELETION_MARGIN_BYTES } else { 0 };
+        let limit = self.options.max_object_bytes.saturating_add(margin);
         for op in &plan.ops {
             if let Op::Put(_, draft) = op
                 && draft.len() > limit

@@ -307,6 +307,8 @@ fn check_name(target: &Target, part: &Object, kind: &str) -> Result<(), StatusEr
 
 /// The rules of a Binding.
 fn check_binding(target: &Target, binding: &Object) -> Result<(), StatusError> {
+    // Its labels and annotations are copied to the Pod.
+    barque_api::storable::check(binding, None)?;
     let kind = binding.text(&["target", "kind"]);
     let mut errors = Vec::new();
     if !kind.is_empty() && kind != "Node" {

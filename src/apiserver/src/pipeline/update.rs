@@ -4,7 +4,7 @@ use barque_api::crd::{self, Part};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::status::FieldErrorKind;
 use barque_api::validation::{self, metadata};
-use barque_api::{FieldError, Object, Resource, StatusError, managed};
+use barque_api::{FieldError, Object, Resource, StatusError, managed, storable};
 use barque_store::{Precondition, Record, Revision, Snapshot};
 use serde_json::Value;
 
@@ -193,6 +193,7 @@ impl Pipeline {
         let mut new = prepared(row, door, new, old, now);
         model::default(row, &mut new, now);
         managed::keep_times(&mut new, old);
+        storable::check(&new, Some(old))?;
         let mut errors = metadata::validate_update(row, &new, old);
         match door {
             Door::Main | Door::Scale => {
