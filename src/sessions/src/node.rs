@@ -44,7 +44,7 @@ pub enum NodeError {
 /// # Errors
 /// See [`NodeError`].
 pub fn parse(json: &[u8], node: &str) -> Result<Object, NodeError> {
-    let object: Map<String, Value> = serde_json::from_slice(json).map_err(|_| NodeError::Malformed)?;
+    let object: Map<String, Value> = barque_api::json::from_untrusted(json).map_err(|_| NodeError::Malformed)?;
     let object = Object(object);
     if object.name() != node {
         return Err(NodeError::OtherName(object.name().to_owned()));

@@ -87,7 +87,7 @@ async fn attempt(
                 continue;
             }
         };
-        let Ok(reported) = serde_json::from_slice::<Map<String, Value>>(&update.status) else {
+        let Ok(reported) = barque_api::json::from_untrusted::<Map<String, Value>>(&update.status) else {
             refused.insert(uid, refusal(false, "the status is not a JSON object".to_owned()));
             continue;
         };

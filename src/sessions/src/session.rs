@@ -364,6 +364,6 @@ impl Session {
 }
 
 fn parse_status(json: &Bytes) -> Result<Map<String, Value>, End> {
-    serde_json::from_slice(json)
+    barque_api::json::from_untrusted(json)
         .map_err(|_| End::Refused("InvalidNode", "the node's status is not a JSON object".to_owned()))
 }

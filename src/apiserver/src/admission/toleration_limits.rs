@@ -44,7 +44,7 @@ fn annotated(request: &AdmissionRequest<'_>, annotation: &str) -> Result<Option<
     match namespace.object().annotation(annotation) {
         None => Ok(None),
         Some("") => Ok(Some(Vec::new())),
-        Some(text) => serde_json::from_str(text)
+        Some(text) => barque_api::json::from_untrusted(text.as_bytes())
             .map(Some)
             .map_err(|error| StatusError::internal(format!("annotation {annotation} of namespace {name}: {error}"))),
     }

@@ -278,7 +278,7 @@ pub(crate) fn content(bytes: &[u8]) -> Option<Value> {
     if bytes.len() > MAX_BODY_BYTES {
         return Some(json!({"omitted": format!("{} bytes", bytes.len())}));
     }
-    serde_json::from_slice(bytes).ok()
+    barque_api::json::read(bytes).ok()
 }
 
 fn status(code: u16, content: Option<&Value>) -> Value {

@@ -244,7 +244,7 @@ impl Memo {
                 metrics::called(*step, name, code, began.elapsed());
             }
             let answer = match reply {
-                Ok(bytes) => serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| NoAnswer {
+                Ok(bytes) => barque_api::json::read(&bytes).map(Arc::new).map_err(|error| NoAnswer {
                     message: format!("couldn't get version/kind; json parse error: {error}"),
                     timed_out: false,
                 }),

@@ -254,7 +254,8 @@ impl OwnPaths for ClusterPaths {
 /// A request's body; nothing at all counts as an empty object.
 fn body<T: DeserializeOwned>(request: &OwnRequest) -> Result<T, StatusError> {
     let bytes: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
-    serde_json::from_slice(bytes).map_err(|error| StatusError::bad_request(format!("the body is not valid: {error}")))
+    barque_api::json::from_untrusted(bytes)
+        .map_err(|error| StatusError::bad_request(format!("the body is not valid: {error}")))
 }
 
 /// Names are shown to people, and part of file names.

@@ -74,7 +74,8 @@ pub(super) fn read(document: &Value, uid: &str, kind: HookKind, version: &str) -
         (HookKind::Mutating, Some(patch), Some("JSONPatch")) => {
             let undecodable = |why: String| format!("received undecodable patch in webhook response: {why}");
             let bytes = STANDARD.decode(patch).map_err(|error| undecodable(error.to_string()))?;
-            serde_json::from_slice::<Option<Vec<Value>>>(&bytes).map_err(|error| undecodable(error.to_string()))?
+            barque_api::json::from_untrusted::<Option<Vec<Value>>>(&bytes)
+                .map_err(|error| undecodable(error.to_string()))?
         }
         (HookKind::Mutating, Some(_), Some(other)) => return Err(format!("unsupported patch type {other:?}")),
     };

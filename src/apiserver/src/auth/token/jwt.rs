@@ -332,7 +332,7 @@ impl<'a> Unverified<'a> {
             return None;
         }
         let part = |text: &str| -> Option<Map<String, Value>> {
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
+            barque_api::json::from_untrusted(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
         };
         let header = part(header)?;
         let text = |field: &str| header.get(field).and_then(Value::as_str);
