@@ -46,6 +46,11 @@ pub(crate) fn find(named: Option<&Path>, variable: Option<OsString>) -> Vec<Path
     paths
 }
 
+/// The client certificate (PEM) of a kubeconfig's current context. Runs no credential plugin.
+pub fn client_certificate(kubeconfig: &Path) -> Result<Option<String>, ContextError> {
+    Ok(Context::load(vec![kubeconfig.to_owned()], None)?.selected.certificate)
+}
+
 /// The context that a command uses, and the merged files that it comes from.
 pub(crate) struct Context {
     paths: Vec<PathBuf>,

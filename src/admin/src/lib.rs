@@ -10,6 +10,7 @@ pub mod kubeconfig;
 pub mod masters;
 pub mod network;
 pub mod remote;
+pub mod revocation;
 pub mod status;
 pub mod survival;
 pub mod token;

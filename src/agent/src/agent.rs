@@ -144,10 +144,12 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let masters = masters(options);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
+    let allowed = Arc::clone(&masters.allowed);
     let session = Session::new(member, masters, fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
     let served =
-        logs::serve(listener, &options.tls, as_runtime, vec![options.node_name.clone()], shutdown.clone()).await;
+        logs::serve(listener, &options.tls, allowed, as_runtime, vec![options.node_name.clone()], shutdown.clone())
+            .await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;
@@ -276,7 +278,8 @@ async fn run_simulated(
     };
     tasks.spawn(opener);
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
-    let served = logs::serve(listener, &options.tls, as_runtime, names, shutdown.clone()).await;
+    let served =
+        logs::serve(listener, &options.tls, Arc::clone(&masters.allowed), as_runtime, names, shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;

@@ -8,6 +8,7 @@
 //! [`session`] is its conversation with the leader.
 
 mod agent;
+mod allowed_masters;
 pub mod assignments;
 pub mod containers;
 pub mod docker;

@@ -1,5 +1,5 @@
-//! The streams a master opens towards this process. Only masters may: peers
-//! whose certificate names the organization `system:masters`.
+//! The streams a master opens towards this process. Only current masters may, and
+//! a master's streams end when it is removed.
 
 use std::collections::HashSet;
 use std::pin::Pin;
@@ -12,15 +12,13 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
+use crate::allowed_masters::AllowedMasters;
 use crate::error::AgentError;
 use crate::incoming;
 use crate::options::Tls;
 use crate::runtime::{ExecOutputs, PodRuntime};
 
-/// Organization in the certificates of masters.
-const MASTERS: &str = "system:masters";
 /// Bytes of one message.
 const MAX_CHUNK: usize = 64 << 10;
 /// Log streams of one connection at the same time.
@@ -28,6 +26,7 @@ const MAX_STREAMS: u32 = 1000;
 
 /// The service; `nodes` are those this process speaks for.
 struct Streams {
+    allowed: Arc<AllowedMasters>,
     runtime: Arc<dyn PodRuntime>,
     nodes: HashSet<String>,
     single: bool,
@@ -38,6 +37,7 @@ struct Streams {
 pub async fn serve(
     listener: TcpListener,
     tls: &Tls,
+    allowed: Arc<AllowedMasters>,
     runtime: Arc<dyn PodRuntime>,
     nodes: Vec<String>,
     shutdown: CancellationToken,
@@ -45,7 +45,7 @@ pub async fn serve(
     // What is wrong from the beginning is said at the beginning.
     incoming::config(tls)?;
     let single = nodes.len() == 1;
-    let service = Streams { runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
+    let service = Streams { allowed, runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
     Server::builder()
         .max_concurrent_streams(MAX_STREAMS)
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))
@@ -55,22 +55,15 @@ pub async fn serve(
         .map_err(AgentError::Tls)
 }
 
-/// Whether a certificate (DER) names the organization of masters.
-fn is_master(certificate: &[u8]) -> bool {
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
-    certificate.subject().iter_organization().any(|name| name.as_str() == Ok(MASTERS))
-}
-
-fn only_masters<T>(request: &Request<T>) -> Result<(), Status> {
-    let peer = request.peer_certs();
-    if peer.as_deref().and_then(|chain| chain.first()).is_some_and(|certificate| is_master(certificate)) {
-        Ok(())
-    } else {
-        Err(Status::permission_denied("only masters may open streams"))
-    }
-}
-
 impl Streams {
+    fn while_allowed<T: 'static>(
+        &self,
+        master: u64,
+        stream: impl Stream<Item = T> + Send + 'static,
+    ) -> Pin<Box<dyn Stream<Item = T> + Send>> {
+        Box::pin(stream.take_until(self.allowed.removed(master)))
+    }
+
     fn check_node(&self, name: &str) -> Result<(), Status> {
         if self.nodes.contains(name) || (self.single && name.is_empty()) {
             Ok(())
@@ -88,33 +81,34 @@ impl AgentStreams for Streams {
     type PortForwardStream = Pin<Box<dyn Stream<Item = Result<PortOutput, Status>> + Send>>;
 
     async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Result<Response<Self::ExecStream>, Status> {
-        only_masters(&request)?;
+        let master = self.allowed.admit(&request)?;
         let mut input = request.into_inner();
         let Some(exec_input::Kind::Start(start)) = input.message().await?.and_then(|first| first.kind) else {
             return Err(Status::invalid_argument("the first message must say what to run"));
         };
         self.check_node(&start.node_name)?;
-        Ok(Response::new(Arc::clone(&self.runtime).exec(start, Box::pin(input)).await?))
+        let output = Arc::clone(&self.runtime).exec(start, self.while_allowed(master, input)).await?;
+        Ok(Response::new(self.while_allowed(master, output)))
     }
 
     async fn port_forward(
         &self,
         request: Request<Streaming<PortInput>>,
     ) -> Result<Response<Self::PortForwardStream>, Status> {
-        only_masters(&request)?;
+        let master = self.allowed.admit(&request)?;
         let mut input = request.into_inner();
         let Some(port_input::Kind::Start(start)) = input.message().await?.and_then(|first| first.kind) else {
             return Err(Status::invalid_argument("the first message must say which port"));
         };
         self.check_node(&start.node_name)?;
-        let output = Arc::clone(&self.runtime).port_forward(start, Box::pin(input)).await?;
+        let output = Arc::clone(&self.runtime).port_forward(start, self.while_allowed(master, input)).await?;
         // Masters keep connections to webhooks open, which would hold up the shutdown.
         let output = output.take_until(self.shutdown.clone().cancelled_owned());
-        Ok(Response::new(Box::pin(output.map(|chunk| chunk.map(|data| PortOutput { data })))))
+        Ok(Response::new(self.while_allowed(master, output.map(|chunk| chunk.map(|data| PortOutput { data })))))
     }
 
     async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
-        only_masters(&request)?;
+        let master = self.allowed.admit(&request)?;
         let request = request.into_inner();
         self.check_node(&request.node_name)?;
         let lines = Arc::clone(&self.runtime).logs(request).await?;
@@ -131,7 +125,7 @@ impl AgentStreams for Streams {
             };
             futures::stream::iter(parts)
         });
-        Ok(Response::new(Box::pin(chunks)))
+        Ok(Response::new(self.while_allowed(master, chunks)))
     }
 }
 
@@ -143,11 +137,13 @@ mod tests {
     use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
     use barque_proto::v1::agent_streams_client::AgentStreamsClient;
     use bytes::Bytes;
-    use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+    use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
     use super::*;
     use crate::runtime::{LogStream, Update};
     use crate::test_certificates::{Certificates, certificates};
+
+    const MASTER: [&str; 2] = ["barque:master:1", "system:masters"];
 
     struct Talker;
 
@@ -160,21 +156,28 @@ mod tests {
         fn empty_volumes(self: Arc<Self>, _node: &str, _volumes: Vec<Arc<PersistentVolume>>) {}
 
         async fn logs(self: Arc<Self>, request: LogsRequest) -> Result<LogStream, Status> {
+            if request.follow {
+                return Ok(Box::pin(futures::stream::pending()));
+            }
             let line = Ok(Bytes::from(format!("{}\n", request.container).repeat(MAX_CHUNK)));
             Ok(Box::pin(futures::stream::iter([line, Err(Status::unavailable("cut"))])))
         }
     }
 
-    async fn read(all: &Certificates, port: u16, organization: &str, node: &str) -> Result<usize, Status> {
-        let (cert, key) = all.issue("reader", organization, "reader");
+    async fn connect(all: &Certificates, port: u16, [name, organization]: [&str; 2]) -> AgentStreamsClient<Channel> {
+        let (cert, key) = all.issue(name, organization, "reader");
         let tls = ClientTlsConfig::new()
             .domain_name("n")
             .ca_certificate(Certificate::from_pem(&all.ca))
             .identity(Identity::from_pem(cert, key));
         let endpoint = Endpoint::from_shared(format!("https://127.0.0.1:{port}")).expect("an address");
         let channel = endpoint.tls_config(tls).expect("good certificates").connect().await.expect("connects");
+        AgentStreamsClient::new(channel)
+    }
+
+    async fn read(all: &Certificates, port: u16, subject: [&str; 2], node: &str) -> Result<usize, Status> {
         let request = LogsRequest { node_name: node.to_owned(), container: "a".into(), ..Default::default() };
-        let mut chunks = AgentStreamsClient::new(channel).logs(request).await?.into_inner();
+        let mut chunks = connect(all, port, subject).await.logs(request).await?.into_inner();
         let mut bytes = 0;
         loop {
             match chunks.message().await {
@@ -192,13 +195,27 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("bound").port();
         let shutdown = CancellationToken::new();
+        let allowed = Arc::new(AllowedMasters::default());
+        allowed.set(vec![1, 2]).await;
+        let shared = Arc::clone(&allowed);
         let (tls, token) = (all.tls(), shutdown.clone());
         let server =
-            tokio::spawn(async move { serve(listener, &tls, Arc::new(Talker), vec!["n".to_owned()], token).await });
-        assert_eq!(read(&all, port, "system:masters", "n").await.expect("may read"), 2 * MAX_CHUNK);
-        let refused = read(&all, port, "system:nodes", "n").await.expect_err("no master");
-        assert_eq!(refused.code(), tonic::Code::PermissionDenied);
-        let elsewhere = read(&all, port, "system:masters", "m").await.expect_err("another node");
+            tokio::spawn(
+                async move { serve(listener, &tls, shared, Arc::new(Talker), vec!["n".to_owned()], token).await },
+            );
+        assert_eq!(read(&all, port, MASTER, "n").await.expect("may read"), 2 * MAX_CHUNK);
+        let removed = ["barque:master:2", "system:masters"];
+        let mut client = connect(&all, port, removed).await;
+        let follow = LogsRequest { follow: true, ..Default::default() };
+        let mut open = client.logs(follow).await.expect("still a member").into_inner();
+        allowed.set(vec![1]).await;
+        let end = tokio::time::timeout(Duration::from_mins(1), open.message()).await;
+        assert!(matches!(end, Ok(Ok(None))), "{end:?}");
+        for subject in [removed, ["barque-admin", "system:masters"], ["barque:master:1", "system:nodes"]] {
+            let refused = read(&all, port, subject, "n").await.expect_err("no master");
+            assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{subject:?}");
+        }
+        let elsewhere = read(&all, port, MASTER, "m").await.expect_err("another node");
         assert_eq!(elsewhere.code(), tonic::Code::NotFound);
         // A new certificate is shown without a restart, of a new authority too.
         let new = certificates();
@@ -207,7 +224,7 @@ mod tests {
         {
             std::fs::copy(from, to).expect("copied");
         }
-        assert_eq!(read(&new, port, "system:masters", "n").await.expect("may read"), 2 * MAX_CHUNK);
+        assert_eq!(read(&new, port, MASTER, "n").await.expect("may read"), 2 * MAX_CHUNK);
         shutdown.cancel();
         tokio::time::timeout(Duration::from_mins(1), server).await.expect("ends").expect("runs").expect("well");
     }

@@ -4,9 +4,12 @@
 
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use barque_raft::PeerTls;
+use barque_revocation::{Credential, Monitor};
+use barque_store::View;
 use futures::channel::mpsc;
 use futures::{StreamExt, future};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,6 +22,9 @@ use tracing::warn;
 
 /// A master that is silent for so long is pinged, and anybody has so long to answer.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// How long a revoked peer's connection stays open, with new requests refused: a
+/// master that asked for its own removal still gets the response.
+const REVOKED_GRACE: Duration = Duration::from_secs(2);
 /// Streams of one connection: a process of simulated nodes opens one for each.
 const MAX_STREAMS: u32 = 20_000;
 /// HTTP/2 receive window of a master's stream. Replication and snapshots move at most
@@ -50,6 +56,7 @@ pub async fn serve(
     listener: TcpListener,
     tls: PeerTls,
     routes: Routes,
+    view: Arc<View>,
     raft: Handle,
     node_grace: Duration,
     shutdown: CancellationToken,
@@ -61,18 +68,23 @@ pub async fn serve(
         .add_routes(routes.clone());
     let for_masters = for_masters.serve_with_incoming_shutdown(masters, shutdown.clone().cancelled_owned());
     let for_masters = AbortOnDropHandle::new(raft.spawn(for_masters));
+    let monitor = Monitor::start(view, REVOKED_GRACE);
     let others = barque_raft::incoming(listener, tls).filter_map(move |accepted| {
-        future::ready(match accepted {
-            Ok(mut stream) if barque_raft::master_of(stream.get_ref().1.peer_certificates()).is_ok() => {
-                match move_to(&raft, stream.get_mut().0) {
-                    // Nobody takes it only when all ends.
-                    Ok(()) => drop(to_raft.unbounded_send(io::Result::Ok(stream))),
-                    Err(error) => warn!(%error, "a master's connection was not taken"),
-                }
-                None
-            }
-            other => Some(other),
-        })
+        let mut stream = match accepted {
+            Ok(stream) => stream,
+            Err(error) => return future::ready(Some(Err(error))),
+        };
+        let chain = stream.get_ref().1.peer_certificates();
+        let credential = chain.and_then(|chain| Credential::from_der(chain.first()?)).map(Arc::new);
+        if barque_raft::master_of(chain).is_err() {
+            return future::ready(Some(Ok(monitor.watch(stream, credential))));
+        }
+        match move_to(&raft, stream.get_mut().0) {
+            // Nobody takes it only when all ends.
+            Ok(()) => drop(to_raft.unbounded_send(io::Result::Ok(monitor.watch(stream, credential)))),
+            Err(error) => warn!(%error, "a master's connection was not taken"),
+        }
+        future::ready(None)
     });
     let for_others = server(node_grace.max(KEEP_ALIVE)).add_routes(routes);
     tokio::select! {

@@ -133,7 +133,9 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
     let routes = Routes::new(store.peer_service()).add_service(agents.service());
     let cluster_token = CancellationToken::new();
-    let port = cluster_port::serve(cluster, peer_tls, routes, raft.handle().clone(), node_grace, cluster_token.clone());
+    let view = Arc::clone(store.view());
+    let port =
+        cluster_port::serve(cluster, peer_tls, routes, view, raft.handle().clone(), node_grace, cluster_token.clone());
     let mut cluster_port = for_agents.spawn(port);
     let usage = UsageMetrics::new(store.clone(), agents.usage(), certificates.clone());
     pipeline.take_measurements_from(Arc::new(usage));

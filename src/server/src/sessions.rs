@@ -92,6 +92,11 @@ impl Masters for Group {
     fn addresses(&self) -> Vec<String> {
         serving(&self.0)
     }
+
+    fn ids(&self) -> Vec<u64> {
+        let members = self.0.members().into_iter().filter(|member| member.role != MemberRole::Witness);
+        members.map(|member| member.id.0).collect()
+    }
 }
 
 /// Addresses of the members that serve agents: witnesses do not.

@@ -1,5 +1,6 @@
 //! Who speaks, by the certificate of the connection.
 
+use barque_revocation::{Credential, Holder};
 use tonic::{Request, Status};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -72,15 +73,19 @@ impl Identity {
     }
 }
 
-/// Lets only masters pass.
-pub(crate) fn only_masters<T>(request: &Request<T>) -> Result<(), Status> {
+/// Lets only the masters with these ids pass.
+pub(crate) fn only_masters<T>(request: &Request<T>, ids: &[u64]) -> Result<(), Status> {
     let certificates = request.peer_certs();
     let first = certificates.as_deref().and_then(|chain| chain.first());
-    if first.is_some_and(|certificate| is_master(certificate)) {
+    if first.is_some_and(|certificate| is_master(certificate) && has_id(certificate, ids)) {
         Ok(())
     } else {
         Err(Status::permission_denied("only masters may ask for this"))
     }
+}
+
+fn has_id(der: &[u8], ids: &[u64]) -> bool {
+    Credential::from_der(der).is_some_and(|shown| matches!(shown.holder(), Holder::Member(id) if ids.contains(&id.0)))
 }
 
 fn is_master(der: &[u8]) -> bool {

@@ -20,6 +20,7 @@ pub mod node;
 mod options;
 mod references;
 mod reports;
+mod revocation;
 mod sent;
 mod server;
 mod session;

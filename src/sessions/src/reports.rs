@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 use crate::active::{Active, NODES};
 use crate::index::{PODS, VOLUMES, is_on};
 use crate::metrics::{SessionMetrics, count};
+use crate::revocation::Peer;
 use crate::{node, status};
 
 /// Who writes and whom events come from; clients look for this name.
@@ -311,13 +312,20 @@ fn reason(text: &str) -> &'static str {
 ///
 /// # Errors
 /// What the write pipeline says.
-pub async fn refresh_node(active: &Active, agent: &Object, metrics: &SessionMetrics) -> Result<(), StatusError> {
+pub async fn refresh_node(
+    active: &Active,
+    peer: &Peer,
+    agent: &Object,
+    metrics: &SessionMetrics,
+) -> Result<(), StatusError> {
     let name = agent.name();
     let write = |kind| Write { resource: NODES, namespace: String::new(), name: name.to_owned(), kind };
     let mut last = None;
     for _ in 0..ATTEMPTS {
         let now = active.context.world.now();
         let snapshot = active.context.store.view().snapshot();
+        // A Node that was deleted during an earlier attempt must not be created again.
+        peer.check(&snapshot, name).map_err(|revoked| StatusError::new(Reason::Forbidden, revoked.to_string()))?;
         let stored = snapshot.find(NODES, "", name).cloned();
         let kind = match &stored {
             None => WriteKind::Create(node::create(agent, now)),

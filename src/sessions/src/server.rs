@@ -30,6 +30,7 @@ use crate::liveness::LivenessTable;
 use crate::metrics::SessionMetrics;
 use crate::node::AGENT_LABELS;
 use crate::options::SessionOptions;
+use crate::revocation::{self, Peer};
 use crate::session;
 use crate::tokens::{self, TokenIssuer};
 use crate::usage::UsageTable;
@@ -40,6 +41,10 @@ pub trait Masters: Send + Sync + 'static {
     fn leader_address(&self) -> Option<String>;
     /// The addresses of all masters.
     fn addresses(&self) -> Vec<String>;
+    /// The ids of the current masters, without witnesses; empty if unknown.
+    fn ids(&self) -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 /// State shared by service, duty and sessions.
@@ -112,9 +117,14 @@ impl SessionServer {
     #[must_use]
     pub fn service(&self) -> SessionsServer<SessionService> {
         let runtime = Handle::current();
-        SessionsServer::new(SessionService { inner: Arc::clone(&self.inner), store: Arc::clone(&self.store), runtime })
-            .max_decoding_message_size(self.inner.options.max_agent_message_bytes)
-            .max_encoding_message_size(self.inner.options.max_master_message_bytes)
+        SessionsServer::new(SessionService {
+            inner: Arc::clone(&self.inner),
+            store: Arc::clone(&self.store),
+            world: self.world.clone(),
+            runtime,
+        })
+        .max_decoding_message_size(self.inner.options.max_agent_message_bytes)
+        .max_encoding_message_size(self.inner.options.max_master_message_bytes)
     }
 
     /// Says who makes tokens for Pods; only the first word counts. Until then
@@ -194,6 +204,7 @@ impl SessionServer {
 pub struct SessionService {
     inner: Arc<Inner>,
     store: Arc<dyn Store>,
+    world: World,
     runtime: Handle,
 }
 
@@ -218,6 +229,7 @@ impl Sessions for SessionService {
         self.runtime.spawn(session::run(
             Arc::clone(&self.inner),
             identity,
+            Peer::of(&request),
             request.into_inner(),
             out,
             Handle::current(),
@@ -229,7 +241,7 @@ impl Sessions for SessionService {
     type UsageStream = ReceiverStream<Result<NodeUsage, Status>>;
 
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<Self::UsageStream>, Status> {
-        identity::only_masters(&request)?;
+        identity::only_masters(&request, &self.inner.masters.ids())?;
         if self.inner.active().is_none() {
             return Err(Status::failed_precondition("this master does not lead"));
         }
@@ -249,6 +261,9 @@ impl Sessions for SessionService {
         let identity = Identity::of(&request)?;
         let issuer =
             self.inner.tokens.get().cloned().ok_or_else(|| Status::unavailable("no tokens are made here yet"))?;
+        Peer::of(&request)
+            .check(&self.store.view().snapshot(), &request.get_ref().node_name)
+            .map_err(revocation::denied)?;
         let ask = tokens::check(&identity, request.get_ref(), &self.store.view().snapshot())?;
         tokens::answer(self.aside(async move { issuer.issue(ask).await }).await?).map(Response::new)
     }
@@ -263,7 +278,9 @@ impl Sessions for SessionService {
             .cloned()
             .ok_or_else(|| Status::unavailable("no certificates are made here yet"))?;
         let wish = request.get_ref().clone();
-        let answer = self.aside(async move { issuer.renew(&shown, wish).await }).await??;
+        let (store, world) = (Arc::clone(&self.store), self.world.clone());
+        let answer =
+            self.aside(async move { revocation::renew(&*store, &world, &*issuer, &shown, wish).await }).await??;
         let shown = if Identity::of(&request).is_ok() { &self.inner.shown } else { &self.inner.asking };
         shown.note(&request, Some(&request.get_ref().authorities_pem));
         Ok(Response::new(answer))

@@ -29,6 +29,7 @@ use crate::identity::Identity;
 use crate::metrics::count;
 use crate::node;
 use crate::reports::{refresh_node, take_batch, take_node_status};
+use crate::revocation::Peer;
 use crate::sent::Sent;
 use crate::server::Inner;
 
@@ -56,12 +57,13 @@ enum End {
 pub async fn run(
     inner: Arc<Inner>,
     identity: Identity,
+    peer: Peer,
     incoming: Streaming<AgentMessage>,
     out: Out,
     connection: runtime::Handle,
     _place: OwnedSemaphorePermit,
 ) {
-    let end = converse(&inner, &identity, incoming, &out, &connection).await;
+    let end = converse(&inner, &identity, peer, incoming, &out, &connection).await;
     let message = match end {
         End::Gone => return,
         End::Redirect => {
@@ -86,6 +88,7 @@ pub async fn run(
 async fn converse(
     inner: &Arc<Inner>,
     identity: &Identity,
+    peer: Peer,
     mut incoming: Streaming<AgentMessage>,
     out: &Out,
     connection: &runtime::Handle,
@@ -100,14 +103,16 @@ async fn converse(
     };
     barque_faults::reach(Place::SessionOpen);
     let Some(active) = inner.active() else { return End::Redirect };
-    if let Err(end) = admit(inner, identity, &active, &hello) {
+    if let Err(end) =
+        admit(inner, identity, &active, &hello).and_then(|()| check_revocation(&active, &peer, &hello.node_name))
+    {
         return end;
     }
     let agent = match node::parse(&hello.node, &hello.node_name) {
         Ok(agent) => agent,
         Err(error) => return End::Refused("InvalidNode", error.to_string()),
     };
-    match timeout(inner.options.node_timeout, refresh_node(&active, &agent, &inner.metrics)).await {
+    match timeout(inner.options.node_timeout, refresh_node(&active, &peer, &agent, &inner.metrics)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) if error.message.contains(barque_runtime::client::STALE_TERM) => return End::Redirect,
         Ok(Err(error)) => return End::Refused("NodeRejected", error.to_string()),
@@ -127,6 +132,8 @@ async fn converse(
         agent_status: Mutex::new(Bytes::copy_from_slice(Value::Object(node::status_of(&agent)).to_string().as_bytes())),
         node_changed: Notify::new(),
         masters_told: Mutex::new(inner.masters.addresses()),
+        ids_told: Mutex::new(inner.masters.ids()),
+        peer,
         stretch: 1.0 + f64::from(byte[0]) / 2560.0,
     });
     // That all nodes come to a new leader, and leave an old one, is no news.
@@ -169,6 +176,12 @@ fn admit(inner: &Inner, identity: &Identity, active: &Active, hello: &Hello) -> 
     Ok(())
 }
 
+fn check_revocation(active: &Active, peer: &Peer, node: &str) -> Result<(), End> {
+    let checked = peer.check(&active.context.store.view().snapshot(), node);
+    // Agents of every version back off after this code.
+    checked.map_err(|revoked| End::Refused("Forbidden", revoked.to_string()))
+}
+
 struct Session {
     inner: Arc<Inner>,
     active: Arc<Active>,
@@ -182,6 +195,9 @@ struct Session {
     /// The masters that the agent knows of. It must hear of new ones while this
     /// one lives: it may know no other.
     masters_told: Mutex<Vec<String>>,
+    /// The masters that the agent admits on its port.
+    ids_told: Mutex<Vec<u64>>,
+    peer: Peer,
     /// Makes its period up to a tenth longer, so that nodes do not beat in step.
     stretch: f64,
 }
@@ -198,6 +214,7 @@ impl Session {
             cluster_id: self.inner.options.cluster_id.clone(),
             heartbeat_period_ms: self.period_ms(),
             masters: self.masters_told.lock().clone(),
+            master_ids: self.ids_told.lock().clone(),
         };
         if self.send(Body::Welcome(welcome)).await.is_err() {
             return End::Gone;
@@ -240,6 +257,9 @@ impl Session {
                     return End::Gone;
                 }
             };
+            if let Err(end) = check_revocation(&self.active, &self.peer, &self.name) {
+                return end;
+            }
             self.inner.liveness.mark(&self.name);
             match message.body {
                 Some(Said::Heartbeat(mut heartbeat)) => {
@@ -287,15 +307,19 @@ impl Session {
         }
         let masters = self.inner.masters.addresses();
         let mut told = self.masters_told.lock();
+        let ids = self.inner.masters.ids();
+        let mut ids_told = self.ids_told.lock();
         let reply = HeartbeatReply {
             sequence: heartbeat.sequence,
             term: self.active.term().0,
             heartbeat_period_ms: self.period_ms(),
             masters: if *told == masters { Vec::new() } else { masters.clone() },
+            master_ids: if *ids_told == ids { Vec::new() } else { ids.clone() },
         };
         // An agent that does not read gets no reply; it was heard all the same.
         if self.out.try_send(Box::new(Ok(MasterMessage { body: Some(Body::Heartbeat(reply)) }))).is_ok() {
             *told = masters;
+            *ids_told = ids;
         }
         Ok(())
     }
@@ -304,6 +328,9 @@ impl Session {
     async fn assign(&self, mut sent: Sent) -> End {
         loop {
             let wanted = self.active.wanted(&self.name, &self.handle, sent.common_at());
+            if let Err(end) = check_revocation(&self.active, &self.peer, &self.name) {
+                return end;
+            }
             let difference = sent.difference(&wanted, self.active.term());
             // The next change may be far off, and this may list all Services.
             drop(wanted);

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
+use crate::allowed_masters::AllowedMasters;
 use crate::error::AgentError;
 use crate::options::Tls;
 use crate::{renewal, tls};
@@ -32,6 +33,7 @@ pub struct Masters {
     inner: Mutex<Inner>,
     memory: Option<Memory>,
     opening: Semaphore,
+    pub(crate) allowed: Arc<AllowedMasters>,
 }
 
 /// Where the learned addresses outlive a restart.
@@ -83,6 +85,7 @@ impl Masters {
             inner: Mutex::new(inner),
             memory: None,
             opening: Semaphore::new(MAX_OPENING),
+            allowed: Arc::default(),
         }
     }
 
@@ -94,6 +97,7 @@ impl Masters {
         let kept = memory.kept.lock().clone();
         self.learn(None, &kept);
         self.memory = Some(memory);
+        self.allowed = Arc::new(AllowedMasters::open(data_dir));
         self
     }
 

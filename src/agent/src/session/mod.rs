@@ -277,6 +277,7 @@ impl Session {
             }
         }
         self.masters.learn(Some(&lease.address), &welcome.masters);
+        self.masters.allowed.set(welcome.master_ids).await;
         if self.quiet {
             tracing::debug!(node = self.member.name, master = lease.address, term = welcome.term, "session opened");
         } else {
@@ -378,6 +379,9 @@ impl Session {
                     let asked = period_of(reply.heartbeat_period_ms);
                     period.send_if_modified(|held| std::mem::replace(held, asked) != asked);
                     self.masters.learn(None, &reply.masters);
+                    if !reply.master_ids.is_empty() {
+                        self.masters.allowed.set(reply.master_ids).await;
+                    }
                 }
                 Some(Heard::Redirect(redirect)) => {
                     let leader = Some(redirect.leader).filter(|leader| !leader.is_empty());

@@ -86,7 +86,8 @@ impl Conversation {
     }
 
     async fn welcome(&self, term: u64) {
-        let welcome = Welcome { term, cluster_id: "c".into(), heartbeat_period_ms: 50, masters: vec![] };
+        let welcome =
+            Welcome { term, cluster_id: "c".into(), heartbeat_period_ms: 50, masters: vec![], master_ids: vec![] };
         self.say(Heard::Welcome(welcome)).await;
     }
 }
@@ -238,7 +239,14 @@ async fn an_agent_finds_a_master_that_joined_during_its_session() {
     let (talk, _) = conversation(&mut first_heard).await;
     talk.welcome(1).await;
     let masters = vec![first.to_string(), later.to_string()];
-    talk.say(Heard::Heartbeat(HeartbeatReply { sequence: 1, term: 1, heartbeat_period_ms: 50, masters })).await;
+    talk.say(Heard::Heartbeat(HeartbeatReply {
+        sequence: 1,
+        term: 1,
+        heartbeat_period_ms: 50,
+        masters,
+        master_ids: vec![],
+    }))
+    .await;
     // It falls silent, and takes no other session.
     drop(first_heard);
     let (_, hello) = conversation(&mut later_heard).await;
@@ -284,8 +292,13 @@ async fn an_agent_finds_the_leader_obeys_reports_and_beats() {
         match at_leader.next().await.expect("a message") {
             Say::Heartbeat(beat) => {
                 beats += 1;
-                let reply =
-                    HeartbeatReply { sequence: beat.sequence, term: 5, heartbeat_period_ms: 50, masters: vec![] };
+                let reply = HeartbeatReply {
+                    sequence: beat.sequence,
+                    term: 5,
+                    heartbeat_period_ms: 50,
+                    masters: vec![],
+                    master_ids: vec![],
+                };
                 at_leader.say(Heard::Heartbeat(reply)).await;
             }
             Say::Statuses(statuses) => batch = Some(statuses),
@@ -337,8 +350,13 @@ async fn a_dead_leader_is_replaced_and_a_restarted_agent_remembers() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = start(&certificates, dir.path().into(), &[first], None);
     let (talk, _) = conversation(&mut first_heard).await;
-    let welcome =
-        Welcome { term: 3, cluster_id: "c".into(), heartbeat_period_ms: 50, masters: vec![second.to_string()] };
+    let welcome = Welcome {
+        term: 3,
+        cluster_id: "c".into(),
+        heartbeat_period_ms: 50,
+        masters: vec![second.to_string()],
+        master_ids: vec![],
+    };
     talk.say(Heard::Welcome(welcome)).await;
     talk.say(complete(3, 1, vec![pod("p1", "ReplicaSet")])).await;
     node.recorder.until("upsert p1").await;
@@ -426,7 +444,13 @@ async fn a_restored_cluster_is_not_told_of_deletions_before() {
     for _ in 0..3 {
         let said = talk.next().await;
         let Some(Say::Heartbeat(beat)) = said else { panic!("expected a heartbeat, got {said:?}") };
-        let reply = HeartbeatReply { sequence: beat.sequence, term, heartbeat_period_ms: 50, masters: vec![] };
+        let reply = HeartbeatReply {
+            sequence: beat.sequence,
+            term,
+            heartbeat_period_ms: 50,
+            masters: vec![],
+            master_ids: vec![],
+        };
         talk.say(Heard::Heartbeat(reply)).await;
     }
     talk.say(complete(term, 8, vec![pod("p1", "ReplicaSet"), pod("p2", "ReplicaSet")])).await;

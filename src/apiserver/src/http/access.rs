@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use barque_api::StatusError;
+use barque_api::{Reason, StatusError};
+use barque_revocation::{Credential, Revoked};
 use http::Method;
 use http::request::Parts;
 
@@ -25,8 +26,15 @@ impl Api {
     /// Finds out who asks, and what they are to be warned of.
     ///
     /// # Errors
-    /// 401 when it is nobody.
+    /// 401 when it is nobody or the certificate is revoked; 403 for a removed member.
     pub(super) async fn authenticate(&self, route: &Route, parts: &Parts) -> Result<Asker, StatusError> {
+        if let Some(credential) = parts.extensions.get::<Arc<Credential>>() {
+            credential.check(&self.pipeline.store().view().snapshot()).map_err(|revoked| {
+                let reason =
+                    if matches!(revoked, Revoked::Member(_)) { Reason::Forbidden } else { Reason::Unauthorized };
+                StatusError::new(reason, revoked.to_string())
+            })?;
+        }
         let asker = match self.named_by_proxy(parts) {
             Some(user) => (user, ""),
             None => {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use barque_revocation::{Credential, Monitor};
 use futures::FutureExt;
 use http::Request;
 use hyper::body::Incoming;
@@ -97,6 +98,7 @@ pub async fn serve(
     let runtimes = if runtimes.is_empty() { vec![Handle::current()] } else { runtimes };
     let mut turn = 0;
     let slots = Arc::new(Semaphore::new(api.options.max_connections));
+    let monitor = Arc::new(Monitor::start(Arc::clone(api.pipeline.store().view()), Duration::ZERO));
     let everybody = CancellationToken::new();
     let mut connections = JoinSet::new();
     let notice = async {
@@ -111,12 +113,13 @@ pub async fn serve(
             return;
         };
         let (acceptor, api, everybody) = (tls.acceptor(), Arc::clone(&api), everybody.clone());
+        let monitor = Arc::clone(&monitor);
         let stream = stream.into_std();
         let serving = async move {
             let _slot = slot;
             let _counted = api.metrics.connection();
             match stream.and_then(TcpStream::from_std) {
-                Ok(stream) => connection(stream, address, acceptor, &api, &everybody).await,
+                Ok(stream) => connection(stream, address, acceptor, &api, &monitor, &everybody).await,
                 Err(error) => debug!(%error, "a connection cannot be handed over"),
             }
         };
@@ -197,6 +200,7 @@ async fn connection(
     address: SocketAddr,
     acceptor: TlsAcceptor,
     api: &Arc<Api>,
+    monitor: &Monitor,
     everybody: &CancellationToken,
 ) {
     let options = &api.options;
@@ -206,7 +210,9 @@ async fn connection(
     let standing = standing(api, chain);
     let user: Option<Arc<User>> =
         chain.first().filter(|_| standing.client).and_then(user_of_certificate).map(|user| api.peers.share(user));
+    let credential = chain.first().and_then(|der| Credential::from_der(der)).map(Arc::new);
     let is_http2 = session.alpn_protocol() == Some(b"h2");
+    let stream = monitor.watch(stream, credential.clone());
     let departure = Departure::new(everybody, &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
     let (answering, asked) = (Arc::clone(api), Arc::clone(&departure));
@@ -215,6 +221,9 @@ async fn connection(
         request.extensions_mut().insert(PeerAddress(address));
         if standing.proxy {
             request.extensions_mut().insert(PeerProxy);
+        }
+        if let Some(credential) = &credential {
+            request.extensions_mut().insert(Arc::clone(credential));
         }
         if let Some(user) = &user {
             request.extensions_mut().insert(PeerUser(Arc::clone(user)));
@@ -296,7 +305,7 @@ mod tests {
     /// connection.
     #[test]
     fn the_future_of_a_connection_is_small() {
-        fn size<A, B, C, D, E, F>(_: impl FnOnce(A, B, C, D, E) -> F) -> usize {
+        fn size<A, B, C, D, E, G, F>(_: impl FnOnce(A, B, C, D, E, G) -> F) -> usize {
             size_of::<F>()
         }
         let bytes = size(connection);

@@ -168,6 +168,9 @@ fn plan_removal(target: &Target, snapshot: &Snapshot, record: &Record, plan: &mu
     if &*target.resource.storage == services::SERVICES {
         services::releases(snapshot, record.object()).join(plan);
     }
+    if &*target.resource.storage == "nodes" {
+        plan.ops.extend(barque_revocation::records::on_node_deletion(snapshot, record));
+    }
 }
 
 /// Adds the removal of a record that a change has set free: whoever made the

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use barque_admin::revocation::{self, Revocations};
 use barque_pki::tls;
 use barque_process::files;
 use barque_proto::v1::peers_client::PeersClient;
@@ -166,17 +167,28 @@ impl Observer {
                 Err(error) => return Some(format!("{} does not answer: {error}", member.name)),
             }
         }
-        let wanted: HashSet<_> = self.layout.members.iter().flat_map(|m| m.nodes.iter()).collect();
+        let mut wanted: HashSet<_> = self.layout.members.iter().flat_map(|m| m.nodes.iter()).collect();
         if wanted.is_empty() {
             return None;
         }
         let url = self.layout.members.iter().find_map(|m| m.url.as_ref())?;
+        let revoked = self.revoked_nodes(url).await;
+        wanted.retain(|name| !revoked.contains(name.as_str()));
         let ready = match self.ready_nodes(url, wanted.len()).await {
             Ok(ready) => ready,
             Err(problem) => return Some(problem),
         };
         let waiting = wanted.iter().filter(|name| !ready.contains(name.as_str())).count();
         (waiting > 0).then(|| format!("{waiting} of {} nodes are not Ready", wanted.len()))
+    }
+
+    /// Nodes that were deleted or revoked in an earlier run, and will not come back.
+    async fn revoked_nodes(&self, server: &str) -> HashSet<String> {
+        let request = self.api.get(format!("{server}{}", revocation::PATH)).timeout(Duration::from_secs(5));
+        let list = async { request.send().await?.json::<Revocations>().await };
+        // On failure all nodes are awaited, and the next poll asks again.
+        let items = list.await.unwrap_or_default().items.into_iter();
+        items.filter(|item| item.kind == "node" && item.state != "readmitted").map(|item| item.name).collect()
     }
 
     /// Names of the nodes that are Ready, read page by page, and only when there

@@ -9,6 +9,7 @@ mod keys;
 mod network;
 mod node;
 mod orders;
+mod revoke;
 mod status;
 mod survive;
 mod token;
@@ -112,6 +113,9 @@ impl ClusterPaths {
             ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
             ["v1", "join"] if post => self.admit(body(&request)?, request.flag("networks")?).await,
             ["v1", "join", "node"] if post => self.admit_node(body(&request)?).await,
+            ["v1", "revocations"] if get => self.revocations().await,
+            ["v1", "revocations"] if post => self.revoke(&request.user, body(&request)?).await,
+            ["v1", "revocations", "readmit"] if post => self.readmit(&request.user, body(&request)?).await,
             ["v1", "cluster"] if get => self.status().await,
             ["v1", "cluster", "leader"] if post => self.transfer(body(&request)?).await,
             ["v1", "cluster", "members"] if post => self.add(body(&request)?).await,
@@ -132,7 +136,8 @@ impl ClusterPaths {
                 self.replace_authority(request.flag("begin")?, &body(&request)?).await
             }
             ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
-            ["v1", "ca" | "join" | "cluster"]
+            ["v1", "ca" | "join" | "cluster" | "revocations"]
+            | ["v1", "revocations", "readmit"]
             | ["v1", "join", "node"]
             | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority"]
             | ["v1", "cluster", "members" | "tokens", _]
@@ -231,7 +236,8 @@ impl OwnPaths for ClusterPaths {
         let path: Vec<&str> = path.iter().map(String::as_str).collect();
         matches!(
             path.as_slice(),
-            ["v1", "ca" | "join" | "cluster"]
+            ["v1", "ca" | "join" | "cluster" | "revocations"]
+                | ["v1", "revocations", "readmit"]
                 | ["v1", "join", "node"]
                 | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority", ..]
         )

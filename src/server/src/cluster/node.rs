@@ -99,6 +99,7 @@ impl ClusterPaths {
             .signing_authority()?
             .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
+        self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "a node joins");
         let masters = sessions::serving(&self.store);
         let admitted = NodeAdmitted { certificate, authority: self.authority(), masters };

@@ -6,6 +6,7 @@ mod members;
 #[cfg(test)]
 mod mock;
 mod network;
+mod revoke;
 mod top;
 
 use std::error::Error;
@@ -16,6 +17,7 @@ use clap::{Args, Subcommand};
 use crate::cmd::cluster::certs::CertsReportArgs;
 use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
+use crate::cmd::cluster::revoke::RevocationAction;
 use crate::cmd::cluster::top::TopArgs;
 
 /// Options of `barque cluster`.
@@ -40,6 +42,9 @@ pub enum ClusterAction {
     /// Who the masters are.
     #[command(flatten)]
     Members(MemberAction),
+    /// Which credentials are refused.
+    #[command(flatten)]
+    Revocation(RevocationAction),
 }
 
 /// Commands that ask all masters.
@@ -57,6 +62,7 @@ pub async fn run(ClusterArgs { remote, action }: ClusterArgs) -> Result<(), Box<
         ClusterAction::See(SeeAction::Top(args)) => Ok(top::run(args, remote).await?),
         ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote).await?),
         ClusterAction::Data(action) => Ok(data::run(remote, action).await?),
+        ClusterAction::Revocation(action) => revoke::run(remote, action).await,
         ClusterAction::Members(action) => Ok(members::run(remote, action).await?),
     }
 }

@@ -1,0 +1,115 @@
+//! Which masters may use the agent's port. Witnesses and removed masters have valid
+//! certificates too, so the leader sends the ids of the current ones. They are kept
+//! on disk, for a restart while no leader is reachable.
+
+use std::path::{Path, PathBuf};
+
+use tokio::sync::{Mutex, watch};
+use tonic::{Request, Status};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use crate::renewal;
+
+/// In the agent's data directory.
+const FILE: &str = "master-ids.json";
+
+#[derive(Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Allowed {
+    /// Before the first session, and under a leader too old to send ids.
+    #[default]
+    Any,
+    Only(Vec<u64>),
+}
+
+impl Allowed {
+    fn contains(&self, id: u64) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Only(ids) => ids.contains(&id),
+        }
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct AllowedMasters {
+    allowed: watch::Sender<Allowed>,
+    /// Locked during a write, so that writes keep their order.
+    file: Mutex<Option<PathBuf>>,
+}
+
+impl AllowedMasters {
+    /// Loads the saved ids. If they are unreadable, nobody is admitted until the next session.
+    pub(crate) fn open(data_dir: &Path) -> Self {
+        let path = data_dir.join(FILE);
+        let saved = std::fs::read(&path).and_then(|text| serde_json::from_slice(&text).map_err(std::io::Error::other));
+        let allowed = match saved {
+            Ok(allowed) => allowed,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Allowed::Any,
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot read the master ids; waiting for the leader");
+                Allowed::Only(Vec::new())
+            }
+        };
+        Self { allowed: watch::Sender::new(allowed), file: Mutex::new(Some(path)) }
+    }
+
+    /// Takes the ids that the leader sent. An old leader sends none, and would not
+    /// announce new masters either, so the previous list cannot be kept.
+    pub(crate) async fn set(&self, ids: Vec<u64>) {
+        let new = if ids.is_empty() { Allowed::Any } else { Allowed::Only(ids) };
+        if !self.allowed.send_if_modified(|held| std::mem::replace(held, new.clone()) != new) {
+            return;
+        }
+        let file = self.file.lock().await;
+        let Some(path) = file.clone() else { return };
+        let text = serde_json::to_vec(&*self.allowed.borrow()).expect("numbers encode");
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || renewal::replace(&path, &text, 0o644)).await {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(error, "cannot save the master ids");
+        }
+    }
+
+    /// The caller's id, if it is a current master.
+    pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let id = request.peer_certs().and_then(|chain| master_id(chain.first()?));
+        id.filter(|id| self.allowed.borrow().contains(*id))
+            .ok_or_else(|| Status::permission_denied("only current masters may open streams"))
+    }
+
+    /// Completes when a master is no longer admitted.
+    pub(crate) fn removed(&self, id: u64) -> impl Future<Output = ()> + Send + use<> {
+        let mut allowed = self.allowed.subscribe();
+        async move {
+            // An error means that the agent is stopping.
+            let _ = allowed.wait_for(|allowed| !allowed.contains(id)).await;
+        }
+    }
+}
+
+fn master_id(der: &[u8]) -> Option<u64> {
+    let (_, certificate) = X509Certificate::from_der(der).ok()?;
+    let subject = certificate.subject();
+    let id = subject.iter_common_name().next()?.as_str().ok()?.strip_prefix("barque:master:")?.parse().ok()?;
+    subject.iter_organization().any(|name| name.as_str() == Ok("system:masters")).then_some(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_ids_survive_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || AllowedMasters::open(dir.path());
+        let admitted = || [1, 2].map(|id| open().allowed.borrow().contains(id));
+        assert_eq!(admitted(), [true, true]);
+        open().set(vec![1]).await;
+        assert_eq!(admitted(), [true, false]);
+        std::fs::write(dir.path().join(FILE), "{").unwrap();
+        assert_eq!(admitted(), [false, false], "corrupt");
+        open().set(Vec::new()).await;
+        assert_eq!(admitted(), [true, true], "under an old leader");
+    }
+}
