@@ -7,6 +7,7 @@ mod line;
 pub mod link;
 pub mod links;
 pub(crate) mod network;
+mod rights;
 pub mod serve;
 pub mod service;
 pub(crate) mod suspicion;

@@ -171,7 +171,7 @@ impl PeerService {
         self.unless_removed(sender)?;
         match asked {
             Asked::Append(request) => self.take_append(sender, &request).await.map(Told::Append),
-            Asked::Propose(request) => self.take_forwarded(&request, true, None).await.map(Told::Propose),
+            Asked::Propose(request) => self.take_forwarded(sender, &request, true, None).await.map(Told::Propose),
             Asked::ReadIndex(request) => self.confirm_read(sender, request).await.map(Told::ReadIndex),
             Asked::Follows(_) => Ok(Told::Follows(FollowsReply { term: self.core.follows(sender) })),
         }
@@ -186,11 +186,13 @@ impl PeerService {
 
     async fn take_forwarded(
         &self,
+        sender: MasterId,
         request: &Envelope,
         lean: bool,
         traces: Option<&MetadataValue<Ascii>>,
     ) -> Result<Envelope, Status> {
         barque_faults::reach(Place::PeerForward);
+        self.core.authorize_write(sender)?;
         let forwarded: ForwardRequest = content(request)?;
         if !(1..=MAX_FORWARDED).contains(&forwarded.txns.len()) {
             return Err(Status::invalid_argument("too many transactions in one request, or none"));
@@ -367,6 +369,7 @@ impl Peers for PeerService {
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Envelope>, Status> {
         let sender = self.sender(&request)?;
+        self.core.deny_witness(sender)?;
         let answer = self.receive_snapshot(request.into_inner(), sender).await?;
         Ok(Response::new(raft_envelope(&answer)))
     }
@@ -382,9 +385,9 @@ impl Peers for PeerService {
     }
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        self.sender(&request)?;
+        let sender = self.sender(&request)?;
         let (lean, traces) = (request.metadata().contains_key(LEAN), request.metadata().get(trace::HEADER));
-        self.take_forwarded(request.get_ref(), lean, traces).await.map(Response::new)
+        self.take_forwarded(sender, request.get_ref(), lean, traces).await.map(Response::new)
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
@@ -414,6 +417,7 @@ impl Peers for PeerService {
 
     async fn gossip(&self, request: Request<GossipRequest>) -> Result<Response<GossipReply>, Status> {
         let from = self.sender(&request)?;
+        self.core.deny_witness(from)?;
         let request = request.into_inner();
         let ages = request.ages.into_iter().map(|age| (age.node, Duration::from_millis(age.age_ms))).collect();
         // Nobody listening is fine.
@@ -430,8 +434,8 @@ impl Peers for PeerService {
     }
 
     async fn administer(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        self.sender(&request)?;
-        self.core.order_of_peer(&request).await.map(Response::new)
+        let sender = self.sender(&request)?;
+        self.core.order_of_peer(sender, &request).await.map(Response::new)
     }
 }
 

@@ -245,9 +245,11 @@ impl Core {
     /// An order that another master passes on.
     pub(crate) async fn order_of_peer(
         self: &Arc<Self>,
+        sender: MasterId,
         request: &tonic::Request<Envelope>,
     ) -> Result<Envelope, tonic::Status> {
         let Forwarded { wait_ms, order } = content(request.get_ref())?;
+        self.authorize_order(sender, &order)?;
         if order == Order::Begin {
             let known = request.metadata().get(COMMITTED).and_then(|value| value.to_str().ok()?.split_once('/'));
             let known = known.and_then(|(term, index)| Some((term.parse().ok()?, index.parse().ok()?)));
