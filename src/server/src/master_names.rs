@@ -67,7 +67,8 @@ impl MasterNames {
         Self::new(config.services.api_address().as_slice(), &hosts, feature_level(snapshot))
     }
 
-    fn new(service_addresses: &[String], hosts: &[String], level: u32) -> Self {
+    /// From the addresses of the Service `kubernetes` and the masters' own names, at a feature level.
+    pub fn new(service_addresses: &[String], hosts: &[String], level: u32) -> Self {
         let service = Subject::master(0, service_addresses).alternative_names;
         // Older masters verify an agent by its IP address, which it may share with a master.
         let hosts =

@@ -22,22 +22,33 @@ use tonic::Status;
 use tracing::info;
 
 use crate::access;
+use crate::master_names::MasterNames;
 
 /// Whether a master belongs to the group now.
 pub type IsMember = Box<dyn Fn(MasterId) -> bool + Send + Sync>;
+
+/// The names that are reserved for masters now.
+pub type ReservedNames = Box<dyn Fn(&ServerConfig) -> MasterNames + Send + Sync>;
 
 /// Renews the certificates of agents and witnesses.
 pub struct Issuer {
     certificates: Certificates,
     config: ServerConfig,
     is_member: IsMember,
+    reserved: ReservedNames,
     world: World,
 }
 
 impl Issuer {
     /// With the certificates of this master.
-    pub fn new(certificates: Certificates, config: ServerConfig, is_member: IsMember, world: World) -> Self {
-        Self { certificates, config, is_member, world }
+    pub fn new(
+        certificates: Certificates,
+        config: ServerConfig,
+        is_member: IsMember,
+        reserved: ReservedNames,
+        world: World,
+    ) -> Self {
+        Self { certificates, config, is_member, reserved, world }
     }
 
     fn answer(&self, shown: &[u8], request: &str) -> Result<RenewReply, Status> {
@@ -50,7 +61,11 @@ impl Issuer {
         if Identity::from_certificate(&der).is_none() && !member() {
             return Err(Status::permission_denied(format!("{:?} is neither an agent nor a member", old.name)));
         }
-        let due = old.is_due(now) || !inspect::is_signed(&der, &authorities_pem, now);
+        // Masters renew their own certificates, so no caller needs their names.
+        let reserved = (self.reserved)(&self.config);
+        let is_too_broad =
+            old.names.iter().any(|name| reserved.is_service_name(name)) && authority_key(&self.config.tls.ca).is_some();
+        let due = is_too_broad || old.is_due(now) || !inspect::is_signed(&der, &authorities_pem, now);
         if request.is_empty() {
             return Ok(RenewReply { authorities_pem, due, certificate_pem: String::new() });
         }
@@ -58,6 +73,7 @@ impl Issuer {
         let key = authority_key(authority)
             .ok_or_else(|| Status::failed_precondition("the key of the authority is not on this master"))?;
         let subject = Subject::again(&old)
+            .map(|subject| reserved.strip(subject))
             .ok_or_else(|| Status::permission_denied(format!("{:?} has no certificate of ours", old.name)))?;
         let signed = Authority::open(authority, &key).and_then(|authority| authority.sign(request, &subject, now));
         let certificate_pem = signed.map_err(|error| Status::invalid_argument(errors::chain(&error)))?;
@@ -174,7 +190,9 @@ mod tests {
         .unwrap();
         config.tls = tls;
         let is_member = Box::new(|id| id == MasterId(4));
-        Issuer::new(Certificates::read(&config.tls, None).unwrap(), config, is_member, world)
+        let reserved: ReservedNames =
+            Box::new(|_| MasterNames::new(&[], &["10.0.0.1".into()], barque_raft::FEATURE_LEVEL));
+        Issuer::new(Certificates::read(&config.tls, None).unwrap(), config, is_member, reserved, world)
     }
 
     #[test]
@@ -206,6 +224,22 @@ mod tests {
         assert_eq!(issuer.answer(&old, &request).unwrap_err().code(), tonic::Code::FailedPrecondition);
         let late = issuer.world.now() + (24 * 300).hours();
         assert!(old_says.is_due(late));
+    }
+
+    #[test]
+    fn certificates_with_masters_names_are_due_and_renewed_without_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let issuer = issuer(directory.path());
+        let authority = Authority::open_or_create(directory.path(), issuer.world.now()).unwrap();
+        let names = ["barque-master", "10.0.0.1", "10.0.0.4"].map(String::from);
+        let (_, request) = barque_pki::new_request().unwrap();
+        let answer = |pem: &str| issuer.answer(&inspect::certificates(pem)[0], &request).unwrap();
+        for subject in [Subject::node("kubernetes", &names), Subject::master(4, &names)] {
+            let reply = answer(&authority.sign(&request, &subject, issuer.world.now()).unwrap());
+            assert!(reply.due);
+            assert_eq!(inspect::first(&reply.certificate_pem).unwrap().names, ["10.0.0.4"]);
+            assert!(!answer(&reply.certificate_pem).due);
+        }
     }
 
     /// Keeps out: an agent of the same machine that undoes the replacement of the

@@ -31,7 +31,7 @@ use crate::error::ServerError;
 use crate::leadership::{LeaderEvents, LeadershipPage};
 use crate::nodes::NodeStreams;
 use crate::readiness::{self, Readiness};
-use crate::renewals::{CertificatesPage, Issuer};
+use crate::renewals::{CertificatesPage, Issuer, ReservedNames};
 use crate::replica::{check_certificate, form, open, replica_options_with};
 use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
@@ -182,11 +182,15 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let issuer = PodTokenIssuer::new(Arc::clone(&pipeline), Arc::clone(&tokens));
     agents.take_tokens_from(Arc::new(issuer));
     let group = store.clone();
+    let reserved: ReservedNames =
+        Box::new(move |config| master_names::MasterNames::read(config, &group.view().snapshot()));
+    let group = store.clone();
     let is_member = Box::new(move |id| group.status().members.iter().any(|member| member.member.id == id));
     agents.renew_certificates_by(Arc::new(Issuer::new(
         certificates.clone(),
         config.clone(),
         is_member,
+        reserved,
         World::system(),
     )));
     tokio::spawn(reload::tokens(config.clone(), Arc::clone(&identity), token.clone()));
