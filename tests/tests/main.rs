@@ -16,6 +16,7 @@ mod disk_full;
 mod dns;
 mod extensions;
 mod failover;
+mod identities;
 mod kube_rs;
 mod kubectl;
 mod lives;

@@ -1,0 +1,169 @@
+//! Every identity against every port: the table in `docs/security.md`.
+
+use barque_tests::kubeconfig::Access;
+use barque_tests::{Client, Cluster, workspace_root};
+use serde_json::Value;
+
+use super::credentials::{Credential, grpc_admits, read};
+use super::{NODE, bind};
+
+enum Call {
+    Get(&'static str),
+    Post(&'static str, &'static str),
+    ClusterPort(&'static str, &'static [u8]),
+    AgentPort(&'static str),
+}
+
+use Call::{AgentPort, ClusterPort, Get, Post};
+
+// Membership commands that change nothing, because there is no member 99. The bytes are
+// the protobuf tag and length, the format version, a timeout, the variant and its fields.
+const REMOVE_MEMBER: &[u8] = &[10, 5, 1, 100, 3, 99, 0];
+const MOVE_MEMBER: &[u8] = &[10, 7, 1, 100, 1, 99, 0, 0, 0];
+const TOKENS: &str = "/barque/v1/cluster/tokens";
+
+/// The calls behind each row. Most writes are invalid, so that they have no effect once admitted.
+const ROWS: &[(&str, &[Call])] = &[
+    ("health, version, CA certificate", &[Get("/readyz"), Get("/version"), Get("/barque/v1/ca")]),
+    ("its own Node", &[Get("/api/v1/nodes/sim-0")]),
+    (
+        "all Secrets, RBAC, CSRs",
+        &[
+            Get("/api/v1/secrets"),
+            Post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "{}"),
+            Get("/apis/certificates.k8s.io/v1/certificatesigningrequests"),
+        ],
+    ),
+    (
+        "status, metrics",
+        &[
+            Get("/barque/v1/cluster"),
+            Get("/barque/v1/certificates"),
+            Get("/barque/v1/leadership"),
+            Get("/metrics"),
+            Get(TOKENS),
+        ],
+    ),
+    (
+        "change members or the leader",
+        &[Post("/barque/v1/cluster/members", "{}"), Post("/barque/v1/cluster/leader", "?")],
+    ),
+    (
+        "rotate the CA or encryption keys",
+        &[Post("/barque/v1/cluster/authority", "?"), Post("/barque/v1/cluster/keys?begin=invalid", "{}")],
+    ),
+    ("create a node token", &[Post(TOKENS, r#"{"role":"node","minutes":0}"#)]),
+    (
+        "create a voter, learner or witness token",
+        &[
+            Post(TOKENS, r#"{"minutes":0}"#),
+            Post(TOKENS, r#"{"role":"learner","minutes":0}"#),
+            Post(TOKENS, r#"{"role":"witness","minutes":0}"#),
+        ],
+    ),
+    (
+        "backup, undelete, revoke",
+        &[
+            Get("/barque/v1/backup?rate=invalid"),
+            Post("/barque/v1/undelete", "{}"),
+            Post("/barque/v1/revocations", "?"),
+        ],
+    ),
+    (
+        "exchange keys during a rotation",
+        &[Post("/barque/v1/cluster/authority/own", "?"), Post("/barque/v1/cluster/keys/own", "?")],
+    ),
+    (
+        "Raft votes and appends",
+        &[
+            ClusterPort("Peers/Vote", &[]),
+            ClusterPort("Peers/Append", &[]),
+            ClusterPort("Peers/TransferLeader", &[]),
+            ClusterPort("Peers/Describe", &[]),
+        ],
+    ),
+    ("forward writes, send snapshots", &[ClusterPort("Peers/Propose", &[]), ClusterPort("Peers/InstallSnapshot", &[])]),
+    (
+        "membership commands",
+        &[ClusterPort("Peers/Administer", REMOVE_MEMBER), ClusterPort("Peers/Administer", MOVE_MEMBER)],
+    ),
+    ("node liveness and usage", &[ClusterPort("Peers/Gossip", &[]), ClusterPort("Sessions/Usage", &[])]),
+    ("agent session", &[ClusterPort("Sessions/Open", &[])]),
+    ("renew its own certificate", &[ClusterPort("Sessions/Renew", &[])]),
+    (
+        "logs, exec, port-forward",
+        &[AgentPort("AgentStreams/Logs"), AgentPort("AgentStreams/Exec"), AgentPort("AgentStreams/PortForward")],
+    ),
+];
+
+struct Ports {
+    api: String,
+    cluster: u16,
+    agent: u16,
+}
+
+impl Ports {
+    async fn of(cluster: &Cluster) -> Self {
+        let leader = cluster.leader().await;
+        let config: Value = serde_yaml::from_str(&read(leader.data_dir.join("server.yaml"))).unwrap();
+        let listen: std::net::SocketAddr = config["cluster"]["listen"].as_str().unwrap().parse().unwrap();
+        let node = cluster.client().get(&format!("/api/v1/nodes/{NODE}")).await.unwrap().expect(200).json();
+        let agent = node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64().unwrap();
+        Self { api: leader.url.unwrap(), cluster: listen.port(), agent: agent.try_into().unwrap() }
+    }
+
+    async fn admit(&self, access: &Access, call: &Call) -> bool {
+        let client = Client::at(access, &self.api);
+        let response = match *call {
+            Get(path) => client.get(path).await,
+            Post(path, body) => client.request(http::Method::POST, path).body("application/json", body).send().await,
+            ClusterPort(method, message) => return grpc_admits(access, self.cluster, method, message).await,
+            AgentPort(method) => return grpc_admits(access, self.agent, method, &[]).await,
+        };
+        let response = response.unwrap();
+        assert!(!matches!(response.status.as_u16(), 404 | 405), "no such route: {}", response.asked);
+        !matches!(response.status.as_u16(), 401 | 403)
+    }
+}
+
+/// The role exactly as the manual gives it.
+async fn grant_documented_role(client: &Client) {
+    let manual = read(workspace_root().join("docs/operations.md"));
+    let block = manual.split("```").find(|block| block.contains("name: cluster-operator")).unwrap();
+    let role: Value = serde_yaml::from_str(block.trim_start_matches("yaml")).unwrap();
+    let _ = client.post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await.unwrap().expect(201);
+    bind(client, "operators", "cluster-operator").await;
+}
+
+pub async fn check(cluster: &Cluster) {
+    grant_documented_role(&cluster.client()).await;
+    bind(&cluster.client(), "admins", "cluster-admin").await;
+    let issue = |name: &str, group: &str| Credential::issue(cluster, name, group, &["barque-master"]).access(cluster);
+    let load = |stem: &str| Credential::load(cluster, stem).access(cluster);
+    let identities = [
+        ("anyone", Access { tls: cluster.access().anonymous_tls.clone(), ..cluster.access().clone() }),
+        ("anyone", issue("barque:master:1", "users")),
+        ("node", issue(&format!("system:node:{NODE}"), "system:nodes")),
+        ("witness", load("m3/pki/master")),
+        // As version 0.1.0 issued it.
+        ("witness", issue("barque:master:3", "system:masters")),
+        ("operator", issue("operator", "operators")),
+        ("admin", load("pki/admin")),
+        ("admin", issue("admin", "admins")),
+        ("master", load("m2/pki/master")),
+    ];
+    let page = read(workspace_root().join("docs/security.md"));
+    let lines = page.lines().skip_while(|line| !line.starts_with("| port |")).take_while(|line| !line.is_empty());
+    let table: Vec<Vec<&str>> = lines.map(|line| line.split('|').map(str::trim).collect()).collect();
+    assert_eq!(table.len(), ROWS.len() + 2, "each documented row is tested");
+    let ports = Ports::of(cluster).await;
+    for (row, calls) in ROWS {
+        let cells = table.iter().find(|cells| cells.contains(row)).expect(row);
+        for (identity, access) in &identities {
+            let allowed = cells[table[0].iter().position(|title| title == identity).unwrap()] == "yes";
+            for (index, call) in calls.iter().enumerate() {
+                assert_eq!(ports.admit(access, call).await, allowed, "{identity}: {row}, call {index}");
+            }
+        }
+    }
+}
