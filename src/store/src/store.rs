@@ -45,8 +45,10 @@ pub enum StoreError {
         /// The limit.
         limit: usize,
     },
-    /// The disk has no room for writes; reads and deletes go on.
-    #[error("the disk is full: writes are refused until there is room ({0})")]
+    /// The disk or the storage quota has no room for writes; reads and deletes go on.
+    /// They share a variant because earlier masters decode no other refusal: see
+    /// [`StoreError::quota_refusal`].
+    #[error("{}", no_room(.0))]
     DiskFull(String),
     /// This replica found its data damaged and refuses to serve.
     #[error("this replica is damaged: {0}")]
@@ -57,6 +59,37 @@ pub enum StoreError {
     /// A bug or an unexpected failure below.
     #[error("store failure: {0}")]
     Internal(String),
+}
+
+/// How the text of a refusal by the storage quota begins.
+const QUOTA_EXCEEDED: &str = "the storage quota is exceeded";
+
+fn no_room(text: &str) -> String {
+    if text.starts_with(QUOTA_EXCEEDED) {
+        return text.to_owned();
+    }
+    format!("the disk is full: writes are refused until there is room ({text})")
+}
+
+impl StoreError {
+    /// The text of a [`StoreError::DiskFull`] that the storage quota causes.
+    #[must_use]
+    pub fn quota_message(used_bytes: u64, quota_bytes: u64) -> String {
+        let (used, quota) = (used_bytes >> 20, quota_bytes >> 20);
+        format!(
+            "{QUOTA_EXCEEDED} ({used} of {quota} MiB): writes that add data are refused; delete objects, \
+             give the masters more memory, or raise storage.quotaMib"
+        )
+    }
+
+    /// The message, if the storage quota refused the write.
+    #[must_use]
+    pub fn quota_refusal(&self) -> Option<&str> {
+        match self {
+            Self::DiskFull(text) if text.starts_with(QUOTA_EXCEEDED) => Some(text),
+            _ => None,
+        }
+    }
 }
 
 /// A replicated, linearizable store with a local view.
