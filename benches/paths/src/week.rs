@@ -147,6 +147,8 @@ fn tune(options: &mut Options, percent: usize) {
         &mut limits.history_events_per_resource,
         &mut limits.history_bytes_per_resource,
         &mut limits.remembered_requests,
+        &mut limits.history_bytes,
+        &mut limits.remembered_bytes,
     ] {
         *bound = *bound * percent / 100;
     }

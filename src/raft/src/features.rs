@@ -9,7 +9,7 @@
 //! |---|---|
 //! | 1 | everything that the first version wrote |
 //! | 2 | large log entries are compressed; stored history leaves out objects that are found elsewhere |
-//! | 3 | history has one budget in bytes over all resources, and stores former versions as deltas |
+//! | 3 | history has one budget in bytes over all resources, and an archive; remembered responses are bounded in bytes |
 //!
 //! Whoever changes a format adds a level here, reads both forms, and writes
 //! the new one only at that level.
@@ -18,7 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome};
+use barque_store::{
+    Draft, FEATURES, Key, Op, Precondition, Record, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome,
+};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing::info;
@@ -35,8 +37,6 @@ pub(crate) const COMPRESSED_ENTRIES: u32 = 2;
 /// elsewhere.
 pub(crate) const LEAN_HISTORY: u32 = 2;
 
-/// Resource of the record; no kind of the API is stored under it.
-const FEATURES: &str = "features.barque";
 const LEVEL: &str = "level";
 /// For all members to say what they read.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);

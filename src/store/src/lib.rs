@@ -7,7 +7,9 @@
 
 mod aside;
 pub mod codec;
+mod decoded;
 mod followers;
+mod history;
 pub mod ids;
 pub mod key;
 pub mod lookout;
@@ -22,13 +24,15 @@ pub mod txn;
 pub mod view;
 
 pub use aside::aside;
+pub use history::archive::{ArchiveEdit, Archived};
+pub use history::{BUDGETED_HISTORY, FEATURES};
 pub use ids::{MasterId, RequestId, Revision, Term};
 pub use key::{Key, ObjectName};
 pub use lookout::{Lookout, Scope};
 pub use memory::MemoryStore;
 pub use record::{Draft, Excerpt, Record};
 pub use replica::{Applied, Limits, Remembered, RememberedOutcome, RememberedResult, Replica, Restored};
-pub use snapshot::Snapshot;
+pub use snapshot::{Snapshot, Usage};
 pub use store::{Leadership, Store, StoreError};
 pub use txn::{Op, OpResult, Precondition, Txn, TxnOutcome};
 pub use view::{Event, EventKind, HistoryError, View};

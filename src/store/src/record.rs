@@ -8,10 +8,10 @@ use barque_api::selector::Selectable;
 use barque_api::typed::{self, Decode};
 use barque_api::{Object, Resource, json};
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::decoded::{self, Reservation};
 use crate::ids::Revision;
 use crate::key::Key;
 
@@ -110,7 +110,7 @@ impl Excerpt<'_> {
     }
 }
 
-fn read<T: DeserializeOwned>(text: &[u8]) -> T {
+fn read_name(text: &[u8]) -> String {
     serde_json::from_slice(text).expect("the store holds only JSON that it encoded itself")
 }
 
@@ -163,7 +163,7 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>, skipped: &[S
 pub struct Record {
     key: Key,
     revision: Revision,
-    uid: String,
+    uid: Arc<str>,
     bytes: Bytes,
     revision_at: u32,
     /// Behind a pointer: most objects are never decoded, and room for it all in
@@ -171,10 +171,15 @@ pub struct Record {
     views: OnceLock<Box<Views>>,
 }
 
+/// A view of a type that its reader chooses.
+pub(crate) type AnyView = dyn Any + Send + Sync;
+
 /// What has been read from a record's bytes.
 #[derive(Default)]
 struct Views {
     object: OnceLock<Arc<Object>>,
+    /// For `object`, if [`Record::object_cached`] decoded it.
+    reservation: OnceLock<Box<Reservation>>,
     typed: OnceLock<Arc<dyn Any + Send + Sync>>,
     outline: OnceLock<Arc<dyn Any + Send + Sync>>,
     selectable: OnceLock<Box<Selectable>>,
@@ -185,7 +190,7 @@ impl Record {
     #[must_use]
     pub fn seal(key: Key, draft: &Draft, revision: Revision) -> Self {
         let bytes = splice(&draft.bytes, draft.revision_at as usize, 0, revision);
-        Self::from_parts(key, draft.uid.clone(), bytes, draft.revision_at, revision)
+        Self::new(key, draft.uid.as_str().into(), bytes, draft.revision_at, revision)
     }
 
     /// The same content under another revision: what a DELETED event shows.
@@ -193,12 +198,16 @@ impl Record {
     pub fn reseal(&self, revision: Revision) -> Self {
         let digits = digits(self.revision);
         let bytes = splice(&self.bytes, self.revision_at as usize, digits, revision);
-        Self::from_parts(self.key.clone(), self.uid.clone(), bytes, self.revision_at, revision)
+        Self::new(self.key.clone(), Arc::clone(&self.uid), bytes, self.revision_at, revision)
     }
 
     /// Rebuilds a record from what was persisted.
     #[must_use]
     pub fn from_parts(key: Key, uid: String, bytes: Bytes, revision_at: u32, revision: Revision) -> Self {
+        Self::new(key, uid.into(), bytes, revision_at, revision)
+    }
+
+    fn new(key: Key, uid: Arc<str>, bytes: Bytes, revision_at: u32, revision: Revision) -> Self {
         Self { key, revision, uid, bytes, revision_at, views: OnceLock::new() }
     }
 
@@ -265,23 +274,38 @@ impl Record {
         self.views.get().and_then(|views| views.object.get()).map_or_else(|| self.decode(), Arc::clone)
     }
 
+    /// The decoded object for a client's request, which may concern any number of
+    /// objects of any shape: it is kept only while a process-wide budget has room.
+    #[must_use]
+    pub fn object_cached(&self) -> Arc<Object> {
+        if let Some(object) = self.views.get().and_then(|views| views.object.get()) {
+            return Arc::clone(object);
+        }
+        let Some(reservation) = decoded::ON_REQUEST.reserve(decoded::estimate(&self.bytes)) else {
+            return self.decode();
+        };
+        // The loser of a race returns its reservation.
+        let _ = self.views().reservation.set(Box::new(reservation));
+        Arc::clone(self.object())
+    }
+
     /// Decodes those fields of the object's parts that are `wanted`, which is
     /// asked as in `("spec", "nodeName")`; uid and resourceVersion always are.
     #[must_use]
     pub fn excerpt(&self, wanted: fn(&str, &str) -> bool) -> Excerpt<'_> {
         let mut excerpt = Excerpt { object: Object::default(), skipped: Vec::new() };
         for (part, text) in json::members(&self.bytes) {
-            let part: String = read(part);
+            let part = read_name(part);
             if !text.starts_with(b"{") {
-                excerpt.object.0.insert(part, read(text));
+                excerpt.object.0.insert(part, json::read(text).unwrap_or_default());
                 continue;
             }
             let (mut decoded, mut skipped) = (Map::new(), Vec::new());
             for (name, text) in json::members(text) {
-                let name: String = read(name);
+                let name = read_name(name);
                 let is_needed = part == "metadata" && matches!(name.as_str(), "uid" | "resourceVersion");
                 if is_needed || wanted(&part, &name) {
-                    decoded.insert(name, read(text));
+                    decoded.insert(name, json::read(text).unwrap_or_default());
                 } else {
                     skipped.push((name, text));
                 }
@@ -292,10 +316,23 @@ impl Record {
         excerpt
     }
 
+    /// An object that cannot be decoded shows only its identity: it fails no list,
+    /// and can be deleted.
     fn decode(&self) -> Arc<Object> {
-        // Checked as a whole, which is cheaper than text by text.
-        let text = std::str::from_utf8(&self.bytes).expect("JSON is written in UTF-8");
-        Arc::new(Object(serde_json::from_str(text).expect("the store holds only JSON that it encoded itself")))
+        if let Ok(Value::Object(members)) = json::read(&self.bytes) {
+            return Arc::new(Object(members));
+        }
+        let (mut object, revision) = (Object::default(), self.revision.to_string());
+        let identity = [
+            ("name", &*self.key.object.name),
+            ("namespace", &*self.key.object.namespace),
+            ("uid", self.uid()),
+            ("resourceVersion", revision.as_str()),
+        ];
+        for (field, text) in identity.into_iter().filter(|(_, text)| !text.is_empty()) {
+            object.set(&["metadata", field], Value::from(text));
+        }
+        Arc::new(object)
     }
 
     /// What selectors ask for, found at most once; the decoded object is not
@@ -348,18 +385,19 @@ impl Record {
     pub fn is_outlined(&self) -> bool {
         self.views.get().is_some_and(|views| views.outline.get().is_some())
     }
-}
 
-impl Record {
-    /// The same version without what [`Record::object`] keeps, which is many
-    /// times its bytes; `None` if it keeps nothing.
-    pub(crate) fn undecoded(&self) -> Option<Arc<Self>> {
-        let views = self.views.get()?;
-        views.object.get()?;
-        let views = Views { typed: views.typed.clone(), outline: views.outline.clone(), ..Views::default() };
-        let bare =
-            Self::from_parts(self.key.clone(), self.uid.clone(), self.bytes.clone(), self.revision_at, self.revision);
-        Some(Arc::new(Self { views: OnceLock::from(Box::new(views)), ..bare }))
+    /// The same version, sharing its bytes but nothing that was decoded.
+    pub(crate) fn bare(&self) -> Self {
+        Self::new(self.key.clone(), Arc::clone(&self.uid), self.bytes.clone(), self.revision_at, self.revision)
+    }
+
+    pub(crate) fn kept_outline(&self) -> Option<&Arc<AnyView>> {
+        self.views.get()?.outline.get()
+    }
+
+    /// Takes the outline that was read from another copy of this version.
+    pub(crate) fn set_outline(&self, outline: Arc<AnyView>) {
+        let _ = self.views().outline.set(outline);
     }
 }
 
@@ -511,7 +549,13 @@ mod tests {
             let selector = barque_api::selector::FieldSelector::parse(text).expect("valid");
             assert_eq!(selector.matches_kept(pods, kept), expected, "{text}");
         }
-        assert!(record.undecoded().is_none());
+        assert!(record.views().object.get().is_none());
+    }
+
+    #[test]
+    fn an_undecodable_object_shows_its_identity() {
+        let record = Record::from_parts(Key::new("x", "", "y"), "u".into(), Bytes::from_static(b"{"), 0, Revision(7));
+        assert_eq!(**record.object(), object(json!({"metadata": {"name": "y", "uid": "u", "resourceVersion": "7"}})));
     }
 
     #[test]

@@ -7,12 +7,19 @@ use barque_api::crd;
 use barque_faults::{Bug, Place};
 use serde::{Deserialize, Serialize};
 
+use crate::history::History;
+use crate::history::archive::{Archive, ArchiveEdit, Archived};
+use crate::history::ring::Ring;
 use crate::ids::{RequestId, Revision, Term};
 use crate::key::Key;
 use crate::record::Record;
 use crate::snapshot::{ResourceMap, Shelf, Snapshot};
 use crate::txn::{Op, OpResult, Precondition, Txn, TxnOutcome};
-use crate::view::{Event, EventKind, Ring, View};
+use crate::view::{Event, EventKind, View};
+
+/// Counted for each remembered response, and for each object in it besides its name.
+const RESPONSE_BYTES: usize = 160;
+const RESULT_BYTES: usize = 96;
 
 /// Bounds of what a replica remembers. Part of the replicated behaviour: all
 /// replicas of a cluster must use the same.
@@ -24,11 +31,22 @@ pub struct Limits {
     pub history_bytes_per_resource: usize,
     /// Answered requests kept for retries; the last one always is.
     pub remembered_requests: usize,
+    /// Memory for the history of all resources together; half the size of the live
+    /// objects if that is more. See [`crate::BUDGETED_HISTORY`].
+    pub history_bytes: usize,
+    /// Memory for the answered requests.
+    pub remembered_bytes: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { history_events_per_resource: 16_384, history_bytes_per_resource: 32 << 20, remembered_requests: 65_536 }
+        Self {
+            history_events_per_resource: 16_384,
+            history_bytes_per_resource: 32 << 20,
+            remembered_requests: 65_536,
+            history_bytes: 64 << 20,
+            remembered_bytes: 24 << 20,
+        }
     }
 }
 
@@ -52,6 +70,17 @@ pub enum RememberedOutcome {
         /// Its revision then, if it existed.
         current: Option<Revision>,
     },
+}
+
+impl RememberedOutcome {
+    fn size(&self) -> usize {
+        let of = |key: &Key| RESULT_BYTES + key.object.namespace.len() + key.object.name.len();
+        let objects: usize = match self {
+            Self::Committed { results, .. } => results.iter().map(|result| of(&result.key)).sum(),
+            Self::PreconditionFailed { key, .. } => of(key),
+        };
+        RESPONSE_BYTES + objects
+    }
 }
 
 /// The result of one op of a remembered request.
@@ -87,6 +116,7 @@ pub(crate) struct Dedup {
     /// themselves: `apply` waits while this table grows.
     places: HashMap<RequestId, usize>,
     forgotten: usize,
+    bytes: usize,
 }
 
 impl Dedup {
@@ -96,7 +126,8 @@ impl Dedup {
         }
         remembered.sort_by_key(|r| r.sequence);
         let places = remembered.iter().map(|answer| answer.request).zip(0..).collect();
-        Self { answers: remembered.into(), places, forgotten: 0 }
+        let bytes = remembered.iter().map(|answer| answer.outcome.size()).sum();
+        Self { answers: remembered.into(), places, forgotten: 0, bytes }
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&RememberedOutcome> {
@@ -108,15 +139,25 @@ impl Dedup {
         self.answers.iter().cloned()
     }
 
-    /// Remembers an answer, in place of the oldest if there are `limit` of them.
-    fn insert(&mut self, request: RequestId, outcome: RememberedOutcome, limit: usize, applied: &mut Applied) {
+    /// Remembers an answer, in place of the oldest if there are `limit` of them or
+    /// they exceed `max_bytes`.
+    fn insert(
+        &mut self,
+        request: RequestId,
+        outcome: RememberedOutcome,
+        limit: usize,
+        max_bytes: usize,
+        applied: &mut Applied,
+    ) {
+        self.bytes += outcome.size();
         let sequence = self.answers.back().map_or(0, |last| last.sequence + 1);
         // First, or the queue would double for the one that is too many.
-        while self.answers.len() >= limit
+        while (self.answers.len() >= limit || self.bytes > max_bytes)
             && let Some(oldest) = self.answers.pop_front()
         {
             self.places.remove(&oldest.request);
             self.forgotten += 1;
+            self.bytes -= oldest.outcome.size();
             applied.forgotten.push(oldest.sequence);
         }
         let answer = Remembered { sequence, request, outcome };
@@ -135,6 +176,8 @@ pub struct Applied {
     pub events: Vec<Arc<Event>>,
     /// Events that left the history.
     pub dropped_events: Vec<Arc<Event>>,
+    /// What happened to the archives, in order.
+    pub archive: Vec<ArchiveEdit>,
     /// Answers to remember.
     pub remembered: Vec<Remembered>,
     /// Sequences of answers to forget.
@@ -154,6 +197,10 @@ pub struct Restored {
     pub floors: HashMap<Arc<str>, Revision>,
     /// Floor of all other resources: 0, or the epoch's first revision.
     pub base_floor: Revision,
+    /// Archived changes of all resources, in any order.
+    pub archived: Vec<(Revision, Archived)>,
+    /// Floors of all archives.
+    pub archive_floors: HashMap<Arc<str>, Revision>,
     /// Remembered answers.
     pub remembered: Vec<Remembered>,
 }
@@ -162,6 +209,7 @@ pub struct Restored {
 pub struct Replica {
     state: Snapshot,
     view: Arc<View>,
+    history: History,
     limits: Limits,
 }
 
@@ -169,7 +217,8 @@ impl Replica {
     /// An empty replica.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        Self { state: Snapshot::default(), view: Arc::new(View::new(limits.clone())), limits }
+        let view = Arc::new(View::new(limits.clone()));
+        Self { state: Snapshot::default(), history: History::of(&view), view, limits }
     }
 
     /// The read side.
@@ -194,6 +243,18 @@ impl Replica {
             let shelf = Shelf { objects: ResourceMap::of_sorted(records), changed: restored.revision };
             state.resources.insert_mut(Arc::clone(&records[0].key().resource), shelf);
         }
+        for record in &objects {
+            state.usage.add(record);
+        }
+        let mut archives: HashMap<_, _> =
+            restored.archive_floors.into_iter().map(|(name, floor)| (name, Archive::new(floor))).collect();
+        let mut changes = restored.archived;
+        changes.sort_unstable_by_key(|(revision, _)| *revision);
+        for (revision, change) in changes {
+            if let Some(archive) = archives.get_mut(&change.key().resource) {
+                archive.insert(revision, change);
+            }
+        }
         let mut history: HashMap<Arc<str>, Vec<Arc<Event>>> = HashMap::new();
         for event in restored.history {
             history.entry(Arc::clone(&event.record.key().resource)).or_default().push(event);
@@ -209,11 +270,13 @@ impl Replica {
                 if barque_faults::bug(Bug::HistoryLost) {
                     events.clear();
                 }
-                (name, Ring::restore(floor, events))
+                let ring = Ring::new(floor, &events, archives.remove(&name));
+                (name, ring)
             })
             .collect();
         self.state = state.clone();
         self.view.replace(state, rings, restored.base_floor, Dedup::restore(restored.remembered));
+        self.history = History::of(&self.view);
     }
 
     /// Applies one log entry: a batch of transactions, each all-or-nothing.
@@ -285,7 +348,14 @@ impl Replica {
             )
         };
         barque_faults::reach(Place::DedupRemember);
-        self.view.dedup().write().insert(txn.request_id, remembered, self.limits.remembered_requests, applied);
+        let max_bytes = if self.history.is_budgeted() { self.limits.remembered_bytes } else { usize::MAX };
+        self.view.dedup().write().insert(
+            txn.request_id,
+            remembered,
+            self.limits.remembered_requests,
+            max_bytes,
+            applied,
+        );
         outcome
     }
 
@@ -340,18 +410,25 @@ impl Replica {
 
     fn record_event(&mut self, event: Event, applied: &mut Applied) {
         self.state.revision = event.revision();
-        let event = Arc::new(event);
-        let pushed_out = self.view.push(Arc::clone(&event));
-        let abandoned = self.drop_abandoned_history(&pushed_out);
-        applied.dropped_events.extend(pushed_out.into_iter().chain(abandoned));
+        if let Some(previous) = &event.previous {
+            self.state.usage.remove(previous);
+        }
+        if event.kind != EventKind::Deleted {
+            self.state.usage.add(&event.record);
+        }
+        let (event, dropped_before) = (Arc::new(event), applied.dropped_events.len());
+        self.history.push(&event, &self.state, &self.limits, applied);
+        for (resource, up_to) in self.abandoned_history(&applied.dropped_events[dropped_before..]) {
+            self.history.drop_up_to(&resource, up_to, applied);
+        }
         applied.events.push(event);
     }
 
-    /// Drops the history of resources whose definitions were deleted, which no new
+    /// Finds the history of resources whose definitions were deleted, which no new
     /// change would push out. Not at once, since watchers have yet to read the last
     /// deletions: when the store has had as many changes as a history holds (looked
     /// at as often), or else when the definition's deletion itself is forgotten.
-    fn drop_abandoned_history(&self, pushed_out: &[Arc<Event>]) -> Vec<Arc<Event>> {
+    fn abandoned_history(&self, pushed_out: &[Arc<Event>]) -> Vec<(Arc<str>, Revision)> {
         let (now, span) = (self.state.revision.0, self.limits.history_events_per_resource as u64);
         let kept = if now.is_multiple_of(span) { self.view.kept(crd::STORAGE, Revision(0)) } else { Vec::new() };
         let aged = kept.iter().take_while(|event| event.revision().0 + span <= now);
@@ -360,7 +437,7 @@ impl Replica {
             .chain(aged)
             .filter(|event| event.kind == EventKind::Deleted && *event.record.key().resource == *crd::STORAGE)
             // Objects are stored under the name of their definition.
-            .flat_map(|event| self.view.drop_history(&event.record.key().object.name, event.revision()))
+            .map(|event| (Arc::clone(&event.record.key().object.name), event.revision()))
             .collect()
     }
 }

@@ -23,6 +23,27 @@ pub(crate) struct Shelf {
 /// need not withstand attackers, and a simple one has less to do.
 type Shelves = HashTrieMapSync<Arc<str>, Shelf, FxBuildHasher>;
 
+/// How much a state holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Usage {
+    /// Live objects.
+    pub objects: u64,
+    /// Their JSON.
+    pub bytes: u64,
+}
+
+impl Usage {
+    pub(crate) fn add(&mut self, record: &Record) {
+        self.objects += 1;
+        self.bytes += record.bytes().len() as u64;
+    }
+
+    pub(crate) fn remove(&mut self, record: &Record) {
+        self.objects -= 1;
+        self.bytes -= record.bytes().len() as u64;
+    }
+}
+
 /// Everything at one revision. Cloning shares structure and is cheap.
 #[derive(Clone)]
 pub struct Snapshot {
@@ -31,11 +52,12 @@ pub struct Snapshot {
     /// When all of it was replaced: resources without a shelf may have had
     /// objects until then.
     pub(crate) replaced: Revision,
+    pub(crate) usage: Usage,
 }
 
 impl Default for Snapshot {
     fn default() -> Self {
-        Self { revision: Revision(0), resources: Shelves::default(), replaced: Revision(0) }
+        Self { revision: Revision(0), resources: Shelves::default(), replaced: Revision(0), usage: Usage::default() }
     }
 }
 
@@ -44,6 +66,12 @@ impl Snapshot {
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// The number and size of all objects, in constant time.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// One object.

@@ -6,28 +6,24 @@
 //! slow finds that the history no longer reaches back and is told so; nothing
 //! is ever skipped, and no watcher costs memory for being slow.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use barque_faults::Bug;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::FxHashMap;
 use tokio::sync::watch;
 
 use crate::followers::Followers;
+use crate::history::ring::Ring;
 use crate::ids::{RequestId, Revision};
-use crate::key::Key;
+use crate::key::{Key, ObjectName};
 use crate::lookout::Lookouts;
 use crate::record::Record;
 use crate::replica::{Dedup, Limits, Remembered, RememberedOutcome};
 use crate::snapshot::{ResourceMap, Snapshot};
 use crate::txn::{OpResult, TxnOutcome};
-
-/// Changes of a resource whose former versions stay decoded: watchers and
-/// controllers may not have come to them yet.
-const DECODED_EVENTS: usize = 1_024;
 
 /// What happened to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -113,86 +109,6 @@ pub enum HistoryError {
         /// The newest revision.
         newest: Revision,
     },
-}
-
-/// Recent changes of one resource.
-#[derive(Debug, Default)]
-pub(crate) struct Ring {
-    /// Ordered by revision, which is beside each so that a search reads no event.
-    events: VecDeque<(Revision, Arc<Event>)>,
-    /// Everything after this revision is in `events`.
-    floor: Revision,
-    /// Sum of the records' sizes.
-    bytes: usize,
-}
-
-impl Ring {
-    /// A ring as it was persisted.
-    pub(crate) fn restore(floor: Revision, events: Vec<Arc<Event>>) -> Self {
-        let bytes = events.iter().map(|e| e.record.bytes().len()).sum();
-        Self { events: events.into_iter().map(|event| (event.revision(), event)).collect(), floor, bytes }
-    }
-
-    /// Appends and gives back what the limits push out. A function of the
-    /// log alone, hence the same on every replica.
-    pub(crate) fn push(&mut self, event: Arc<Event>, limits: &Limits) -> Vec<Arc<Event>> {
-        self.bytes += event.record.bytes().len();
-        self.events.push_back((event.revision(), event));
-        let mut dropped = Vec::new();
-        while self.events.len() > limits.history_events_per_resource || self.bytes > limits.history_bytes_per_resource {
-            let Some(oldest) = self.pop() else { break };
-            dropped.push(oldest);
-        }
-        if let Some(at) = self.events.len().checked_sub(DECODED_EVENTS + 1) {
-            self.forget_decoded(at);
-        }
-        dropped
-    }
-
-    /// Takes the oldest change out; the floor rises to it.
-    fn pop(&mut self) -> Option<Arc<Event>> {
-        let (revision, oldest) = self.events.pop_front()?;
-        self.bytes -= oldest.record.bytes().len();
-        self.floor = revision;
-        Some(oldest)
-    }
-
-    /// Lets go of the decoded object of the version that a change has ended. Whoever
-    /// changes an object decodes it, and the limits count only its bytes.
-    fn forget_decoded(&mut self, at: usize) {
-        let event = Arc::clone(&self.events[at].1);
-        let Some(ended) = &event.previous else { return };
-        let Some(bare) = ended.undecoded() else { return };
-        let made_at = self.events.partition_point(|(earlier, _)| *earlier < ended.revision());
-        if let Some((_, made)) = self.events.get_mut(made_at).filter(|(_, made)| Arc::ptr_eq(&made.record, ended)) {
-            *made = Arc::new(Event::new(made.kind, Arc::clone(&bare), made.previous.clone()));
-        }
-        self.events[at].1 = Arc::new(Event::new(event.kind, Arc::clone(&event.record), Some(bare)));
-    }
-
-    pub(crate) fn floor(&self) -> Revision {
-        self.floor
-    }
-
-    fn position_after(&self, after: Revision) -> usize {
-        if barque_faults::bug(Bug::WatchRepeats) {
-            return self.events.partition_point(|(revision, _)| *revision < after);
-        }
-        let position = self.events.partition_point(|(revision, _)| *revision <= after);
-        if barque_faults::rarely(Bug::WatchGap) { (position + 1).min(self.events.len()) } else { position }
-    }
-
-    fn after(&self, after: Revision, up_to: Revision, max: usize) -> Result<Vec<Arc<Event>>, HistoryError> {
-        if after < self.floor {
-            return Err(HistoryError::Compacted { asked: after, floor: self.floor });
-        }
-        let mut start = self.position_after(after);
-        if barque_faults::bug(Bug::WatchSkips) {
-            start = start.max(self.events.len().saturating_sub(2));
-        }
-        let events = self.events.range(start..).take_while(|(revision, _)| *revision <= up_to);
-        Ok(events.take(max).map(|(_, event)| Arc::clone(event)).collect())
-    }
 }
 
 /// The shared read side of a replica.
@@ -299,9 +215,7 @@ impl View {
     #[must_use]
     pub fn kept(&self, resource: &str, after: Revision) -> Vec<Arc<Event>> {
         let Some(ring) = self.rings.read().get(resource).cloned() else { return Vec::new() };
-        let ring = ring.lock();
-        let start = ring.events.partition_point(|(revision, _)| *revision <= after);
-        ring.events.range(start..).map(|(_, event)| Arc::clone(event)).collect()
+        ring.lock().kept(after)
     }
 
     /// The objects of a resource as they were at an earlier revision, rebuilt
@@ -310,6 +224,21 @@ impl View {
     /// # Errors
     /// When the history does not reach back, or the revision is in the future.
     pub fn resource_at(&self, resource: &str, revision: Revision) -> Result<ResourceMap, HistoryError> {
+        self.range_at(resource, revision, None, None)
+    }
+
+    /// As [`View::resource_at`], but right only within a namespace and behind a
+    /// name (see [`crate::snapshot::range`]). Busy objects elsewhere do not expire it.
+    ///
+    /// # Errors
+    /// When the history does not reach back, or the revision is in the future.
+    pub fn range_at(
+        &self,
+        resource: &str,
+        revision: Revision,
+        namespace: Option<&str>,
+        after: Option<&ObjectName>,
+    ) -> Result<ResourceMap, HistoryError> {
         let snapshot = self.current.load_full();
         if revision > snapshot.revision {
             return Err(HistoryError::Future { asked: revision, newest: snapshot.revision });
@@ -323,21 +252,29 @@ impl View {
             let floor = *self.base_floor.read();
             return if revision < floor { Err(HistoryError::Compacted { asked: revision, floor }) } else { Ok(map) };
         };
-        let events = ring.lock().after(revision, snapshot.revision, usize::MAX)?;
-        for event in events.iter().rev() {
-            match &event.previous {
-                Some(previous) => map.insert(Arc::clone(previous)),
-                None => map.remove(&event.record.key().object),
+        let changes = ring.lock().extract(revision, |name| {
+            namespace.is_none_or(|namespace| *name.namespace == *namespace) && after.is_none_or(|after| name > after)
+        });
+        for (name, record) in changes.earlier()? {
+            match record {
+                Some(record) => map.insert(record),
+                None => map.remove(&name),
             }
         }
         Ok(map)
+    }
+
+    /// What is remembered of a request: keys and revisions, without objects.
+    #[must_use]
+    pub fn remembered_outcome(&self, request: RequestId) -> Option<RememberedOutcome> {
+        self.dedup.read().get(request).cloned()
     }
 
     /// The answer that a request got when it was applied, if it is still
     /// remembered. Versions that have left the history are missing from it.
     #[must_use]
     pub fn first_outcome(&self, request: RequestId) -> Option<TxnOutcome> {
-        let remembered = self.dedup.read().get(request)?.clone();
+        let remembered = self.remembered_outcome(request)?;
         Some(match remembered {
             RememberedOutcome::Committed { revision, results } => TxnOutcome::Committed {
                 revision,
@@ -362,11 +299,7 @@ impl View {
     pub fn version(&self, key: &Key, revision: Revision) -> Option<Arc<Record>> {
         let matches = |record: &&Arc<Record>| record.key() == key && record.revision() == revision;
         let ring = self.rings.read().get(&key.resource).cloned();
-        let in_history = ring.and_then(|ring| {
-            let ring = ring.lock();
-            let at = ring.events.partition_point(|(earlier, _)| *earlier < revision);
-            ring.events.get(at).map(|(_, event)| &event.record).filter(matches).cloned()
-        });
+        let in_history = ring.and_then(|ring| ring.lock().version(revision)).filter(|record| record.key() == key);
         in_history.or_else(|| self.current.load().get(key).filter(matches).cloned())
     }
 
@@ -382,12 +315,17 @@ impl View {
     /// which they are complete. They reach up to the published revision.
     #[must_use]
     pub fn changes_of(&self, key: &Key) -> (Vec<Arc<Event>>, Revision) {
-        let newest = self.current.load().revision;
+        let snapshot = self.snapshot();
         let ring = self.rings.read().get(&key.resource).cloned();
         let Some(ring) = ring else { return (Vec::new(), *self.base_floor.read()) };
-        let ring = ring.lock();
-        let events = ring.events.iter().filter(|(revision, event)| event.record.key() == key && *revision <= newest);
-        (events.map(|(_, event)| Arc::clone(event)).collect(), ring.floor)
+        let changes = ring.lock().extract(Revision(0), |name| *name == key.object);
+        changes.events(snapshot.get(key).cloned(), snapshot.revision)
+    }
+
+    /// The bytes that count against [`Limits::history_bytes`].
+    #[must_use]
+    pub fn history_bytes(&self) -> usize {
+        self.rings.read().values().map(|ring| ring.lock().sizes()).map(|(ring, archive)| ring + archive).sum()
     }
 
     /// The remembered answers to requests up to the last one that was carried
@@ -419,33 +357,24 @@ impl View {
         &self.dedup
     }
 
-    /// Appends to a resource's ring; not yet visible to [`View::changes`],
-    /// which stops at the published revision.
-    pub(crate) fn push(&self, event: Arc<Event>) -> Vec<Arc<Event>> {
-        let resource = &event.record.key().resource;
+    /// Notes whom to wake when a change is published.
+    pub(crate) fn note(&self, event: &Event) {
         self.followers.note(event.record.key());
-        self.lookouts.note(&event);
-        if let Some(ring) = self.rings.read().get(resource) {
-            return ring.lock().push(event, &self.limits);
-        }
-        let floor = *self.base_floor.read();
-        let ring = Arc::new(Mutex::new(Ring { floor, ..Ring::default() }));
-        let ring = Arc::clone(self.rings.write().entry(Arc::clone(resource)).or_insert(ring));
-        let mut ring = ring.lock();
-        ring.push(event, &self.limits)
+        self.lookouts.note(event);
     }
 
-    /// Takes the changes up to a revision out of a resource's ring. The ring stays,
-    /// for its floor: whoever asks for them is told that they are gone.
-    pub(crate) fn drop_history(&self, resource: &str, up_to: Revision) -> Vec<Arc<Event>> {
-        let Some(ring) = self.rings.read().get(resource).cloned() else { return Vec::new() };
-        let mut ring = ring.lock();
-        let count = ring.events.partition_point(|(revision, _)| *revision <= up_to);
-        let dropped = (0..count).filter_map(|_| ring.pop()).collect();
-        if ring.events.is_empty() {
-            ring.events.shrink_to_fit();
+    pub(crate) fn has_ring(&self, resource: &str) -> bool {
+        self.rings.read().contains_key(resource)
+    }
+
+    /// A resource's ring, made if there is none. What is appended is not yet visible
+    /// to [`View::changes`], which stops at the published revision.
+    pub(crate) fn ring(&self, resource: &Arc<str>) -> Arc<Mutex<Ring>> {
+        if let Some(ring) = self.rings.read().get(resource) {
+            return Arc::clone(ring);
         }
-        dropped
+        let ring = Arc::new(Mutex::new(Ring::new(*self.base_floor.read(), &[], None)));
+        Arc::clone(self.rings.write().entry(Arc::clone(resource)).or_insert(ring))
     }
 
     /// Makes a new snapshot and the changes that led to it visible.
@@ -493,35 +422,5 @@ impl View {
             Some(ring) => ring.lock().floor(),
             None => *self.base_floor.read(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use barque_api::Object;
-    use serde_json::json;
-
-    use super::*;
-    use crate::record::Draft;
-
-    #[test]
-    fn former_versions_do_not_stay_decoded() {
-        let version = |revision: u64| {
-            let object = Object::from_value(json!({"metadata": {"name": "a"}, "data": {"n": revision}})).unwrap();
-            Arc::new(Record::seal(Key::new("configmaps", "default", "a"), &Draft::encode(&object), Revision(revision)))
-        };
-        let (mut ring, limits) = (Ring::default(), Limits::default());
-        let mut current = version(1);
-        let first = Arc::downgrade(current.object());
-        ring.push(Arc::new(Event::new(EventKind::Added, Arc::clone(&current), None)), &limits);
-        for revision in 2..=DECODED_EVENTS as u64 + 2 {
-            assert!(first.upgrade().is_some(), "forgotten before revision {revision}");
-            let previous = std::mem::replace(&mut current, version(revision));
-            ring.push(Arc::new(Event::new(EventKind::Modified, Arc::clone(&current), Some(previous))), &limits);
-        }
-        assert!(first.upgrade().is_none());
-        let told = ring.after(Revision(0), Revision(2), 2).unwrap();
-        assert_eq!((told[0].kind, &told[0].record, &told[0].previous), (EventKind::Added, &version(1), &None));
-        assert_eq!((&told[1].record, &told[1].previous), (&version(2), &Some(version(1))));
     }
 }

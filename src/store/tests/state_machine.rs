@@ -254,6 +254,7 @@ proptest! {
             floors: std::collections::HashMap::from([(Arc::from("configmaps"), floor)]),
             base_floor: Revision(0),
             remembered,
+            ..Restored::default()
         });
         for revision in pictures.keys() {
             let (a, b) = (view.resource_at("configmaps", *revision), second.view().resource_at("configmaps", *revision));

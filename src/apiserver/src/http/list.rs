@@ -148,7 +148,7 @@ impl Api {
         let (revision, map, after) = if options.continuation.is_empty() {
             match options.exact_version() {
                 Some(exact) => {
-                    let map = self.map_at(storage, Revision(exact)).await?;
+                    let map = self.map_at(target, Revision(exact), None).await?;
                     let map = map.map_err(|error| match error {
                         HistoryError::Compacted { .. } => {
                             StatusError::expired("The resourceVersion for the provided list is too old.")
@@ -176,7 +176,7 @@ impl Api {
                     return Err(token_expired(&after));
                 }
                 at = token.at;
-                let map = self.map_at(storage, Revision(revision)).await?;
+                let map = self.map_at(target, Revision(revision), Some(&after)).await?;
                 let map = map.map_err(|error| continue_error(&error, &after))?;
                 (Revision(revision), map, Some(after))
             } else {
@@ -251,18 +251,19 @@ impl Api {
         Ok(Page { revision: moment.revision, records: page, continuation, remaining })
     }
 
-    /// A resource as it was at a revision, which this replica may not have
-    /// reached yet.
+    /// The target's objects behind a name as they were at a revision, which this
+    /// replica may not have reached yet.
     async fn map_at(
         &self,
-        storage: &str,
+        target: &Target,
         revision: Revision,
+        after: Option<&ObjectName>,
     ) -> Result<Result<ResourceMap, HistoryError>, StatusError> {
         let view = self.pipeline.store().view();
         if view.revision() < revision {
             self.pipeline.snapshot(Consistency::NotOlderThan(revision)).await?;
         }
-        Ok(view.resource_at(storage, revision))
+        Ok(view.range_at(&target.resource.storage, revision, only_namespace(target), after))
     }
 
     /// The answer to a list: small ones whole, others in pieces, no further

@@ -3,24 +3,26 @@
 //! no writer waits for it. An object that changed ten times meanwhile is written
 //! once. Until then the log has it all.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
-use barque_store::{Applied, Event, EventKind, Key, Record, Remembered, Replica, Revision, Snapshot};
+use barque_store::{
+    Applied, ArchiveEdit, Archived, Event, EventKind, Key, Record, Remembered, Replica, Revision, Snapshot,
+};
 use rocksdb::WriteBatch;
 
 use crate::envelope::seal;
 use crate::features::{LEAN_HISTORY, feature_level};
 use crate::state::db::{
-    HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, floor_key, number_key, object_key,
+    HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, archive_floor_key, floor_key, number_key, object_key,
 };
 use crate::vault::Vault;
 
 /// What a transaction counts for besides its objects, in bytes.
 const TXN_BYTES: usize = 256;
 
-/// Notes on what was applied. They hold no objects: former versions may have
-/// been decoded, which takes many times their bytes.
+/// Notes on what was applied. They hold no objects that may have been decoded,
+/// which takes many times their bytes.
 #[derive(Default)]
 pub struct Changes {
     /// The revision at which they begin.
@@ -29,7 +31,10 @@ pub struct Changes {
     /// were deleted: most need not be looked up again.
     objects: Vec<(Key, Option<Weak<Record>>)>,
     /// Events of before that have left the history.
-    dropped: Vec<Revision>,
+    dropped: BTreeSet<Revision>,
+    /// Archived changes for which the database has no row yet.
+    archived: BTreeMap<Revision, Archived>,
+    archive_floors: BTreeMap<Arc<str>, Revision>,
     floors: BTreeMap<Arc<str>, Revision>,
     remembered: VecDeque<Remembered>,
     /// Answers of before that are forgotten, the oldest first.
@@ -53,14 +58,37 @@ impl Changes {
         for event in &applied.dropped_events {
             self.floors.insert(Arc::clone(&event.record.key().resource), event.revision());
             if event.revision() <= self.since {
-                self.dropped.push(event.revision());
+                self.dropped.insert(event.revision());
             }
+        }
+        for edit in applied.archive {
+            self.edit_archive(edit);
         }
         self.bytes += applied.remembered.len() * TXN_BYTES;
         self.remembered.extend(applied.remembered);
         for sequence in applied.forgotten {
             if self.remembered.pop_front_if(|oldest| oldest.sequence == sequence).is_none() {
                 self.forgotten.push(sequence);
+            }
+        }
+    }
+
+    fn edit_archive(&mut self, edit: ArchiveEdit) {
+        match edit {
+            ArchiveEdit::Insert(revision, change) => {
+                let has_row = self.dropped.remove(&revision);
+                if !has_row || matches!(change, Archived::Gap(_)) {
+                    self.archived.insert(revision, change);
+                }
+            }
+            ArchiveEdit::Remove(revision) => {
+                self.archived.remove(&revision);
+                if revision <= self.since {
+                    self.dropped.insert(revision);
+                }
+            }
+            ArchiveEdit::Floor(resource, floor) => {
+                self.archive_floors.insert(resource, floor);
             }
         }
     }
@@ -101,6 +129,14 @@ impl Increment {
         }
         for revision in dropped {
             batch.delete(number_key(HISTORY_PREFIX, revision.0));
+        }
+        for (resource, floor) in &self.changes.archive_floors {
+            let key = archive_floor_key(resource);
+            batch.put(&key, seal(&key, floor));
+        }
+        for (revision, change) in &self.changes.archived {
+            let key = number_key(HISTORY_PREFIX, revision.0);
+            batch.put(key, vault.seal(&key, &HistoryRow::of_archived(change.clone())));
         }
         // In the form that the group is at: snapshots go from one member to another.
         let lean = feature_level(&self.state) >= LEAN_HISTORY;
@@ -208,9 +244,21 @@ mod tests {
                 (event.kind, event.record.bytes().clone(), event.previous.as_ref().map(|record| record.bytes().clone()))
             };
             let objects: Vec<_> = state.list(resource, None).map(|record| record.bytes().clone()).collect();
-            (floor, events.iter().map(bytes).collect::<Vec<_>>(), objects)
+            let list =
+                |at| view.resource_at(resource, Revision(at)).map(|map| map.values().cloned().collect::<Vec<_>>());
+            let lists: Vec<_> = (0..state.revision().0).map(list).collect();
+            (floor, events.iter().map(bytes).collect::<Vec<_>>(), objects, lists)
         };
-        format!("{:?}", (state.revision(), RESOURCES.map(of), view.remembered(state.revision())))
+        format!(
+            "{:?}",
+            (
+                state.revision(),
+                state.usage(),
+                view.history_bytes(),
+                RESOURCES.map(of),
+                view.remembered(state.revision())
+            )
+        )
     }
 
     proptest! {
@@ -232,6 +280,41 @@ mod tests {
                     let mut read = Replica::new(limits.clone());
                     read.restore(both.load());
                     prop_assert_eq!(told(&read), told(&both.replica));
+                }
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 24,
+            rng_seed: proptest::test_runner::RngSeed::Fixed(3),
+            ..ProptestConfig::default()
+        })]
+        #[test]
+        fn a_replica_that_restarts_evicts_the_same_as_one_that_does_not(
+            steps in prop::collection::vec((0usize..8, 0usize..4, any::<u8>()), 60..120),
+            one_restart_in in 3u8..20,
+            history_bytes in 8_000usize..64_000,
+            upgrade_at in 0usize..30,
+        ) {
+            let limits =
+                Limits { history_events_per_resource: 5, history_bytes, remembered_bytes: 2_000, ..Limits::default() };
+            let (mut steady, mut restarted) = (Both::new(limits.clone()), Both::new(limits));
+            for (number, (name, size, chance)) in steps.into_iter().enumerate() {
+                let key = Key::new(RESOURCES[name / 4], "default", format!("n{name}"));
+                let op = match size {
+                    _ if number == upgrade_at => put(features::key(), json!({"level": barque_store::BUDGETED_HISTORY})),
+                    0 => Op::Delete(key),
+                    _ => put(key, json!({"data": number.to_string().repeat(20 * size)})),
+                };
+                steady.apply(op.clone());
+                restarted.apply(op);
+                if chance.is_multiple_of(one_restart_in) {
+                    restarted.write();
+                    let read = restarted.load();
+                    restarted.replica.restore(read);
+                    prop_assert_eq!(told(&restarted.replica), told(&steady.replica));
                 }
             }
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use barque_faults::Bug;
-use barque_store::{Event, EventKind, Key, Record, Remembered, RememberedOutcome, Restored, Revision};
+use barque_store::{Archived, Event, EventKind, Key, Record, Remembered, RememberedOutcome, Restored, Revision};
 use rocksdb::{
     BlockBasedOptions, DB, DBCompressionType, FlushOptions, IteratorMode, MemtableFactory, Options, WriteBatch,
     WriteOptions,
@@ -33,6 +33,7 @@ const OBJECT_PREFIX: u8 = b'o';
 pub(super) const HISTORY_PREFIX: u8 = b'h';
 pub(super) const REMEMBERED_PREFIX: u8 = b'r';
 const FLOOR_PREFIX: u8 = b'f';
+const ARCHIVE_FLOOR_PREFIX: u8 = b'a';
 /// Bytes of values that are encrypted anew in one write.
 const RENEW_BYTES: usize = 4 << 20;
 /// Size of the blocks in files. They are read one after the other, when the
@@ -62,6 +63,9 @@ pub struct Meta {
 /// The others leave out the object after it, which is there anyway: as the
 /// object before its next change, or as the live object. That halves what a
 /// new object writes; see [`Successors`].
+///
+/// From feature level 3 on, a row stays when its change moves to the archive: it
+/// is then at or below the floor of its resource.
 #[derive(Serialize, Deserialize)]
 pub(super) enum HistoryRow {
     Added(Arc<Record>, Option<Arc<Record>>),
@@ -70,9 +74,32 @@ pub(super) enum HistoryRow {
     LeanAdded(Key),
     LeanModified(Arc<Record>),
     LeanDeleted(Arc<Record>),
+    Gap(Key),
 }
 
 impl HistoryRow {
+    pub fn of_archived(change: Archived) -> Self {
+        match change {
+            Archived::Added(key) => Self::LeanAdded(key),
+            Archived::Modified(previous) => Self::LeanModified(previous),
+            Archived::Deleted(previous) => Self::LeanDeleted(previous),
+            Archived::Gap(key) => Self::Gap(key),
+        }
+    }
+
+    fn archived(&self) -> Archived {
+        match self {
+            Self::Added(record, _) => Archived::Added(record.key().clone()),
+            Self::LeanAdded(key) => Archived::Added(key.clone()),
+            Self::Modified(_, Some(previous)) | Self::LeanModified(previous) => {
+                Archived::Modified(Arc::clone(previous))
+            }
+            Self::Deleted(_, Some(previous)) | Self::LeanDeleted(previous) => Archived::Deleted(Arc::clone(previous)),
+            Self::Modified(record, None) | Self::Deleted(record, None) => Archived::Gap(record.key().clone()),
+            Self::Gap(key) => Archived::Gap(key.clone()),
+        }
+    }
+
     pub fn of(event: &Event, lean: bool) -> Self {
         let record = || Arc::clone(&event.record);
         match (event.kind, &event.previous) {
@@ -121,6 +148,7 @@ impl Successors<'_> {
             HistoryRow::LeanDeleted(previous) => {
                 (EventKind::Deleted, Arc::new(previous.reseal(revision)), Some(previous))
             }
+            HistoryRow::Gap(_) => return None,
         };
         self.before.insert(record.key().clone(), previous.clone());
         Some(Event::new(kind, record, previous))
@@ -149,6 +177,10 @@ pub(super) fn floor_key(resource: &str) -> Vec<u8> {
     let mut key = vec![FLOOR_PREFIX];
     key.extend_from_slice(resource.as_bytes());
     key
+}
+
+pub(super) fn archive_floor_key(resource: &str) -> Vec<u8> {
+    [&[ARCHIVE_FLOOR_PREFIX], resource.as_bytes()].concat()
 }
 
 /// The rows of a state that is written from scratch.
@@ -316,6 +348,7 @@ struct Part {
     history: Vec<(Revision, HistoryRow)>,
     remembered: Vec<Remembered>,
     floors: HashMap<Arc<str>, Revision>,
+    archive_floors: HashMap<Arc<str>, Revision>,
     needs_renewal: bool,
 }
 
@@ -351,6 +384,10 @@ impl Part {
                 let resource = String::from_utf8_lossy(resource);
                 self.floors.insert(Arc::from(&*resource), value(path, key, stored)?);
             }
+            [ARCHIVE_FLOOR_PREFIX, resource @ ..] => {
+                let resource = String::from_utf8_lossy(resource);
+                self.archive_floors.insert(Arc::from(&*resource), value(path, key, stored)?);
+            }
             _ => return Err(OpenError::unknown_key(path, named(key), key, stored)),
         }
         Ok(())
@@ -364,6 +401,7 @@ impl Part {
         self.history.extend(next.history);
         self.remembered.extend(next.remembered);
         self.floors.extend(next.floors);
+        self.archive_floors.extend(next.archive_floors);
         self.needs_renewal |= next.needs_renewal;
         self
     }
@@ -389,11 +427,16 @@ pub(crate) fn load_scanned(
 /// Reads and checks everything.
 pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
     let parts = ranges::read(db, path, |part: &mut Part, key, stored| part.take(path, key, stored, vault))?;
-    let Part { meta, objects, digest, history, remembered, floors, needs_renewal } =
+    let Part { meta, objects, digest, history, remembered, floors, archive_floors, needs_renewal } =
         parts.into_iter().reduce(Part::join).unwrap_or_default();
-    let mut restored = Restored { objects, floors, remembered, ..Restored::default() };
+    let mut restored = Restored { objects, floors, archive_floors, remembered, ..Restored::default() };
     let mut successors = Successors { live: &restored.objects, before: HashMap::new() };
     for (revision, row) in history.into_iter().rev() {
+        let change = row.archived();
+        if restored.floors.get(&change.key().resource).is_some_and(|floor| revision <= *floor) {
+            restored.archived.push((revision, change));
+            continue;
+        }
         let event = successors.event(row, revision).ok_or_else(|| {
             OpenError::damaged(path, format!("the object that was changed at revision {revision} is missing"))
         })?;

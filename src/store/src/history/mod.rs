@@ -1,0 +1,149 @@
+//! What the store keeps of the past, and the memory budget for it.
+//!
+//! | part | serves | evicted first |
+//! |---|---|---|
+//! | [`ring`]: every recent change of a resource | watches, and all that the archive does | the oldest of the largest ring |
+//! | [`archive`]: older versions, with a share for each object | `continue` tokens, undelete | the oldest of the largest archive |
+//! | [`cache`]: decoded forms and watch frames of the newest changes | speed only | the oldest |
+//!
+//! Rings and archives are a function of the log, so every size that they count is
+//! computed from lengths and constants; changing one needs a feature level. The
+//! cache is local to a replica and never changes a response.
+
+pub(crate) mod archive;
+mod cache;
+pub(crate) mod ring;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use self::cache::Cache;
+use self::ring::{Entry, Ring};
+use crate::ids::Revision;
+use crate::replica::{Applied, Limits};
+use crate::snapshot::Snapshot;
+use crate::view::{Event, View};
+
+/// Storage name of the record that holds a cluster's feature level.
+pub const FEATURES: &str = "features.barque";
+/// From this feature level on, [`Limits::history_bytes`] and
+/// [`Limits::remembered_bytes`] apply, and there are archives.
+pub const BUDGETED_HISTORY: u32 = 3;
+/// Archives get one of this many parts of the budget, and rings the rest.
+const ARCHIVE_PARTS: usize = 4;
+/// One object gets one of this many parts of the archives' budget.
+const OBJECT_PARTS: usize = 16;
+
+fn is_budgeted(state: &Snapshot) -> bool {
+    let level = |record: &Arc<crate::Record>| record.object().get(&["level"]).and_then(Value::as_u64);
+    state.list(FEATURES, None).filter_map(level).any(|level| level >= u64::from(BUDGETED_HISTORY))
+}
+
+/// Bytes by resource.
+#[derive(Default)]
+struct Sizes {
+    ordered: BTreeSet<(usize, Arc<str>)>,
+    total: usize,
+}
+
+impl Sizes {
+    fn update(&mut self, resource: &Arc<str>, before: usize, after: usize) {
+        if before == after {
+            return;
+        }
+        self.total = self.total + after - before;
+        self.ordered.remove(&(before, Arc::clone(resource)));
+        if after > 0 {
+            self.ordered.insert((after, Arc::clone(resource)));
+        }
+    }
+
+    /// The largest resource, if all together exceed the limit.
+    fn excess(&self, limit: usize) -> Option<Arc<str>> {
+        self.ordered.last().filter(|_| self.total > limit).map(|(_, resource)| Arc::clone(resource))
+    }
+}
+
+/// The write side of a view's history.
+pub(crate) struct History {
+    view: Arc<View>,
+    is_budgeted: bool,
+    rings: Sizes,
+    archives: Sizes,
+    cache: Cache,
+}
+
+impl History {
+    /// Takes over what a new or restored view holds.
+    pub(crate) fn of(view: &Arc<View>) -> Self {
+        let (mut rings, mut archives) = (Sizes::default(), Sizes::default());
+        for resource in view.changed_resources() {
+            let (ring, archive) = view.ring(&resource).lock().sizes();
+            rings.update(&resource, 0, ring);
+            archives.update(&resource, 0, archive);
+        }
+        let is_budgeted = is_budgeted(&view.snapshot());
+        Self { view: Arc::clone(view), is_budgeted, rings, archives, cache: Cache::default() }
+    }
+
+    pub(crate) fn is_budgeted(&self) -> bool {
+        self.is_budgeted
+    }
+
+    fn edit(&mut self, resource: &Arc<str>, change: impl FnOnce(&mut Ring)) {
+        let ring = self.view.ring(resource);
+        let mut ring = ring.lock();
+        let before = ring.sizes();
+        change(&mut ring);
+        let after = ring.sizes();
+        drop(ring);
+        self.rings.update(resource, before.0, after.0);
+        self.archives.update(resource, before.1, after.1);
+    }
+
+    /// Appends the change that led to `state`, and evicts what no longer fits.
+    pub(crate) fn push(&mut self, event: &Arc<Event>, state: &Snapshot, limits: &Limits, applied: &mut Applied) {
+        let resource = &event.record.key().resource;
+        if **resource == *FEATURES {
+            self.is_budgeted = is_budgeted(state);
+        }
+        // A large cluster changes faster, and its masters have more memory.
+        let budget = limits.history_bytes.max(usize::try_from(state.usage().bytes / 2).unwrap_or(usize::MAX));
+        let for_archives = budget / ARCHIVE_PARTS;
+        let for_rings = budget - for_archives;
+        let share = self.is_budgeted.then_some(for_archives / OBJECT_PARTS);
+
+        let entry = Arc::new(Entry::of(event));
+        self.cache.push(event, &entry, budget);
+        self.view.note(event);
+        self.edit(resource, |ring| {
+            ring.push(entry);
+            while ring.exceeds(limits) {
+                ring.evict(share, applied);
+            }
+        });
+        if !self.is_budgeted {
+            return;
+        }
+        while let Some(largest) = self.rings.excess(for_rings) {
+            self.edit(&largest, |ring| ring.evict(share, applied));
+        }
+        while let Some(largest) = self.archives.excess(for_archives) {
+            self.edit(&largest, |ring| ring.evict_archived(applied));
+        }
+    }
+
+    /// Drops a resource's changes up to a revision. The ring stays, for its floor:
+    /// whoever asks for them is told that they are gone.
+    pub(crate) fn drop_up_to(&mut self, resource: &Arc<str>, up_to: Revision, applied: &mut Applied) {
+        if self.view.has_ring(resource) {
+            let share = self.is_budgeted.then_some(0);
+            self.edit(resource, |ring| ring.drop_up_to(up_to, share, applied));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
