@@ -133,7 +133,7 @@ impl DefinitionController {
             // Somebody else may hold the definition still, and wants to know.
             return Reconcile::write(news.unwrap_or_else(|| release(record)));
         }
-        let going = |object: &&std::sync::Arc<Record>| !object.object().is_terminating();
+        let going = |object: &&std::sync::Arc<Record>| !object.object_cached().is_terminating();
         let deletions =
             left.iter().filter(going).map(|object| patch::delete_with(resource, object, DeleteOptions::default()));
         Reconcile {

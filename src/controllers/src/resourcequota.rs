@@ -59,7 +59,7 @@ impl Controller for QuotaController {
         if namespace.is_empty() {
             return Vec::new();
         }
-        // In this order: what matters is read from decoded objects, which stay so.
+        // In this order: what matters is read from decoded objects, which may stay so.
         let concerned = snapshot.list(QUOTAS, Some(namespace)).next().is_some() && matters(event);
         concerned.then(|| ObjectName::new("", Arc::clone(namespace))).into_iter().collect()
     }
@@ -94,7 +94,7 @@ fn matters(event: &Event) -> bool {
     let (EventKind::Modified, Some(before)) = (event.kind, &event.previous) else {
         return !UNCHARGED.contains(&resource);
     };
-    let (new, old) = (event.record.object(), before.object());
+    let (new, old) = (&event.record.object_cached(), &before.object_cached());
     match resource {
         // A charge is no reason to count.
         QUOTAS => new.at("spec") != old.at("spec") || new.at("status").at("hard") != old.at("status").at("hard"),
@@ -125,7 +125,9 @@ fn count(context: &ReconcileContext, record: &Record, counted: &mut usize) -> Op
         for name in &names {
             used.entry((*name).to_owned()).or_default();
         }
-        for object in context.snapshot.list(kind, Some(&record.key().object.namespace)).map(|record| record.object()) {
+        for item in context.snapshot.list(kind, Some(&record.key().object.namespace)) {
+            // Pods are counted often. Others may have any shape, and stay decoded only within a budget.
+            let object = &if kind == "pods" { Arc::clone(item.object()) } else { item.object_cached() };
             *counted += 1;
             if !in_scope(quota, kind, object) {
                 continue;

@@ -451,7 +451,7 @@ impl Api {
         let presenter = self.presenter(call, row, accepted)?;
         let bytes = if written.record.revision() == Revision(0) {
             // Made up by a dry run: there is no version to name.
-            let mut object = crate::pipeline::shown(row, Object::clone(written.record.object()));
+            let mut object = crate::pipeline::shown(row, Object::clone(&written.record.object_once()));
             object.remove(&["metadata", "resourceVersion"]);
             presenter.of_object(&object, None)
         } else {

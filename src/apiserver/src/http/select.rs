@@ -69,16 +69,17 @@ impl Selector {
             return self.labels.matches_with(|key| kept.label(key)) && self.fields.matches_kept(&self.resource, kept);
         }
         // These have other fields from version to version.
-        if !self.labels.matches_object(record.object()) {
+        let object = record.object_cached();
+        if !self.labels.matches_object(&object) {
             return false;
         }
         if self.fields.is_everything() {
             return true;
         }
         if self.resource.conversion.is_some() {
-            let object = shown(&self.resource, barque_api::Object::clone(record.object()));
+            let object = shown(&self.resource, Arc::unwrap_or_clone(object));
             return self.fields.matches(&self.resource, &object);
         }
-        self.fields.matches(&self.resource, record.object())
+        self.fields.matches(&self.resource, &object)
     }
 }

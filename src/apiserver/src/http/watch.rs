@@ -366,7 +366,7 @@ impl Watcher {
         let now = event.kind != EventKind::Deleted && self.selector.matches(&event.record);
         if now && self.presenter.is_protobuf() && !self.selector.is_everything() {
             // Every node may watch alike, as kube-proxy does: one decoding serves all.
-            let _ = event.record.object();
+            let _ = event.record.object_cached();
         }
         match (before, now) {
             (false, true) => self.send("ADDED", &event.record).await,

@@ -145,7 +145,7 @@ impl Pipeline {
         }
         notes.warn_all((row.strategy.warnings)(&object, None));
         let key = target.key();
-        let name_taken = snapshot.get(&key).map(|existing| taken(&target, existing.object(), generated));
+        let name_taken = snapshot.get(&key).map(|existing| taken(&target, &existing.object_once(), generated));
         let extra = match self.service_hook(context, &target, snapshot, None, &mut object) {
             Ok(extra) => extra,
             // Who creates a Service twice is told that, not that it has its own address.

@@ -142,7 +142,7 @@ impl Pipeline {
         admitted: Admitted,
     ) -> Result<Planned, StatusError> {
         check_preconditions(target, record, options)?;
-        let old = record.object();
+        let old = &record.object_cached();
         let mut plan = Plan::default();
         plan.preconditions.push(Precondition::Revision(record.key().clone(), record.revision()));
         match decide(&target.resource.storage, old, options, self.world.now()) {
@@ -166,7 +166,7 @@ fn plan_removal(target: &Target, snapshot: &Snapshot, record: &Record, plan: &mu
     plan.removed = true;
     plan.ops.push(Op::Delete(record.key().clone()));
     if &*target.resource.storage == services::SERVICES {
-        services::releases(snapshot, record.object()).join(plan);
+        services::releases(snapshot, &record.object_cached()).join(plan);
     }
     if &*target.resource.storage == "nodes" {
         plan.ops.extend(barque_revocation::records::on_node_deletion(snapshot, record));

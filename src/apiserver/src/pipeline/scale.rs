@@ -16,7 +16,7 @@ use super::{Consistency, Door, Patch, PatchType, Pipeline, RequestContext, Targe
 /// The Scale of an object.
 #[must_use]
 pub fn scale_of(row: &Resource, record: &Record) -> Object {
-    scale_at(row, record.object(), &record.revision().to_string())
+    scale_at(row, &record.object_cached(), &record.revision().to_string())
 }
 
 /// The Scale of an object of some version, "" if it has none yet.
@@ -111,7 +111,7 @@ impl Pipeline {
     ) -> Result<Object, StatusError> {
         self.authorize_target(context, "get", target, "scale")?;
         let record = self.fetch(target, consistency).await?;
-        check_replicas(&target.resource, record.object())?;
+        check_replicas(&target.resource, &record.object_cached())?;
         Ok(scale_of(&target.resource, &record))
     }
 

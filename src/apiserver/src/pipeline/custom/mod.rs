@@ -96,8 +96,8 @@ impl Pipeline {
         let mut objects: Vec<Option<Object>> = records
             .iter()
             .map(|record| {
-                let object = record.object();
-                (!custom.is_canonical(object)).then(|| Object::clone(object))
+                let object = record.object_cached();
+                (!custom.is_canonical(&object)).then(|| Arc::unwrap_or_clone(object))
             })
             .collect();
         for object in objects.iter_mut().flatten() {
@@ -120,7 +120,7 @@ impl Pipeline {
     /// As [`Pipeline::shown_records`].
     pub async fn shown_record(&self, row: &Resource, record: Arc<Record>) -> Result<Arc<Record>, StatusError> {
         match row.custom() {
-            Some(custom) if !custom.is_canonical(record.object()) => {
+            Some(custom) if !custom.is_canonical(&record.object_cached()) => {
                 let mut shown = Box::pin(self.shown_records(row, vec![record])).await?;
                 shown.pop().ok_or_else(|| StatusError::internal("a record was lost in conversion"))
             }
