@@ -241,7 +241,9 @@ async fn roll(previous: Option<PathBuf>) {
         if said.contains("is in use by process") { Err(said) } else { Ok(said) }
     })
     .await;
-    assert!(said.contains("the data have feature level 2, and this master reads no more than 1"), "{said}");
+    let level = &status["featureLevel"];
+    let refusal = format!("the data have feature level {level}, and this master reads no more than {first}");
+    assert!(said.contains(&refusal), "{said}");
     replaced.insert(follower.name.clone(), new.start(&follower));
     cluster.await_ready(&follower).await;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::ports::PortRange;
@@ -22,6 +22,9 @@ struct Expected {
     watch: String,
     events: Vec<Value>,
     retries: Vec<Retry>,
+    /// Lists at revisions that watches no longer reach; `None` if expired.
+    #[serde(default)]
+    archived: BTreeMap<String, Option<Value>>,
 }
 
 /// A write with an idempotency key.
@@ -35,6 +38,12 @@ struct Retry {
 /// All but the master's identity Lease, which it replaces at every start.
 fn lasting(items: &[Value]) -> Vec<&Value> {
     items.iter().filter(|item| item["metadata"]["labels"]["apiserver.kubernetes.io/identity"].is_null()).collect()
+}
+
+/// Those of all releases, and of feature levels that no release has yet.
+fn archives() -> Vec<PathBuf> {
+    let all = releases().into_iter().chain([barque_tests::data("unreleased")]);
+    all.flat_map(|release| entries(&release.join("masters"))).collect()
 }
 
 struct Fixture {
@@ -107,6 +116,12 @@ impl Fixture {
     }
 
     async fn check_history(&self) {
+        for (path, items) in &self.expected.archived {
+            match items {
+                Some(items) => assert_eq!(self.get(path).await["items"], *items, "{path}"),
+                None => assert_eq!(self.client.get(path).await.unwrap().status, 410, "{path}"),
+            }
+        }
         eventually("a watch replays the history", || async {
             let text = self.client.get(&format!("{}&timeoutSeconds=1", self.expected.watch)).await.unwrap().text();
             let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -118,7 +133,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn data_directories_open_with_all_objects_and_history() {
-    for archive in releases().iter().flat_map(|release| entries(&release.join("masters"))) {
+    for archive in archives() {
         let fixture = Fixture::unpack(&archive).await;
         // Held at its feature level first, and then free to rise.
         for more in [format!("--set storage.maxFeatureLevel={}", fixture.expected.level), String::new()] {
@@ -137,7 +152,7 @@ async fn data_directories_open_with_all_objects_and_history() {
 
 #[tokio::test]
 async fn backups_restore_with_all_objects() {
-    for archive in releases().iter().flat_map(|release| entries(&release.join("masters"))) {
+    for archive in archives() {
         let fixture = Fixture::unpack(&archive).await;
         let home = fixture.dir.path();
         fs::remove_dir_all(home.join("data")).unwrap();

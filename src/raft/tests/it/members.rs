@@ -180,6 +180,33 @@ async fn two_masters_and_a_witness_survive_the_loss_of_either() {
     eventually("the returned one has everything", || value_of(group.store(leader), "after")).await;
 }
 
+/// Keeps out a witness whose disk fills with a few large entries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_of_a_witness_is_bounded_in_bytes() {
+    fn tune(options: &mut Options) {
+        third_is_witness(options);
+        if options.witness {
+            options.bounds.log_bytes = 64 << 10;
+        }
+    }
+    let mut group = start(3, 3, tune, third_role).await;
+    let leader = group.leader_among(&[1, 2]).await;
+    // About 8 KiB that cannot be compressed.
+    let value: String = (0..400_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string()).collect();
+    for round in 0..64 {
+        revision_of(group.write(leader, put(&format!("a{round}"), &value)).await.unwrap());
+    }
+    eventually("the witness has purged its log", || {
+        let status = group.store(3).status();
+        (status.last_log_index? <= status.purged_index? + 24).then_some(())
+    })
+    .await;
+    group.kill(3).await;
+    group.run(3).await;
+    group.kill(3 - leader).await;
+    revision_of(group.write(leader, put("b", "x")).await.unwrap());
+}
+
 /// Keeps out a witness that a snapshot fills with objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_witness_takes_no_objects_from_a_snapshot() {
