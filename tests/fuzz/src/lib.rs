@@ -7,7 +7,9 @@
 //! found. A target is a row in [`TARGETS`].
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a failing target is the purpose of a target")]
 
+mod large;
 mod objects;
+mod stored;
 mod targets;
 
 use targets::{api, cel, http, peers, store};
@@ -32,6 +34,7 @@ pub const TARGETS: &[Target] = &[
     ("jsonpath", api::jsonpath),
     ("key_ring", store::key_ring),
     ("kinds", objects::kinds),
+    ("large", large::body),
     ("media_types", http::media_types),
     ("patch", api::patch),
     ("peer_message", peers::peer_message),
@@ -43,6 +46,7 @@ pub const TARGETS: &[Target] = &[
     ("selector", api::selector),
     ("snapshot", peers::snapshot),
     ("spdy", http::spdy),
+    ("stored", stored::object),
     ("time", cel::time),
     ("token", http::token),
     ("token_file", http::token_file),

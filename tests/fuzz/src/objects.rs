@@ -247,6 +247,11 @@ fn made(row: &barque_api::Resource, choices: &mut Choices<'_>) -> Option<Object>
     schema::normalize(&mut object, shape).type_errors.is_empty().then_some(object)
 }
 
+/// An object of the shape of a row, made of any bytes.
+pub fn generate(row: &barque_api::Resource, bytes: &[u8]) -> Option<Object> {
+    made(row, &mut Choices(bytes))
+}
+
 /// Everything that a kind's row does with an object: defaults, rules, table,
 /// fields, quotas. The first byte chooses the kind.
 pub fn kinds(bytes: &[u8]) {

@@ -3,6 +3,7 @@
 
 mod access;
 mod aggregate;
+mod bodies;
 mod custom;
 mod errors;
 mod kinds;
@@ -10,4 +11,5 @@ mod lists;
 mod objects;
 mod own;
 mod sockets;
+mod unreadable;
 mod watches;
