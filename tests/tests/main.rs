@@ -25,6 +25,7 @@ mod monitoring;
 mod network;
 mod reach;
 mod releases;
+mod revocation;
 mod scheduling;
 mod storage_quota;
 mod upgrade;
