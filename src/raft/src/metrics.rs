@@ -226,6 +226,7 @@ impl Collector for Replica {
             ("disk_free_bytes", "Free space where the data lie, in bytes", number(space.free)),
             ("disk_size_bytes", "Size of that file system, in bytes", number(space.total)),
             ("disk_full", "1 if writes that add data are refused for lack of space", flag(status.disk_full)),
+            ("history_bytes", "Size of the watch history, in bytes", number(core.view.history_bytes() as u64)),
             ("stopped", "1 if this replica has stopped", flag(status.failure.is_some())),
         ];
         for (name, help, value) in gauges {

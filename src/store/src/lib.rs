@@ -22,6 +22,7 @@ pub mod store;
 pub mod trace;
 pub mod txn;
 pub mod view;
+mod weight;
 
 pub use aside::aside;
 pub use history::archive::{ArchiveEdit, Archived};

@@ -76,6 +76,12 @@ impl Draft {
         self.bytes.len()
     }
 
+    /// The [`Record::weight`] that it will have under a key.
+    #[must_use]
+    pub fn weight(&self, key: &Key) -> u64 {
+        crate::weight::of_structure(&key.resource, &self.bytes).max(self.bytes.len() as u64)
+    }
+
     /// Never: an encoding has at least its braces.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -242,6 +248,14 @@ impl Record {
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
+    }
+
+    /// What it counts against the storage quota, in bytes: its JSON without the
+    /// revision, or more if it takes much memory when decoded.
+    #[must_use]
+    pub fn weight(&self) -> u64 {
+        let text = self.bytes.len().saturating_sub(digits(self.revision));
+        crate::weight::of_structure(&self.key.resource, &self.bytes).max(text as u64)
     }
 
     /// Offset of the revision's digits in the bytes.

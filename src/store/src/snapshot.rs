@@ -30,16 +30,20 @@ pub struct Usage {
     pub objects: u64,
     /// Their JSON.
     pub bytes: u64,
+    /// The sum of their [`Record::weight`].
+    pub weight: u64,
 }
 
 impl Usage {
     pub(crate) fn add(&mut self, record: &Record) {
         self.objects += 1;
+        self.weight += record.weight();
         self.bytes += record.bytes().len() as u64;
     }
 
     pub(crate) fn remove(&mut self, record: &Record) {
         self.objects -= 1;
+        self.weight -= record.weight();
         self.bytes -= record.bytes().len() as u64;
     }
 }

@@ -7,7 +7,7 @@
 use barque_api::json;
 use barque_store::{Draft, Key, Op, Record, Snapshot, Txn};
 
-/// Counted for each object on top of its JSON: its key, and entries in maps and indexes.
+/// Counted for each object on top of its weight: its key, and entries in maps and indexes.
 const OBJECT_OVERHEAD_BYTES: u64 = 512;
 /// Growth of an edit such as scaling, cordoning, or a new holder of a Lease.
 const SMALL_GROWTH_BYTES: u64 = 512;
@@ -29,17 +29,15 @@ const SYSTEM_RESERVE_PERCENT: u64 = 25;
 /// What all objects count against the quota.
 pub(super) fn used_bytes(snapshot: &Snapshot) -> u64 {
     let usage = snapshot.usage();
-    usage.bytes + usage.objects * OBJECT_OVERHEAD_BYTES
+    usage.weight + usage.objects * OBJECT_OVERHEAD_BYTES
 }
 
-/// Without the digits of the revision, which a draft lacks too.
 fn record_bytes(record: &Record) -> u64 {
-    let digits = record.revision().0.checked_ilog10().unwrap_or(0) + 1;
-    record.bytes().len() as u64 + OBJECT_OVERHEAD_BYTES - u64::from(digits)
+    record.weight() + OBJECT_OVERHEAD_BYTES
 }
 
-fn draft_bytes(draft: &Draft) -> u64 {
-    draft.len() as u64 + OBJECT_OVERHEAD_BYTES
+fn draft_bytes(key: &Key, draft: &Draft) -> u64 {
+    draft.weight(key) + OBJECT_OVERHEAD_BYTES
 }
 
 /// Members, join tokens, revocations. A CRD cannot have this group: it has no dot.
@@ -57,7 +55,7 @@ pub(super) struct Demand<'a> {
 
 impl<'a> Demand<'a> {
     pub fn of(snapshot: &'a Snapshot, txn: &'a Txn) -> Self {
-        let added = puts(txn).map(|(_, draft)| draft_bytes(draft)).sum();
+        let added = puts(txn).map(|(key, draft)| draft_bytes(key, draft)).sum();
         let freed = final_ops(txn).filter_map(|op| snapshot.get(op.key())).map(|old| record_bytes(old)).sum();
         Self { snapshot, txn, added, freed }
     }
@@ -110,7 +108,7 @@ impl<'a> Demand<'a> {
 
     fn update(&self, key: &Key, draft: &Draft) -> Option<Update<'a>> {
         let old = self.snapshot.get(key)?;
-        let growth = draft_bytes(draft).saturating_sub(record_bytes(old));
+        let growth = draft_bytes(key, draft).saturating_sub(record_bytes(old));
         Some(Update { old, new: Record::seal(key.clone(), draft, old.revision()), growth })
     }
 }

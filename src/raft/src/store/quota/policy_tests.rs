@@ -74,6 +74,7 @@ async fn a_client_cannot_grow_the_state_through_an_exemption() {
         ("nested timestamp", live("pods", 0), nested, REFUSED),
         ("padded timestamp", live("pods", 0), terminating(TIME, &[], 9000), REFUSED),
         ("padded finalizer", held(), terminating(TIME, &["a"], 900), (112, Some(50))),
+        ("shorter but denser", live("pods", 900), put("pods", json!({"spec": vec![json!({}); 99]})), REFUSED),
         ("small edit", live("pods", 0), live("pods", 512), (112, None)),
         ("same size", live("pods", 9), live("pods", 9), (200, None)),
     ] {
