@@ -57,6 +57,9 @@ impl HealthCheck for Readiness {
     }
 
     fn check(&self) -> Result<(), String> {
+        if let Some(reason) = self.store.diagnosis() {
+            return Err(reason);
+        }
         if self.store.leadership().borrow().leader.is_none() {
             return Err("no leader is known".to_owned());
         }

@@ -108,4 +108,15 @@ pub trait Store: Send + Sync + 'static {
 
     /// Who leads, with changes.
     fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership>;
+
+    /// Whether the local view may answer reads without a barrier: not while the replica
+    /// is empty or may have diverged.
+    fn serves_stale_reads(&self) -> bool {
+        true
+    }
+
+    /// Why this replica cannot serve and what to do, if the cause is missing or conflicting data.
+    fn diagnosis(&self) -> Option<String> {
+        None
+    }
 }

@@ -41,7 +41,7 @@ impl QuorumMonitor {
             return store.read_barrier(timeout).await.map_err(|error| store_error(&error));
         };
         let revision = store.read_barrier(timeout.min(OUTAGE_TIMEOUT)).await.map_err(|error| match error {
-            StoreError::NoLeader | StoreError::ReadTimeout => no_quorum(outage, &error),
+            StoreError::NoLeader | StoreError::ReadTimeout => no_quorum(store, outage, &error),
             other => store_error(&other),
         })?;
         self.confirm();
@@ -69,16 +69,17 @@ impl QuorumMonitor {
         tokio::select! {
             biased;
             outcome = store.propose(txn, timeout) => outcome.map_err(|error| store_error(&error)),
-            outage = outage => Err(no_quorum(outage, &StoreError::OutcomeUnknown)),
+            outage = outage => Err(no_quorum(store, outage, &StoreError::OutcomeUnknown)),
         }
     }
 }
 
-fn no_quorum(outage: Duration, error: &StoreError) -> StatusError {
+fn no_quorum(store: &dyn Store, outage: Duration, error: &StoreError) -> StatusError {
     let reason = if *error == StoreError::OutcomeUnknown { Reason::Timeout } else { Reason::ServiceUnavailable };
+    let advice = store.diagnosis().unwrap_or_else(|| "see `barque cluster status`".to_owned());
     let message = format!(
         "no quorum: this master has not been in sync with a majority of masters for {} s ({error}); \
-         see `barque cluster status`",
+         {advice}",
         outage.as_secs()
     );
     StatusError::new(reason, message)

@@ -28,12 +28,13 @@ impl Pipeline {
     /// exist yet.
     pub async fn snapshot(&self, consistency: Consistency) -> Result<Arc<Snapshot>, StatusError> {
         let view = self.store.view();
-        match consistency {
-            Consistency::Any => {}
-            Consistency::NotOlderThan(revision) if view.revision() >= revision => {}
-            Consistency::Linearizable | Consistency::NotOlderThan(_) => {
-                self.barrier(Instant::now() + self.options.read_timeout).await?;
-            }
+        let is_new_enough = match consistency {
+            Consistency::Any => true,
+            Consistency::NotOlderThan(revision) => view.revision() >= revision,
+            Consistency::Linearizable => false,
+        };
+        if !is_new_enough || !self.store.serves_stale_reads() {
+            self.barrier(Instant::now() + self.options.read_timeout).await?;
         }
         let snapshot = view.snapshot();
         match consistency {

@@ -167,6 +167,7 @@ impl ClusterPaths {
         let members = self.store.status().members;
         let level = feature_level(&self.store.view().snapshot());
         let mut status = compose(self.store.cluster_id(), self.store.id(), level, &members, &told);
+        status.problems.extend(self.store.diagnosis());
         let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
         status.problems.extend(exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes)));
         status
