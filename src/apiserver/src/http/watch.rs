@@ -203,7 +203,8 @@ impl Api {
             }
             (_, Some(version)) => {
                 let revision = Revision(version);
-                if self.pipeline.store().view().revision() < revision {
+                let store = self.pipeline.store();
+                if store.view().revision() < revision || !store.serves_stale_reads() {
                     // This replica may lag; one that nobody has reached is
                     // answered by the watch itself.
                     self.pipeline.snapshot(Consistency::Linearizable).await?;
