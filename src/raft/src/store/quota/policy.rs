@@ -10,7 +10,7 @@ use barque_store::{Draft, Key, Op, Record, Snapshot, Txn};
 /// Counted for each object on top of its weight: its key, and entries in maps and indexes.
 const OBJECT_OVERHEAD_BYTES: u64 = 512;
 /// Growth of an edit such as scaling, cordoning, or a new holder of a Lease.
-const SMALL_GROWTH_BYTES: u64 = 512;
+const SMALL_GROWTH_BYTES: u64 = 1 << 10;
 /// Growth of one step of a deletion: a timestamp, finalizers, conditions.
 const DELETION_GROWTH_BYTES: u64 = 4 << 10;
 /// Largest status of a controller's exempt write. Statuses come from nodes, too.

@@ -65,17 +65,17 @@ async fn every_step_of_a_deletion_is_accepted() {
 #[tokio::test]
 async fn a_client_cannot_grow_the_state_through_an_exemption() {
     let held = || terminating(TIME, &["a", "b"], 0);
-    let nested = put("pods", json!({"data": {"metadata": {"deletionTimestamp": TIME}, "x": "x".repeat(900)}}));
+    let nested = put("pods", json!({"data": {"metadata": {"deletionTimestamp": TIME}, "x": "x".repeat(2000)}}));
     for (write, existing, op, expected) in [
         ("creation", held(), live("nodes", 0), REFUSED),
         ("created terminating", live("nodes", 0), held(), REFUSED),
         ("custom resource", held(), live("widgets.example.barque", 0), REFUSED),
-        ("large edit", live("pods", 0), live("pods", 513), REFUSED),
+        ("large edit", live("pods", 1000), live("pods", 2025), REFUSED),
         ("nested timestamp", live("pods", 0), nested, REFUSED),
         ("padded timestamp", live("pods", 0), terminating(TIME, &[], 9000), REFUSED),
-        ("padded finalizer", held(), terminating(TIME, &["a"], 900), (112, Some(50))),
+        ("padded finalizer", held(), terminating(TIME, &["a"], 2000), (112, Some(50))),
         ("shorter but denser", live("pods", 900), put("pods", json!({"spec": vec![json!({}); 99]})), REFUSED),
-        ("small edit", live("pods", 0), live("pods", 512), (112, None)),
+        ("small edit", live("pods", 1000), live("pods", 2024), (112, None)),
         ("same size", live("pods", 9), live("pods", 9), (200, None)),
     ] {
         assert_eq!(limits(CLIENT, existing, &[op]).await, expected, "{write}");
@@ -87,7 +87,7 @@ async fn the_cluster_is_kept_running_within_bounds() {
     for (write, existing, op, expected) in [
         ("node condition", live("nodes", 0), live("nodes", 2000), ALWAYS),
         ("huge node status", live("nodes", 0), live("nodes", 70_000), (112, Some(0))),
-        ("readiness", live("pods", 0), live("pods", 9), (200, Some(50))),
+        ("readiness", live("pods", 1000), live("pods", 1009), (200, Some(50))),
         ("first status", live("pods", 0), live("pods", 2000), (112, Some(50))),
         ("replacement", live("nodes", 0), live("pods", 0), (106, None)),
         ("event", live("nodes", 0), live("events", 0), REFUSED),
