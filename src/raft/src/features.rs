@@ -125,7 +125,9 @@ impl Core {
             return Ok(());
         }
         // Not what was told a while ago: a process may have been replaced.
-        let Ok(told) = timeout(ANSWER_TIMEOUT, self.describe_all()).await else { return Ok(()) };
+        let Ok(told) = timeout(self.timeouts().request(ANSWER_TIMEOUT), self.describe_all()).await else {
+            return Ok(());
+        };
         let Some(to) = next(now, told.values().map(|told| told.as_ref().map(|told| told.feature_level))) else {
             return Ok(());
         };

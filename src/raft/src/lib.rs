@@ -14,6 +14,7 @@
 pub mod backup;
 mod database;
 pub mod disk;
+mod election;
 pub mod envelope;
 pub mod epoch;
 pub mod error;

@@ -124,7 +124,8 @@ impl Options {
     }
 }
 
-/// Timings of Raft. The defaults suit one site.
+/// Timings of Raft. The timeouts of elections and connections are lower bounds: they
+/// grow with the measured round trips and syncs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timings {
     /// Between two heartbeats of a leader.
@@ -133,7 +134,7 @@ pub struct Timings {
     pub election_min: Duration,
     /// Longest such time; also the leader's lease.
     pub election_max: Duration,
-    /// For the transfer of one snapshot.
+    /// The transfer of a snapshot is given up after so long without progress.
     pub install_snapshot: Duration,
     /// For connecting to a peer, TLS included.
     pub connect: Duration,
@@ -157,6 +158,18 @@ impl Default for Timings {
             keep_alive_timeout: Duration::from_secs(2),
             slow_disk: Duration::from_secs(2),
         }
+    }
+}
+
+impl Timings {
+    fn check(&self) -> Result<(), OpenError> {
+        let Self { heartbeat, election_min, election_max, .. } = self;
+        if heartbeat < election_min && election_min < election_max {
+            return Ok(());
+        }
+        Err(OpenError::Options(format!(
+            "must hold: heartbeat ({heartbeat:?}) < election_min ({election_min:?}) < election_max ({election_max:?})"
+        )))
     }
 }
 
@@ -190,7 +203,7 @@ pub struct Bounds {
     /// Entries kept behind a snapshot for lagging peers.
     pub keep_entries: u64,
     /// A log of so many bytes is halved, behind a snapshot, however few entries it
-    /// has. Not that of a witness, which has nothing else to give; and a leader
+    /// has. That of a witness too, except while it leads. Any other leader
     /// waits for a peer that it sends what is to go, until the log is half as large
     /// again.
     pub log_bytes: usize,
@@ -272,6 +285,11 @@ impl Default for Placement {
     }
 }
 
+/// How long openraft waits for the response to a heartbeat, at least.
+const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(2);
+/// The same for a vote. Longer than any adaptive lease.
+const VOTE_DEADLINE: Duration = Duration::from_secs(10);
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -289,20 +307,22 @@ impl Options {
             return Err(OpenError::Options(text));
         }
         bounds.check()?;
+        timings.check()?;
+        let vote_deadline = millis(timings.election_max.max(VOTE_DEADLINE));
         // A witness has nothing but its log to bring a straggler up to date.
         let keep_entries = if self.witness { bounds.keep_entries.max(WITNESS_KEEPS) } else { bounds.keep_entries };
         let config = openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            heartbeat_interval: millis(timings.heartbeat),
-            election_timeout_min: millis(timings.election_min),
-            election_timeout_max: millis(timings.election_max),
+            // Without ticks the next three are only deadlines; see `crate::election`.
+            enable_tick: false,
+            heartbeat_interval: millis(timings.heartbeat.max(HEARTBEAT_DEADLINE)),
+            election_timeout_min: vote_deadline,
+            election_timeout_max: vote_deadline.saturating_add(1),
             install_snapshot_timeout: millis(timings.install_snapshot),
             max_payload_entries: bounds.append_entries,
             replication_lag_threshold: bounds.snapshot_entries.saturating_mul(2),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(staggered(bounds.snapshot_entries, self.id)),
             max_in_snapshot_log_to_keep: keep_entries,
-            // A witness stands by its own rules.
-            enable_elect: !self.witness,
             purge_batch_size: (bounds.snapshot_entries / 4).max(1),
             enable_pre_vote: Some(true),
             // Followers may hold entries that a killed leader had sent but not
@@ -312,7 +332,6 @@ impl Options {
             // A follower that finds an older copy of its data must not take the
             // leader with it.
             allow_log_reversion: Some(true),
-            quorum_loss_probe_interval: Some(millis(timings.election_max).saturating_mul(2)),
             broadcast_submitted_on_append: Some(true),
             backoff: "10ms 20ms 40ms ..100ms".to_owned(),
             ..openraft::Config::default()

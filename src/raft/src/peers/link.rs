@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use parking_lot::RwLock;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -29,17 +30,22 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 use tracing::{debug, info};
 
+use crate::election::timeouts::Timeouts;
 use crate::options::Timings;
+use crate::peers::deadlines::hedged;
+use crate::peers::latency::PeerLatency;
 use crate::peers::line::Line;
 use crate::peers::tls::{IdentityError, PeerTls, master_of};
 use crate::peers::wire::{Connected, Http2, Wire, WireError, Wiring};
 
-/// HTTP/2 window of one stream, in bytes.
+/// HTTP/2 window for the responses of one stream, in bytes.
 const STREAM_WINDOW: u32 = 2 << 20;
-/// HTTP/2 window of one connection, in bytes.
+/// The same for one connection, in bytes.
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Largest message in either direction, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 96 << 20;
+/// For a ping on a connection for bulk, where it queues behind megabytes of data.
+const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause between two attempts to connect.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -97,6 +103,12 @@ enum State {
     Refused,
 }
 
+impl State {
+    fn is_up(&self) -> bool {
+        matches!(self, Self::Up(wire) if !wire.is_closed())
+    }
+}
+
 /// See the module's documentation.
 pub struct Link {
     peer: MasterId,
@@ -106,6 +118,8 @@ pub struct Link {
     short: Line,
     /// For forwarded writes, which may be large: nothing else waits behind them.
     writes: Line,
+    pub(crate) latency: PeerLatency,
+    heartbeats_paused: AtomicBool,
     kick: Notify,
     stop: CancellationToken,
     wiring: Wiring,
@@ -128,6 +142,8 @@ impl Link {
             state: watch::Sender::default(),
             short: Line::default(),
             writes: Line::default(),
+            latency: PeerLatency::default(),
+            heartbeats_paused: AtomicBool::new(false),
             kick: Notify::new(),
             stop: CancellationToken::new(),
             wiring: wiring.into(),
@@ -167,19 +183,35 @@ impl Link {
         }
     }
 
-    /// A client, as soon as the link is up, but not after `patience`.
+    /// A client, as soon as the link is up, but not after `patience`, or the round
+    /// trips of a handshake if those take longer.
     pub async fn ready_client(&self, patience: Duration) -> Option<Client> {
         if self.comes_up(patience).await { self.client() } else { None }
     }
 
     /// Whether the link is up, now or within `patience`.
     pub(crate) async fn comes_up(&self, patience: Duration) -> bool {
-        let is_up = |state: &State| matches!(state, State::Up(wire) if !wire.is_closed());
-        if is_up(&self.state.borrow()) {
+        if self.is_up() {
             return true;
         }
         let mut state = self.state.subscribe();
-        matches!(timeout(patience, state.wait_for(is_up)).await, Ok(Ok(_)))
+        // No handshake is under way with a process that is gone.
+        let wait = if self.is_refused() { patience } else { self.timeouts().request(patience) };
+        matches!(timeout(wait, state.wait_for(State::is_up)).await, Ok(Ok(_)))
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.state.borrow().is_up()
+    }
+
+    /// The timeouts for what needs this peer alone.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        Timeouts::new(&self.timings, self.latency.get())
+    }
+
+    /// Stops or resumes all heartbeats, including those that reads ask for.
+    pub(crate) fn pause_heartbeats(&self, paused: bool) {
+        self.heartbeats_paused.store(paused, Ordering::Relaxed);
     }
 
     /// Whether nobody listens at the peer's address.
@@ -201,7 +233,7 @@ impl Link {
     /// # Errors
     /// When the peer cannot be reached, or is not who it should be.
     pub async fn extra_client(&self) -> Result<Client, ConnectError> {
-        let (wire, connection) = self.connect().await?;
+        let (wire, connection) = self.connect(self.timings.keep_alive_timeout.max(BULK_PING_TIMEOUT)).await?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 debug!(%error, "an extra connection to a peer broke");
@@ -228,7 +260,7 @@ impl Link {
             if !delay.is_zero() {
                 let _ = timeout(delay, self.kick.notified()).await;
             }
-            match self.connect().await {
+            match self.connect(self.timeouts().request(self.timings.keep_alive_timeout)).await {
                 Ok((wire, connection)) => {
                     delay = Duration::ZERO;
                     let client = client(Transport { wire: Arc::clone(&wire) });
@@ -259,18 +291,23 @@ impl Link {
         }
     }
 
-    async fn connect(&self) -> Result<Connected, ConnectError> {
+    async fn connect(&self, ping_timeout: Duration) -> Result<Connected, ConnectError> {
         let address = self.address();
         let attempt = async {
             match &self.wiring {
-                Wiring::Tls(tls) => self.connect_tls(tls, &address).await,
+                Wiring::Tls(tls) => self.connect_tls(tls, &address, ping_timeout).await,
                 Wiring::Other(wires) => Ok(wires.connect(self.peer, &address).await?),
             }
         };
-        timeout(self.timings.connect, attempt).await.map_err(|_| ConnectError::Timeout)?
+        timeout(self.timeouts().request(self.timings.connect), attempt).await.map_err(|_| ConnectError::Timeout)?
     }
 
-    async fn connect_tls(&self, tls: &PeerTls, address: &str) -> Result<Connected, ConnectError> {
+    async fn connect_tls(
+        &self,
+        tls: &PeerTls,
+        address: &str,
+        ping_timeout: Duration,
+    ) -> Result<Connected, ConnectError> {
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
         let name = ServerName::try_from("barque-master").expect("a fixed, valid DNS name");
@@ -284,7 +321,7 @@ impl Link {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .keep_alive_interval(self.timings.keep_alive_interval)
-            .keep_alive_timeout(self.timings.keep_alive_timeout)
+            .keep_alive_timeout(ping_timeout)
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(stream))
             .await?;
@@ -295,7 +332,21 @@ impl Link {
 /// The calls that go over a line if they can. Those that belong to traces cannot:
 /// a question has no metadata.
 impl Link {
-    pub(crate) async fn append(&self, request: Envelope) -> Result<Envelope, Status> {
+    /// Raft sends no heartbeat before the last is answered. This one is repeated
+    /// meanwhile, so that the peer hears its leader as often at any distance.
+    pub(crate) async fn heartbeat(&self, request: &Envelope) -> Result<Envelope, Status> {
+        let send = || async {
+            if self.heartbeats_paused.load(Ordering::Relaxed) {
+                // The response to an earlier one may still end the pause.
+                std::future::pending::<()>().await;
+            }
+            let began = Instant::now();
+            self.append(request.clone()).await.inspect(|_| self.latency.note_round_trip(began.elapsed()))
+        };
+        hedged(self.timings.heartbeat, send).await
+    }
+
+    async fn append(&self, request: Envelope) -> Result<Envelope, Status> {
         match self.short.ask(Asked::Append(request.clone())).await.transpose()? {
             Some(Told::Append(reply)) => Ok(reply),
             Some(_) => Err(mismatched()),

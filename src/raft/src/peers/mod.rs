@@ -3,6 +3,8 @@
 
 pub(crate) mod candidacy;
 pub(crate) mod common;
+mod deadlines;
+mod latency;
 mod line;
 pub mod link;
 pub mod links;

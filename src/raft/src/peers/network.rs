@@ -23,7 +23,8 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -32,6 +33,7 @@ use crate::error::chain;
 use crate::format::{self, Decoded, Format};
 use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
+use crate::peers::deadlines::stalled;
 use crate::peers::link::{Client, Link};
 use crate::peers::links::Links;
 use crate::peers::together;
@@ -148,6 +150,12 @@ impl PeerNetwork {
         self.link.ready_client(patience).await.ok_or_else(|| unreachable("not connected"))
     }
 
+    async fn request_vote(&self, rpc: &VoteRequest<C>) -> Result<VoteResponse<C>, RPCError<C>> {
+        let mut client = self.client(VOTE_PATIENCE).await?;
+        let reply = client.vote(raft_envelope(rpc)).await.map_err(|status| rpc_error(&status))?;
+        raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
+    }
+
     async fn open_stream<S>(
         &mut self,
         mut input: S,
@@ -241,12 +249,12 @@ impl RaftNetworkV2<C> for PeerNetwork {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<C>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
-        if !self.link.comes_up(option.soft_ttl()).await {
+        if !self.link.comes_up(CONNECT_PATIENCE).await {
             return Err(unreachable("not connected"));
         }
-        let reply = self.link.append(append_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
+        let reply = self.link.heartbeat(&append_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
         raft_content(&reply).map_err(|status| rpc_error(&status))
     }
 
@@ -266,9 +274,14 @@ impl RaftNetworkV2<C> for PeerNetwork {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.vote(raft_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        let reply: VoteResponse<C> = raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))?;
+        // Raft asks once. Asking again is harmless, and cheaper than another term.
+        let until = Instant::now() + self.link.timeouts().election(0, 0.0);
+        let reply = loop {
+            match self.request_vote(&rpc).await {
+                Err(_) if Instant::now() < until => tokio::time::sleep(REFUSED_PAUSE).await,
+                result => break result?,
+            }
+        };
         self.ends.voted(self.link.peer(), &rpc, &reply);
         Ok(reply)
     }
@@ -290,12 +303,13 @@ impl RaftNetworkV2<C> for PeerNetwork {
             let text = "a witness has no objects to send";
             return Err(StreamingError::Unreachable(Unreachable::from_string(text)));
         }
-        let send = self.send_snapshot(vote, snapshot);
+        let progress = Arc::new(Notify::new());
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = tokio::time::timeout(option.hard_ttl(), send) => sent.unwrap_or_else(|_| {
-                Err(StreamingError::Network(NetworkError::from_string("the snapshot took too long")))
-            }),
+            sent = self.send_snapshot(vote, snapshot, Arc::clone(&progress)) => sent,
+            () = stalled(&progress, option.hard_ttl()) => {
+                Err(StreamingError::Network(NetworkError::from_string("the snapshot transfer has stalled")))
+            }
         }
     }
 
@@ -319,6 +333,7 @@ impl PeerNetwork {
         &mut self,
         vote: Vote,
         snapshot: Snapshot,
+        progress: Arc<Notify>,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         // Nothing is held back by attempts to reach a peer that is gone.
         let early = self.link.client().map(|_| self.retention.transfer());
@@ -337,7 +352,12 @@ impl PeerNetwork {
             pieces.blocking_send(header).map_err(gone)?;
             snapshot::read_pieces(&dir, |chunk| pieces.blocking_send(chunk).map_err(gone))
         });
-        let reply = client.install_snapshot(ReceiverStream::new(stream)).await;
+        // Flow control takes a piece only when the peer has made room for it.
+        let stream = ReceiverStream::new(stream).map(move |piece| {
+            progress.notify_one();
+            piece
+        });
+        let reply = client.install_snapshot(stream).await;
         let read = reading.await.map_err(|error| io::Error::other(error.to_string())).flatten();
         let reply = reply.map_err(|status| {
             let cause = read.as_ref().err().map(|error| format!("; reading: {error}")).unwrap_or_default();
@@ -356,7 +376,6 @@ mod tests {
 
     use futures::FutureExt;
     use hyper::body::Body as _;
-    use tokio::time::Instant;
     use tonic::body::Body;
 
     use super::*;

@@ -353,7 +353,7 @@ impl Peers for PeerService {
         let rpc: VoteRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, &rpc.vote)?;
         self.core.elects_whom(sender, end_of_log(&rpc)).await?;
-        let answer = self.core.raft.vote(rpc).await.map_err(|error| fatal(&error))?;
+        let answer = self.core.handle_vote(rpc).await.map_err(|error| fatal(&error))?;
         Ok(Response::new(raft_envelope(&answer)))
     }
 
@@ -363,7 +363,7 @@ impl Peers for PeerService {
         let rpc: VoteRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, &rpc.vote)?;
         self.core.elects_whom(sender, end_of_log(&rpc)).await?;
-        let answer = self.core.raft.pre_vote(rpc).await.map_err(|error| fatal(&error))?;
+        let answer = self.core.handle_pre_vote(rpc).await.map_err(|error| fatal(&error))?;
         Ok(Response::new(raft_envelope(&answer)))
     }
 

@@ -34,6 +34,12 @@ fn last_log(core: &Core) -> (u64, u64) {
     core.log.last().map_or((0, 0), |last| (term_of(&last), last.index + 1))
 }
 
+/// Whether this master has voted in a later term. What is published about leaders
+/// shows that only after the sync, too late to prevent a split vote.
+fn voted_after(core: &Core, term: u64) -> bool {
+    core.log.vote().is_some_and(|vote| vote.leader_id.term > term)
+}
+
 /// Whether this master, too, holds the leader to be gone, and would vote for
 /// the one that asks.
 pub(crate) async fn agrees(core: &Core, question: &SuspectRequest) -> bool {
@@ -47,7 +53,10 @@ pub(crate) async fn agrees(core: &Core, question: &SuspectRequest) -> bool {
         return false;
     }
     match core.links.get(leader) {
-        Some(link) => timeout(EVIDENCE_WAIT, link.refused()).await.is_ok(),
+        Some(link) => {
+            timeout(link.timeouts().stagger(EVIDENCE_WAIT), link.refused()).await.is_ok()
+                && !voted_after(core, question.term)
+        }
         None => false,
     }
 }
@@ -63,7 +72,7 @@ pub(crate) async fn on_refused(core: Arc<Core>, peer: MasterId) {
     let Some(rank) = voters.iter().filter(|id| **id != peer).position(|id| *id == core.id) else {
         return;
     };
-    tokio::time::sleep(STAGGER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
+    tokio::time::sleep(core.timeouts().stagger(STAGGER) * u32::try_from(rank).unwrap_or(u32::MAX)).await;
     for _ in 0..ATTEMPTS {
         if !still_suspected(&core, leadership, peer) {
             return;
@@ -82,6 +91,7 @@ pub(crate) async fn on_refused(core: Arc<Core>, peer: MasterId) {
 fn still_suspected(core: &Core, before: Leadership, peer: MasterId) -> bool {
     let now = *core.leadership.borrow();
     now.term == before.term
+        && !voted_after(core, before.term.0)
         && now.leader.is_none_or(|leader| leader == peer)
         && core.links.get(peer).is_some_and(|link| link.is_refused())
 }
@@ -92,7 +102,7 @@ async fn majority_agrees(core: &Core, leadership: Leadership, peer: MasterId, vo
     let others = voters.iter().filter(|id| **id != core.id && **id != peer);
     let answers = others.map(|other| async move {
         let mut client = core.links.get(*other)?.ready_client(STAGGER).await?;
-        let reply = timeout(QUESTION_TIMEOUT, client.suspect(question)).await.ok()?.ok()?;
+        let reply = timeout(core.timeouts().request(QUESTION_TIMEOUT), client.suspect(question)).await.ok()?.ok()?;
         reply.into_inner().agrees.then_some(())
     });
     let agreeing = 1 + join_all(answers).await.into_iter().flatten().count();
@@ -105,7 +115,8 @@ async fn elect(core: &Arc<Core>, leadership: Leadership, peer: MasterId) {
         return;
     }
     info!(leader = %peer, term = %leadership.term, "the leader's process is gone: electing at once");
-    let request = TransferLeaderRequest::new(vote, core.id.0, core.log.last());
+    // No entry is waited for: the vote is synced behind them all.
+    let request = TransferLeaderRequest::new(vote, core.id.0, None);
     match candidacy::stand(core, request).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, "the election was not started"),

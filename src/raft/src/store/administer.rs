@@ -487,7 +487,7 @@ impl Core {
             let status = self.status();
             find(&status, heir).is_ok_and(|member| member.lag == Some(0))
         };
-        let mut hold = FIRST_HOLD;
+        let mut hold = self.transfer_timeouts(heir).durable(FIRST_HOLD);
         loop {
             // Who waits for all of them keeps new ones back already.
             let mut kept_back = Box::pin(maybe_done(Arc::clone(&self.entries).acquire_many_owned(all)));
@@ -557,7 +557,8 @@ impl Core {
         loop {
             let next = others.next();
             // Soon enough to come before an ordinary election.
-            let until = next.map_or(deadline, |_| deadline.min(Instant::now() + self.timings.election_min / 2));
+            let turn = self.transfer_timeouts(heir).durable(self.timings.election_min / 2);
+            let until = next.map_or(deadline, |_| deadline.min(Instant::now() + turn));
             let done = leadership.wait_for(|now| elsewhere(now) || now.leader == Some(own) && now.term > term);
             match timeout_at(until, done).await {
                 Ok(Ok(now)) if now.leader == Some(own) => return refused(format!("master {heir} was not elected")),

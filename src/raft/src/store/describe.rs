@@ -288,11 +288,14 @@ impl Core {
 
     /// Asks one peer.
     pub(crate) async fn ask(&self, peer: MasterId) -> Option<Description> {
-        let mut client = self.links.get(peer)?.client()?;
+        let link = self.links.get(peer)?;
+        let mut client = link.client()?;
         let began = Instant::now();
-        match timeout(ANSWER_TIMEOUT, client.describe(DescribeRequest {})).await {
+        match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(DescribeRequest {})).await {
             Ok(Ok(reply)) => {
                 let (took, told) = (began.elapsed(), Description::of(reply.into_inner()));
+                link.latency.note_round_trip(took);
+                link.latency.note_sync(told.sync.unwrap_or_default().last);
                 self.beginning.told(peer, told.stage, told.next_log_index);
                 if let Some(next) = told.acknowledged.get(&self.id).filter(|_| Epoch::of(told.term.0) == self.epoch) {
                     self.compare_acknowledged(*next);

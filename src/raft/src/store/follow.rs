@@ -53,8 +53,8 @@ impl Core {
         if self.voters().len() == 1 {
             return true;
         }
-        let acknowledged = self.raft.metrics().borrow_watched().last_quorum_acked;
-        acknowledged.is_some_and(|at| at.elapsed() < self.timings.election_max * 4)
+        self.quorum_acknowledged().is_some_and(|at| at.elapsed() < self.timings.election_max * 4)
+            || self.has_quorum_lease()
     }
 }
 

@@ -42,6 +42,7 @@ use tracing::{info, warn};
 
 use crate::backup::{Header, Pieces};
 use crate::disk::{DiskGuard, SpaceProbe, system_probe};
+use crate::election::timer::ElectionTimer;
 use crate::epoch::Epoch;
 use crate::error::{OpenError, chain};
 use crate::log::{LogShared, LogStore};
@@ -182,6 +183,8 @@ pub(crate) struct Core {
     pub heard: Heard,
     /// The same for the one that this master follows: a former one does not count.
     pub followed: Mutex<Option<Instant>>,
+    /// Read it through [`Core::election_timer`].
+    pub election: Mutex<ElectionTimer>,
     /// Cancelled when this master learns that it was removed.
     pub expelled: CancellationToken,
     /// Cancelled when this master learns that its data are not what they should
@@ -263,7 +266,7 @@ impl RaftStore {
     /// # Errors
     /// As [`RaftStore::open`].
     pub async fn open_with(options: Options, space: SpaceProbe) -> Result<Self, OpenError> {
-        let mut config = options.raft_config()?;
+        let config = options.raft_config()?;
         let heard = rejoin::hear(&options, rejoin::CONSULTATION).await;
         let mut opening = options.clone();
         opening.bounds.write_buffer_bytes = staggered(options.bounds.write_buffer_bytes as u64, options.id) as usize;
@@ -299,7 +302,6 @@ impl RaftStore {
         let (link_events, events) = mpsc::unbounded_channel();
         let links = Arc::new(Links::new(options.clone(), link_events));
         let network = Network::new(Arc::clone(&links), Arc::clone(shared_state.retention()), options.witness);
-        config.enable_elect &= beginning.stage() != Stage::Incomplete;
         let raft = Raft::new(options.id.0, Arc::new(config), network, log, state)
             .await
             .map_err(|error| OpenError::Raft(chain(&error)))?;
@@ -319,6 +321,7 @@ impl RaftStore {
             view,
             links: Arc::clone(&links),
             state: Arc::clone(&shared_state),
+            election: Mutex::new(ElectionTimer::new(Instant::now(), shared_log.vote())),
             log: shared_log,
             disk,
             leadership: watch::Sender::default(),
@@ -348,7 +351,7 @@ impl RaftStore {
             condemned: CancellationToken::new(),
             changes: Changes::default(),
         });
-        let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
+        let tasks: Vec<BoxFuture<'static, ()>> = vec![
             propose::run_local(Arc::clone(&core), local_queue).boxed(),
             propose::run_forward(Arc::clone(&core), forward_queue).boxed(),
             reads::run(Arc::clone(&core), readers).boxed(),
@@ -361,9 +364,6 @@ impl RaftStore {
             ticks::run(Arc::clone(&core)).boxed(),
             steward::run(Arc::clone(&core)).boxed(),
         ];
-        if core.own.witness {
-            tasks.push(witness::stand(Arc::clone(&core)).boxed());
-        }
         let handles = tasks.into_iter().map(tokio::spawn).collect();
         let tasks = Tasks { stop, links, state: shared_state, handles: Mutex::new(handles) };
         let (id, revision) = (core.id, core.view.revision());
@@ -649,7 +649,7 @@ impl RaftStore {
         let leads = self.core.leadership.borrow().leader == Some(self.core.id);
         let heirs = self.core.heirs();
         if leads && !heirs.is_empty() {
-            match self.core.hand_to_one_of(heirs, HAND_OVER_TIMEOUT).await {
+            match self.core.hand_to_one_of(heirs, self.core.timeouts().durable(HAND_OVER_TIMEOUT)).await {
                 Ok(heir) => info!(%heir, "handed leadership over"),
                 Err(error) => warn!(%error, "leadership was not handed over"),
             }

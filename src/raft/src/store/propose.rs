@@ -420,8 +420,9 @@ pub(crate) async fn run_local(core: Arc<Core>, mut queue: Arrivals) {
         let mut txns = Vec::with_capacity(waiting.iter().map(|pending| pending.txns.len()).sum());
         let mut admission = Admission::new(&core, &in_flight);
         let mut proposers = Vec::with_capacity(waiting.len());
+        let may_propose = leadership.leader == Some(core.id) && !core.own.witness && core.has_quorum_lease();
         for pending in waiting {
-            if leadership.leader != Some(core.id) || core.own.witness {
+            if !may_propose {
                 pending.answer(Attempt::NotProposed);
                 continue;
             }

@@ -31,10 +31,11 @@ use barque_store::trace::{self, SpanContext};
 use barque_store::{MasterId, Revision, StoreError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::{RaftState, ReadPolicy, ServerState};
+use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::{RaftState, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
 use crate::epoch::Epoch;
@@ -53,7 +54,7 @@ const WAITING_READERS: usize = 65_536;
 const COMPANY_PATIENCE: Duration = Duration::from_millis(2);
 /// Pause before the next attempt, unless the leader changes sooner.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// For one round.
+/// For one round on one site.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a round waits for a connection to the leader.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(50);
@@ -132,7 +133,8 @@ pub(crate) async fn run(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) {
             let asked = core.leadership.borrow().leader;
             let mut watched = core.leadership.subscribe();
             let index = tokio::select! {
-                index = timeout(ROUND_TIMEOUT, core.round(trace)) => index.ok().flatten(),
+                index = core.round(trace) => index,
+                () = core.round_expired() => None,
                 // A leader that was overtaken may never answer.
                 _ = watched.wait_for(|now| now.leader.is_some() && now.leader != asked) => None,
             };
@@ -202,6 +204,12 @@ async fn hear(answers: &mut FuturesUnordered<impl Future<Output = Option<u64>>>,
 }
 
 impl Core {
+    /// Completes when a round has taken too long. Only a slow round looks at the latency.
+    async fn round_expired(&self) {
+        sleep(ROUND_TIMEOUT).await;
+        sleep(self.timeouts().request(ROUND_TIMEOUT).saturating_sub(ROUND_TIMEOUT)).await;
+    }
+
     async fn round(&self, trace: Option<SpanContext>) -> Option<u64> {
         let leader = self.leadership.borrow().leader?;
         if leader == self.id {
@@ -271,7 +279,9 @@ impl Core {
 
     /// A read index for which Raft sends heartbeats to all.
     async fn ask_all(&self) -> Option<u64> {
-        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+        // No earlier acknowledgement counts, however recent.
+        let fresh = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.timeouts().leader_lease());
+        match self.raft.get_read_linearizer(fresh).await {
             Ok(linearizer) => Some(linearizer.read_log_id().index() + 1),
             Err(error) => {
                 debug!(%error, "a read was not confirmed");

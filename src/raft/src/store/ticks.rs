@@ -1,19 +1,18 @@
-//! Lets Raft sleep while nothing can be due.
+//! Drives Raft's timers: a leader's heartbeats, and everybody else's campaigns.
 //!
-//! By itself it looks at its timers five times in each period of heartbeats, and
-//! being woken for that is most of what an idle master does. But a leader has only
-//! one timer, for heartbeats, which is kept here; and a follower's cannot run out
-//! while it hears of its leader. So Raft ticks only on a master that misses one.
-//! `tests/it/ticks.rs` checks what this assumes of openraft.
+//! [`crate::election`] decides what is due. This loop sleeps until then: being woken
+//! is most of what an idle master does.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use rand::RngExt;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
 
-use crate::store::Core;
+use crate::election::timer::QuorumCheck;
+use crate::store::{Core, witness};
 
 impl Core {
     /// The next time that is a whole number of periods after the opening. Loops that
@@ -35,22 +34,41 @@ impl Core {
 /// Runs until Raft has stopped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut server = core.raft.server_metrics();
+    let mut quorum = QuorumCheck::default();
+    let mut jitter: f64 = rand::rng().random();
     loop {
         let leads = server.borrow_watched().state == ServerState::Leader;
+        let (timeouts, is_sole_voter) = (core.timeouts(), core.is_sole_voter());
+        let due = core.election_timer().deadline(&timeouts, is_sole_voter, jitter);
         let now = Instant::now();
-        // No election is due sooner after a message of the leader.
-        let missed_at = core.followed.lock().map_or(now, |heard| heard + core.timings.election_min);
-        let misses_leader = !leads && missed_at <= now;
-        core.raft.runtime_config().tick(misses_leader);
-        if leads && core.raft.trigger().heartbeat().await.is_err() {
-            return;
+        let mut next = core.next_multiple(timeouts.heartbeat);
+        if leads {
+            let sends = is_sole_voter || quorum.sends(now, core.quorum_acknowledged(), &timeouts);
+            for (_, link) in core.links.all() {
+                link.pause_heartbeats(!sends);
+            }
+            if sends && core.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+        } else if now < due {
+            // A leadership transfer, or lower latency, brings the deadline forward.
+            next = due.min(now + core.timings.election_min);
+        } else if core.is_complete() && (!core.own.witness || witness::takes_turn(&core, &timeouts, jitter)) {
+            jitter = rand::rng().random();
+            if core.campaign().await.is_err() {
+                return;
+            }
         }
-        let next = if leads || misses_leader { core.next_multiple(core.timings.heartbeat) } else { missed_at };
         tokio::select! {
             () = sleep_until(next) => {}
-            changed = server.changed() => if changed.is_err() {
-                return;
-            },
+            changed = server.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                // Kept across terms, a long draw would lose every race and never be replaced.
+                jitter = rand::rng().random();
+                quorum = QuorumCheck::default();
+            }
         }
     }
 }

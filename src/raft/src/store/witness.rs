@@ -3,20 +3,17 @@
 //! it must be able to lead; but it has nothing to serve, so it hands over as
 //! soon as somebody else has caught up (see [`crate::store::steward`]).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::RngExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::info;
 
+use crate::election::timeouts::Timeouts;
 use crate::store::Core;
 
-/// The others' time, in longest election time-outs.
+/// The others' time, in leases.
 const PATIENCE: u32 = 3;
-/// How often it looks.
-const PERIOD: Duration = Duration::from_millis(25);
 
 /// When a leader was last heard of.
 #[derive(Debug)]
@@ -38,21 +35,14 @@ impl Heard {
     }
 }
 
-/// Runs on a witness.
-pub(crate) async fn stand(core: Arc<Core>) {
-    let most = core.timings.election_max;
-    loop {
-        sleep(PERIOD).await;
-        let leads = core.leadership.borrow().leader == Some(core.id);
-        let patience = most * PATIENCE + most.mul_f64(rand::rng().random_range(0.0..1.0));
-        if leads || core.heard.ago() < patience || !core.is_complete() {
-            continue;
-        }
-        info!("no leader was heard of: this witness stands for election");
-        // The pre-vote disturbs nobody who hears of a leader.
-        if core.raft.trigger().elect(true).await.is_err() {
-            return;
-        }
-        core.heard.now();
+/// Whether a witness whose election timer has run out campaigns now. If so, the
+/// others have their time again afterwards.
+pub(crate) fn takes_turn(core: &Core, timeouts: &Timeouts, jitter: f64) -> bool {
+    let wait = timeouts.follower_lease() * PATIENCE + timeouts.request(timeouts.heartbeat).mul_f64(jitter);
+    if core.heard.ago() < wait {
+        return false;
     }
+    info!("no leader was heard of: this witness stands for election");
+    core.heard.now();
+    true
 }

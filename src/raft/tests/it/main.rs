@@ -10,6 +10,7 @@ mod failover;
 mod features;
 mod group;
 mod handover;
+mod latency;
 mod members;
 mod partition;
 mod port;

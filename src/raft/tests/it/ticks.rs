@@ -1,5 +1,5 @@
-//! What `store/ticks.rs` assumes of openraft, checked on a bare Raft node whose peers
-//! agree to everything. A slow machine cannot fail these: all times are lower bounds.
+//! What `election` and `store/ticks.rs` assume of openraft, checked on a bare node whose
+//! peers agree to everything. A slow machine cannot fail these: all times are lower bounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,9 @@ use barque_store::Limits;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotOf, VoteOf};
 use openraft::{Config, EntryPayload, Membership, OptionalSend, ServerState, Vote};
 use parking_lot::Mutex;
@@ -25,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::group::{PATIENCE, eventually, put};
 
 const ELECTION_MIN_MS: u64 = 100;
-/// Long enough for every timer of the node to have expired.
+/// Long enough for many heartbeats, or an election.
 const ALL_TIMERS: Duration = Duration::from_millis(8 * ELECTION_MIN_MS);
 
 #[derive(Default)]
@@ -97,13 +99,14 @@ impl Node {
         let config = Config {
             heartbeat_interval: ELECTION_MIN_MS / 4,
             election_timeout_min: ELECTION_MIN_MS,
-            election_timeout_max: 2 * ELECTION_MIN_MS,
+            // The lease, which outlasts the test.
+            election_timeout_max: 3_600_000,
+            enable_tick: false,
             ..Config::default()
         };
         let (config, peer) = (Arc::new(config.validate().unwrap()), Peer::default());
         let raft = openraft::Raft::new(1, config, peer.clone(), log, state.unwrap()).await.unwrap();
         let node = Self { raft, seen: peer.seen, _dir: dir };
-        node.raft.runtime_config().tick(false);
         let nodes = BTreeMap::from([1_u64, 2].map(|id| (id, PeerNode::default())));
         let payload = EntryPayload::Membership(Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap());
         node.append(1, vec![EntryOf::<C> { log_id: LogIdOf::<C>::new_term_index(1, 0), payload }]).await;
@@ -126,17 +129,34 @@ impl Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_campaigns_only_with_ticks_and_after_the_election_timeout() {
+async fn a_transfer_to_nobody_ends_the_lease_that_prevents_a_campaign() {
     let node = Node::follower().await;
+    node.raft.trigger().elect(true).await.unwrap();
+    let release = TransferLeaderRequest::new(Vote::new_committed(1, 2), 0, None);
+    node.raft.handle_transfer_leader(release).await.unwrap().unwrap();
     sleep(ALL_TIMERS).await;
     assert_eq!(node.seen.lock().first_vote_request, None);
 
-    // A heartbeat resets the timer even while nothing looks at it.
-    let heard = Instant::now();
-    node.append(1, Vec::new()).await;
-    node.raft.runtime_config().tick(true);
-    let campaigned = eventually("an election", || node.seen.lock().first_vote_request).await;
-    assert!(campaigned - heard >= Duration::from_millis(ELECTION_MIN_MS));
+    node.raft.trigger().elect(true).await.unwrap();
+    node.becomes(ServerState::Leader).await;
+    node.raft.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_transfer_flag_overrides_the_lease_and_no_other_rule() {
+    let node = Node::follower().await;
+    let last = Some(LogIdOf::<C>::new_term_index(1, 0));
+    for (term, candidate, last_log_id, leadership_transfer, granted) in [
+        (2, 3, last, false, false),
+        (2, 3, None, true, false),
+        (1, 3, last, true, false),
+        (2, 3, last, true, true),
+        (2, 3, last, true, true),
+        (2, 4, last, true, false),
+    ] {
+        let request = VoteRequest::<C> { vote: Vote::new(term, candidate), last_log_id, leadership_transfer };
+        assert_eq!(node.raft.vote(request.clone()).await.unwrap().vote_granted, granted, "{request}");
+    }
     node.raft.shutdown().await.unwrap();
 }
 

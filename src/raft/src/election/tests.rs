@@ -1,0 +1,134 @@
+//! The election policy under simulated time.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::Instant;
+
+use super::timeouts::{Latency, Timeouts};
+use super::timer::{ElectionTimer, QuorumCheck};
+use crate::options::Timings;
+use crate::types::Vote;
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn latency(round_trip: u64, sync: u64) -> Latency {
+    Latency { round_trip: ms(round_trip), peak_round_trip: ms(round_trip), sync: ms(sync) }
+}
+
+fn timeouts(round_trip: u64, sync: u64) -> Timeouts {
+    Timeouts::new(&Timings::default(), latency(round_trip, sync))
+}
+
+fn following(now: Instant) -> ElectionTimer {
+    let mut timer = ElectionTimer::new(now, None);
+    timer.observe(now, Some(Vote::new_committed(1, 9)), None);
+    timer
+}
+
+/// How long the two survivors of three masters need to replace a silent leader. An
+/// election fails if their pre-votes cross, or a timer ends before it does.
+fn failover(seed: u64, real: Latency, measured: &Timeouts) -> Duration {
+    let (mut random, start) = (StdRng::seed_from_u64(seed), Instant::now());
+    let mut timer = following(start);
+    let mut decided: Option<Instant> = None;
+    for term in 2..100 {
+        let [one, other] = [(); 2].map(|()| timer.deadline(measured, false, random.random()));
+        let (first, second) = (one.min(other), one.max(other));
+        if let Some(at) = decided.filter(|at| *at <= first) {
+            return at - start;
+        }
+        timer.campaigned(first);
+        let voted = first + real.round_trip;
+        timer.observe(voted, Some(Vote::new(term, 1)), None);
+        decided = (second > first + real.round_trip / 2).then(|| voted + real.sync * 2 + real.round_trip);
+    }
+    Duration::MAX
+}
+
+#[test]
+fn a_leader_is_elected_soon_with_slow_disks_or_long_round_trips() {
+    for (round_trip, sync, limit) in [(1, 1, 620), (1, 200, 2_000), (1, 500, 5_000), (150, 5, 5_000)] {
+        let (real, measured) = (latency(round_trip, sync), timeouts(round_trip, sync));
+        let late = (0..1000).filter(|seed| failover(*seed, real, &measured) > ms(limit)).count();
+        assert!(late <= 20, "{late} of 1000 took over {limit} ms with {real:?}");
+    }
+}
+
+#[test]
+fn backoff_finds_a_leader_when_the_measurements_are_wrong() {
+    for seed in 0..1000 {
+        assert!(failover(seed, latency(1, 500), &timeouts(0, 0)) < ms(10_000), "seed {seed}");
+    }
+}
+
+#[test]
+fn backoff_is_bounded_and_ends_with_a_leader() {
+    let (now, timeouts) = (Instant::now(), timeouts(1, 1));
+    let mut timer = following(now);
+    let mut wait_after = |vote| {
+        timer.observe(now, Some(vote), None);
+        (timer.deadline(&timeouts, false, 0.0) - now).as_millis()
+    };
+    assert_eq!([2, 3, 4, 5, 6, 7].map(|term| wait_after(Vote::new(term, 1))), [150, 300, 600, 1200, 2400, 2400]);
+    assert_eq!([Vote::new_committed(7, 1), Vote::new(8, 1)].map(wait_after), [450, 150]);
+}
+
+#[test]
+fn on_one_site_a_silent_leader_is_noticed_as_configured_whatever_the_disks() {
+    let now = Instant::now();
+    for timeouts in [timeouts(0, 0), timeouts(30, 5), timeouts(1, 60_000)] {
+        let waits = [0.0, 1.0].map(|jitter| following(now).deadline(&timeouts, false, jitter) - now);
+        assert_eq!(waits, [450, 600].map(ms));
+    }
+}
+
+#[test]
+fn the_lease_is_renewed_by_the_leader_and_ended_only_by_its_own_transfer() {
+    let (start, timeouts, leader) = (Instant::now(), timeouts(1, 1), Vote::new_committed(1, 9));
+    assert!(!ElectionTimer::new(start, Some(leader)).is_leased(start, &timeouts));
+    let (mut timer, later) = (following(start), start + ms(500));
+    assert!(!timer.is_leased(later, &timeouts));
+    timer.campaigned(later);
+    timer.observe(later, Some(leader), Some(later));
+    timer.release(&Vote::new_committed(0, 8));
+    assert!(timer.is_leased(later, &timeouts));
+    assert_eq!(timer.deadline(&timeouts, false, 0.0), later + ms(450));
+    timer.release(&leader);
+    assert!(!timer.is_leased(later, &timeouts));
+}
+
+#[test]
+fn a_sole_voter_campaigns_at_once_and_then_waits_for_its_disk() {
+    let (now, timeouts) = (Instant::now(), timeouts(0, 500));
+    let mut timer = ElectionTimer::new(now, Some(Vote::new(1, 1)));
+    assert_eq!(timer.deadline(&timeouts, true, 0.5), now);
+    timer.observe(now, Some(Vote::new(2, 1)), None);
+    assert!(timer.deadline(&timeouts, true, 0.0) > now + ms(500));
+}
+
+#[test]
+fn a_leader_pauses_its_heartbeats_only_without_a_quorum() {
+    let start = Instant::now();
+    let pattern = |timeouts: Timeouts, acknowledged_every: u64| -> String {
+        let mut check = QuorumCheck::<u64>::default();
+        let mut sends = |at: u64| check.sends(start + ms(at), at / acknowledged_every, &timeouts);
+        (0..32).map(|tick| if sends(tick * 50) { '|' } else { '.' }).collect()
+    };
+    assert_eq!(pattern(timeouts(1, 1), u64::MAX), "|||||............||||||||||||...");
+    assert_eq!(pattern(timeouts(1, 1), 150), "|".repeat(32), "before the round trip is measured");
+    assert_eq!(pattern(timeouts(400, 1), 400), "|".repeat(32));
+    assert_eq!(pattern(timeouts(1, 500), 500), "|".repeat(32));
+}
+
+#[test]
+fn a_slow_peer_counts_only_if_a_failover_may_need_it() {
+    let (near, far) = (latency(1, 2), latency(150, 500));
+    assert_eq!(Latency::of_quorum(3, &[far, near], ms(0)), far);
+    assert_eq!(Latency::of_quorum(5, &[far, near, near, near], ms(0)), near);
+    assert_eq!(Latency::of_quorum(5, &[far, near], ms(0)), far);
+    assert_eq!(Latency::of_quorum(1, &[], ms(7)), latency(0, 7));
+}

@@ -1,0 +1,112 @@
+//! Timeouts as a pure function of the configuration and of measured latency.
+//!
+//! The configured values are lower bounds. On one site with fast disks they apply
+//! unchanged, and slow disks never delay the detection of a silent leader.
+
+use std::time::Duration;
+
+use crate::options::Timings;
+
+/// Longer round trips are a fault, and stretch no timeout further.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// The same for syncs of the log.
+const MAX_SYNC: Duration = Duration::from_secs(2);
+/// Failed elections double the election timeout at most so often.
+const MAX_DOUBLINGS: u32 = 4;
+/// Backoff alone makes no election timeout longer than this.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// The latency of one peer, or of a quorum. Zero where nothing was measured.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Latency {
+    /// The median of the recent round trips.
+    pub round_trip: Duration,
+    /// The longest of them.
+    pub peak_round_trip: Duration,
+    /// The last sync of the log.
+    pub sync: Duration,
+}
+
+impl Latency {
+    /// What it takes to hear from a majority of the `voters` even if one of the
+    /// `peers` fails. Slower peers than that do not count.
+    pub fn of_quorum(voters: usize, peers: &[Self], own_sync: Duration) -> Self {
+        let needed = |field: fn(&Self) -> Duration| {
+            let mut values: Vec<Duration> = peers.iter().map(field).collect();
+            values.sort_unstable();
+            values.get(voters / 2).or(values.last()).copied().unwrap_or_default()
+        };
+        Self {
+            round_trip: needed(|peer| peer.round_trip),
+            peak_round_trip: needed(|peer| peer.peak_round_trip),
+            sync: needed(|peer| peer.sync).max(own_sync),
+        }
+    }
+}
+
+/// The timeouts that apply at one moment. Every `jitter` is from 0 to 1.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timeouts {
+    pub heartbeat: Duration,
+    election_min: Duration,
+    election_max: Duration,
+    round_trip: Duration,
+    peak_round_trip: Duration,
+    sync: Duration,
+}
+
+impl Timeouts {
+    pub fn new(timings: &Timings, latency: Latency) -> Self {
+        Self {
+            heartbeat: timings.heartbeat,
+            election_min: timings.election_min,
+            election_max: timings.election_max,
+            round_trip: latency.round_trip.min(MAX_ROUND_TRIP),
+            peak_round_trip: latency.peak_round_trip.min(MAX_ROUND_TRIP),
+            sync: latency.sync.min(MAX_SYNC),
+        }
+    }
+
+    /// For a request that needs no disk, or a new connection; `floor` on one site.
+    pub fn request(&self, floor: Duration) -> Duration {
+        floor.max(self.round_trip * 4)
+    }
+
+    /// For two syncs in turn on different masters, as in a vote, with one to spare
+    /// for a write that is in progress.
+    pub fn durable(&self, floor: Duration) -> Duration {
+        floor.max(self.round_trip * 2 + self.sync * 3)
+    }
+
+    /// Between two campaigns, so that the second candidate learns of the first.
+    pub fn stagger(&self, floor: Duration) -> Duration {
+        floor.max(self.round_trip * 2)
+    }
+
+    /// After a message of its leader, a follower refuses other candidates so long.
+    pub fn follower_lease(&self) -> Duration {
+        self.election_max.max(self.round_trip * 3)
+    }
+
+    /// How long a quorum's acknowledgement counts. It is two round trips old when the
+    /// next one arrives, and a follower is silent while it syncs a vote or a
+    /// truncation. The peak is used so that a sudden rise costs no election.
+    pub fn leader_lease(&self) -> Duration {
+        self.election_max.max(self.peak_round_trip * 4 + self.sync * 2)
+    }
+
+    /// From the end of the lease to a pre-vote, and between two of them.
+    pub fn pre_vote(&self, jitter: f64) -> Duration {
+        self.stagger(self.election_min) + self.spread().mul_f64(jitter)
+    }
+
+    /// For an election to be decided, after so many `failed` ones in a row.
+    pub fn election(&self, failed: u32, jitter: f64) -> Duration {
+        let back_off = |base: Duration| (base * 2_u32.pow(failed.min(MAX_DOUBLINGS))).min(MAX_BACKOFF / 2).max(base);
+        back_off(self.durable(self.election_min)) + back_off(self.spread().max(self.sync)).mul_f64(jitter)
+    }
+
+    fn spread(&self) -> Duration {
+        self.request(self.election_max.saturating_sub(self.election_min))
+    }
+}
