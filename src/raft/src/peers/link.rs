@@ -33,6 +33,7 @@ use tracing::{debug, info};
 use crate::election::timeouts::Timeouts;
 use crate::options::Timings;
 use crate::peers::deadlines::hedged;
+use crate::peers::introduction::Introduction;
 use crate::peers::latency::PeerLatency;
 use crate::peers::line::Line;
 use crate::peers::tls::{IdentityError, PeerTls, master_of};
@@ -123,6 +124,7 @@ pub struct Link {
     kick: Notify,
     stop: CancellationToken,
     wiring: Wiring,
+    introduction: Arc<Introduction>,
     timings: Timings,
 }
 
@@ -136,6 +138,18 @@ impl Link {
         timings: Timings,
         events: mpsc::UnboundedSender<LinkEvent>,
     ) -> Arc<Self> {
+        Self::start_with(peer, address, wiring, timings, events, Arc::default())
+    }
+
+    /// As [`Link::start`], with headers for every request.
+    pub(crate) fn start_with(
+        peer: MasterId,
+        address: String,
+        wiring: impl Into<Wiring>,
+        timings: Timings,
+        events: mpsc::UnboundedSender<LinkEvent>,
+        introduction: Arc<Introduction>,
+    ) -> Arc<Self> {
         let link = Arc::new(Self {
             peer,
             address: RwLock::new(address),
@@ -147,6 +161,7 @@ impl Link {
             kick: Notify::new(),
             stop: CancellationToken::new(),
             wiring: wiring.into(),
+            introduction,
             timings,
         });
         tokio::spawn(Arc::clone(&link).keep(events));
@@ -299,7 +314,10 @@ impl Link {
                 Wiring::Other(wires) => Ok(wires.connect(self.peer, &address).await?),
             }
         };
-        timeout(self.timeouts().request(self.timings.connect), attempt).await.map_err(|_| ConnectError::Timeout)?
+        let (wire, connection) = timeout(self.timeouts().request(self.timings.connect), attempt)
+            .await
+            .map_err(|_| ConnectError::Timeout)??;
+        Ok((self.introduction.attach(wire), connection))
     }
 
     async fn connect_tls(

@@ -8,13 +8,18 @@ use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
 use crate::options::Options;
+use crate::peers::introduction::Introduction;
 use crate::peers::link::{Link, LinkEvent};
+use crate::store::identity;
 use crate::types::PeerNode;
 
 /// One link per peer, made when a peer is first heard of.
 pub struct Links {
     own: MasterId,
     links: RwLock<HashMap<MasterId, Arc<Link>>>,
+    /// Where members last said they listen.
+    advertised: RwLock<HashMap<MasterId, String>>,
+    introduction: Arc<Introduction>,
     options: Options,
     events: mpsc::UnboundedSender<LinkEvent>,
 }
@@ -23,7 +28,23 @@ impl Links {
     /// No links yet.
     #[must_use]
     pub fn new(options: Options, events: mpsc::UnboundedSender<LinkEvent>) -> Self {
-        Self { own: options.id, links: RwLock::default(), options, events }
+        let introduction = Introduction::new(identity::bootstrap_id(&options.data_dir), options.address.as_deref());
+        Self { own: options.id, links: RwLock::default(), advertised: RwLock::default(), introduction, options, events }
+    }
+
+    pub(crate) fn introduction(&self) -> &Introduction {
+        &self.introduction
+    }
+
+    /// Takes a member's word for its address. One that has moved cannot correct the
+    /// membership before a leader reaches it, and there may be no leader without it.
+    pub(crate) fn note_address(&self, peer: MasterId, node: &PeerNode, address: Option<&str>) {
+        let Some(link) = self.get(peer) else { return };
+        match address {
+            Some(address) => self.advertised.write().insert(peer, address.to_owned()),
+            None => self.advertised.write().remove(&peer),
+        };
+        link.set_address(&self.address_of(peer, node));
     }
 
     /// The link to a peer that the membership describes.
@@ -35,7 +56,8 @@ impl Links {
         }
         let mut links = self.links.write();
         Arc::clone(links.entry(peer).or_insert_with(|| {
-            Link::start(peer, address, self.options.wiring.clone(), self.options.timings.clone(), self.events.clone())
+            let (wiring, timings) = (self.options.wiring.clone(), self.options.timings.clone());
+            Link::start_with(peer, address, wiring, timings, self.events.clone(), Arc::clone(&self.introduction))
         }))
     }
 
@@ -43,7 +65,8 @@ impl Links {
     /// the peer moved.
     pub fn address_of(&self, peer: MasterId, node: &PeerNode) -> String {
         let configured = self.options.peers.iter().find(|member| member.id == peer);
-        configured.map_or_else(|| node.address.clone(), |member| member.address.clone())
+        let advertised = self.advertised.read();
+        configured.map(|member| &member.address).or_else(|| advertised.get(&peer)).unwrap_or(&node.address).clone()
     }
 
     /// The options that links are made with.
@@ -67,6 +90,7 @@ impl Links {
     /// Makes links to all members and drops those to former ones.
     pub fn follow<'a>(&self, members: impl Iterator<Item = (MasterId, &'a PeerNode)>) {
         let members: HashMap<MasterId, &PeerNode> = members.filter(|(id, _)| *id != self.own).collect();
+        self.advertised.write().retain(|id, _| members.contains_key(id));
         self.links.write().retain(|id, link| {
             let stays = members.contains_key(id);
             if !stays {

@@ -4,6 +4,7 @@
 pub(crate) mod candidacy;
 pub(crate) mod common;
 mod deadlines;
+pub(crate) mod introduction;
 mod latency;
 mod line;
 pub mod link;

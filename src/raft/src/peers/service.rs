@@ -32,6 +32,7 @@ use crate::epoch::Epoch;
 use crate::error::chain;
 use crate::format;
 use crate::peers::candidacy;
+use crate::peers::introduction::{BootstrapId, address_of_sender};
 use crate::peers::line;
 use crate::peers::link::{LEAN, MAX_MESSAGE_BYTES};
 use crate::peers::network::{content, envelope, raft_content, raft_envelope};
@@ -41,6 +42,7 @@ use crate::peers::together;
 use crate::peers::wire::Caller;
 use crate::state::snapshot::Receiver;
 use crate::store::administer::Order;
+use crate::store::bootstrap::BOOTSTRAPPED;
 use crate::store::propose::{self, Attempt, ForwardReply, ForwardRequest};
 use crate::store::register::{REMOVED, is_removed};
 use crate::store::{Core, Gossip};
@@ -153,9 +155,13 @@ impl PeerService {
         self.masters.master_of(chain).map_err(|error| Status::permission_denied(error.to_string()))
     }
 
-    /// Who asks; a former member is refused.
+    /// Who asks; a former member is refused, and so is a member of another cluster.
     fn sender<T>(&self, request: &Request<T>) -> Result<MasterId, Status> {
-        self.unless_removed(self.named(request)?)
+        let sender = self.unless_removed(self.named(request)?)?;
+        if let Some(id) = BootstrapId::of_sender(request.metadata()) {
+            self.core.check_bootstrap_id(sender, id)?;
+        }
+        Ok(sender)
     }
 
     fn unless_removed(&self, id: MasterId) -> Result<MasterId, Status> {
@@ -427,10 +433,17 @@ impl Peers for PeerService {
 
     async fn describe(&self, request: Request<DescribeRequest>) -> Result<Response<DescribeReply>, Status> {
         barque_faults::reach(Place::PeerDescribe);
-        self.sender(&request)?;
-        let digests = self.core.state.digests().into_iter();
-        let digests = digests.map(|(log_index, digest)| StateDigest { log_index, digest: digest.0 }).collect();
-        Ok(Response::new(self.core.describe().reply(&self.core.cluster_id, digests)))
+        let sender = self.sender(&request)?;
+        if let Some(node) = self.core.membership_node(sender) {
+            self.core.links.note_address(sender, &node, address_of_sender(request.metadata()));
+        }
+        let digests = self.core.digests().into_iter();
+        let digests = digests.map(|(log_index, digest)| StateDigest { log_index, digest }).collect();
+        let mut response = Response::new(self.core.describe().reply(&self.core.cluster_id, digests));
+        if self.core.beginning.is_rebuilt() || self.core.epoch > Epoch::default() {
+            response.metadata_mut().insert(BOOTSTRAPPED, MetadataValue::from_static("1"));
+        }
+        Ok(response)
     }
 
     async fn administer(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {

@@ -16,7 +16,7 @@ use crate::error::OpenError;
 
 pub use found::found;
 pub use recover::{Inspection, Later, Recovered, Unconfirmed, inspect, recover, stored_after};
-pub use rejoin::{consult, has_peers, set_damaged_aside};
+pub use rejoin::{consult, has_peers, is_quarantined, set_damaged_aside};
 pub use restore::{Restored, restore};
 
 /// What a new group needs to know.

@@ -28,10 +28,11 @@ use super::restore::aside_name;
 use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::options::Options;
+use crate::peers::introduction::{BootstrapId, Introduction};
 use crate::peers::link::Link;
 use crate::state::db::read_resting_meta;
-use crate::store::Core;
 use crate::store::beginning::Stage;
+use crate::store::{Core, identity};
 
 /// How long a master that starts waits for connections to its peers.
 pub(crate) const CONSULTATION: Duration = Duration::from_millis(500);
@@ -98,6 +99,16 @@ fn damage_path(data_dir: &Path) -> PathBuf {
 /// opened: at the next start nobody may be there who could tell.
 pub(crate) fn note_damage(data_dir: &Path, what: &str) -> Result<(), OpenError> {
     exchange::write_file(&damage_path(data_dir), what.as_bytes())
+}
+
+/// Ends the note about data that may be the only copy of acknowledged writes.
+pub(crate) const QUARANTINED: &str = "the data is kept for the operator";
+
+/// Whether a master stopped because it diverged. Its data must not be replaced
+/// automatically: it may hold acknowledged writes that no other member has.
+#[must_use]
+pub fn is_quarantined(data_dir: &Path) -> bool {
+    fs::read_to_string(damage_path(data_dir)).is_ok_and(|what| what.ends_with(QUARANTINED))
 }
 
 /// Refuses data of which something was written down so.
@@ -198,13 +209,19 @@ impl Heard {
     }
 }
 
-/// The highest epoch among the peers that answer, if any does.
+/// The highest epoch among the peers that answer and have data, whatever their
+/// bootstrap id.
 pub async fn consult(options: &Options) -> Option<Superseded> {
-    hear(options, THOROUGH_CONSULTATION).await.later
+    hear_as(options, THOROUGH_CONSULTATION, None).await.later
 }
 
 /// Asks all peers to which there is a connection within `patience`.
 pub(crate) async fn hear(options: &Options, patience: Duration) -> Heard {
+    // What another cluster says this master acknowledged must not condemn its data.
+    hear_as(options, patience, identity::bootstrap_id(&options.data_dir)).await
+}
+
+async fn hear_as(options: &Options, patience: Duration, bootstrap_id: Option<BootstrapId>) -> Heard {
     let (known, data_dir) = (options.clone(), options.data_dir.clone());
     let look = move || (known.peers, stored_members(&data_dir));
     let (configured, stored) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
@@ -215,7 +232,8 @@ pub(crate) async fn hear(options: &Options, patience: Duration) -> Heard {
     let answers = addresses.into_iter().map(|(id, address)| async move {
         // Nobody listens to what happens to the link.
         let (events, _) = mpsc::unbounded_channel();
-        let link = Link::start(id, address, options.wiring.clone(), options.timings.clone(), events);
+        let introduction = Introduction::new(bootstrap_id, None);
+        let link = Link::start_with(id, address, options.wiring.clone(), options.timings.clone(), events, introduction);
         let asked = async {
             let mut client = tokio::select! {
                 client = link.ready_client(patience) => client?,
@@ -224,8 +242,8 @@ pub(crate) async fn hear(options: &Options, patience: Duration) -> Heard {
             let reply = timeout(ANSWER, client.describe(DescribeRequest {})).await.ok()?.ok()?.into_inner();
             let own = reply.acknowledged.iter().filter(|told| told.node_id == options.id.0);
             let acknowledged = own.map(|told| told.next_log_index).max().unwrap_or(0);
-            let same = reply.cluster_id == options.cluster_id;
-            same.then_some((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged))
+            let counts = reply.cluster_id == options.cluster_id && Stage::of(reply.beginning) != Stage::Blank;
+            counts.then_some((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged))
         };
         let answer = asked.await;
         link.stop();

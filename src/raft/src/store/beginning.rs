@@ -5,8 +5,8 @@
 //! who lacks acknowledged writes. So a master whose log is empty neither votes
 //! nor follows until it is clear what it is:
 //!
-//! * a founder, when a majority of the members that the configuration names
-//!   have no data either, and nobody has any;
+//! * a founder, when all voters that the configuration names have no data
+//!   either (see [`super::bootstrap`]);
 //! * otherwise a member that is to be built anew. The leader finds that it has
 //!   no data, takes its vote away, and lets it in as a learner. It gets its
 //!   vote back when it has caught up.
@@ -41,6 +41,7 @@ use crate::options::Member;
 use crate::peers::link::Link;
 use crate::recovery::rejoin::{self, Note};
 use crate::store::administer::Order;
+use crate::store::bootstrap::{self, Obstacle, Peer};
 use crate::store::status::majority;
 use crate::store::{Core, MembershipError};
 use crate::types::{LogId, PeerNode, Vote};
@@ -48,7 +49,7 @@ use crate::types::{LogId, PeerNode, Vote};
 /// Between two looks at the others.
 const LOOK: Duration = Duration::from_millis(20);
 /// For one answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Founders wait so long for those that are missing, and for their turn.
 const TURN: Duration = Duration::from_millis(500);
 /// Who founds a group alone listens so long first: somebody may know better.
@@ -100,6 +101,8 @@ pub(crate) struct Beginning {
     complete_at: AtomicU64,
     /// A member of a group took this master for one.
     called: AtomicBool,
+    /// Why a blank master does not bootstrap the configured cluster.
+    pub obstacle: Mutex<Option<Obstacle>>,
     led_since: Mutex<Option<Instant>>,
     /// On the leader: members that are built anew, and what their logs must
     /// reach. Until then Raft's own idea of them is the one of before.
@@ -119,6 +122,7 @@ impl Beginning {
             is_rebuilt: AtomicBool::new(is_rebuilt),
             complete_at: AtomicU64::new(complete_at),
             called: AtomicBool::new(false),
+            obstacle: Mutex::default(),
             led_since: Mutex::default(),
             anew: Mutex::default(),
         }
@@ -177,14 +181,6 @@ impl Beginning {
     }
 }
 
-/// What a blank master makes of what the other voters say; `None` of those
-/// that do not answer.
-fn may_found(others: &[Option<Stage>]) -> bool {
-    let without_data = 1 + others.iter().filter(|stage| matches!(stage, Some(Stage::Blank | Stage::Founder))).count();
-    let is_founded = others.iter().any(|stage| matches!(stage, Some(Stage::Member | Stage::Incomplete)));
-    !is_founded && without_data >= majority(others.len() + 1)
-}
-
 impl Core {
     /// Founds a group of these voters, if this master may. Comes back when it
     /// is done, or when this master belongs to a group.
@@ -208,9 +204,10 @@ impl Core {
             return false;
         }
         let others: Vec<_> = voters.iter().filter(|voter| voter.id != self.id).collect();
-        if others.is_empty() {
+        let learners = self.planned.lock().clone();
+        if others.is_empty() && learners.is_empty() {
             tokio::time::sleep(QUIET).await;
-            let alone = !self.beginning.called.load(Ordering::Acquire);
+            let alone = !self.beginning.called.load(Ordering::Acquire) && self.callers.bootstrapped().is_none();
             if alone {
                 self.beginning.enter(Stage::Founder);
             }
@@ -220,42 +217,61 @@ impl Core {
         let options = self.links.options();
         let links: Vec<_> = others
             .iter()
+            .copied()
+            .chain(&learners)
             .map(|voter| {
                 let address = self.links.address_of(voter.id, &voter.node());
                 Link::start(voter.id, address, options.wiring.clone(), options.timings.clone(), events.clone())
             })
             .collect();
-        let is_founder = self.stop.run_until_cancelled(self.line_up(&links)).await.unwrap_or(false);
+        if !learners.is_empty() {
+            // Time to connect: learners are not waited for afterwards.
+            tokio::time::sleep(QUIET).await;
+        }
+        let is_founder = self.stop.run_until_cancelled(self.line_up(&links, others.len())).await.unwrap_or(false);
         for link in links {
             link.stop();
         }
         is_founder
     }
 
-    async fn line_up(&self, links: &[Arc<Link>]) -> bool {
+    /// The first `other_voters` links lead to voters, the rest to learners.
+    async fn line_up(&self, links: &[Arc<Link>], other_voters: usize) -> bool {
         let mut lined_up = None;
         loop {
             let asked = links.iter().map(|link| async {
                 let mut client = link.client()?;
                 let reply = timeout(ANSWER_TIMEOUT, client.describe(barque_proto::v1::DescribeRequest {})).await;
-                let reply = reply.ok()?.ok()?.into_inner();
-                (reply.cluster_id == self.cluster_id).then(|| Stage::of(reply.beginning))
+                let reply = reply.ok()?.ok()?;
+                (reply.get_ref().cluster_id == self.cluster_id).then(|| Peer::of(&reply))
             });
-            let stages = futures::future::join_all(asked).await;
+            let replies = futures::future::join_all(asked).await;
+            let peers: Vec<_> = links
+                .iter()
+                .zip(replies)
+                .map(|(link, peer)| (link.peer(), peer.unwrap_or(Peer::Unreachable)))
+                .collect();
+            let (voters, learners) = peers.split_at(other_voters);
             if self.log.last().is_some() || matches!(self.beginning.stage(), Stage::Member | Stage::Incomplete) {
                 // Another founder was faster, or the leader has let it in.
                 return false;
             }
-            if self.beginning.stage() == Stage::Blank && may_found(&stages) {
-                self.beginning.enter(Stage::Founder);
+            if self.beginning.stage() == Stage::Blank {
+                // Members that joined later are not in the configuration, but they call.
+                let obstacle =
+                    bootstrap::obstacle(voters, learners).or_else(|| self.callers.bootstrapped().map(Obstacle::Exists));
+                *self.beginning.obstacle.lock() = obstacle;
+                if obstacle.is_none() {
+                    self.beginning.enter(Stage::Founder);
+                }
             }
             if self.beginning.stage() == Stage::Founder {
                 let since = *lined_up.get_or_insert_with(Instant::now);
-                let founders = 1 + stages.iter().filter(|stage| **stage == Some(Stage::Founder)).count();
-                let all = founders == links.len() + 1;
-                let lower = links.iter().zip(&stages).any(|(link, stage)| stage.is_some() && link.peer() < self.id);
+                let founders = 1 + voters.iter().filter(|(_, peer)| *peer == Peer::Bootstrapping).count();
+                let all = founders == voters.len() + 1;
+                let lower = voters.iter().any(|(id, peer)| *peer != Peer::Unreachable && *id < self.id);
                 let my_turn = all && !lower || since.elapsed() > TURN;
-                if my_turn && founders >= majority(links.len() + 1) {
+                if my_turn && founders >= majority(voters.len() + 1) {
                     return true;
                 }
             }
@@ -436,8 +452,13 @@ impl Core {
         // Who leads no more may send what it likes: it is refused.
         if self.log.vote().is_none_or(|own| own.leader_id.term <= vote.leader_id.term) {
             let next = committed.index + 1;
-            self.condemn(&format!("the leader lacks what was committed here before log index {next}"));
+            self.quarantine(&format!("the leader lacks what was committed here before log index {next}"));
         }
+    }
+
+    /// As [`Core::condemn`], for data that only an operator may give up.
+    pub(crate) fn quarantine(&self, what: &str) {
+        self.condemn(&format!("{what}; {}", rejoin::QUARANTINED));
     }
 
     /// The data are not what they should be: this master takes no part any more.
@@ -492,21 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_founded_by_a_majority_without_data_and_by_nobody_else() {
-        let (blank, founder, member) = (Some(Stage::Blank), Some(Stage::Founder), Some(Stage::Member));
-        for (others, expected) in [
-            (vec![], true),
-            (vec![blank, None], true),
-            (vec![founder, founder], true),
-            (vec![None, None], false),
-            (vec![member, None], false),
-            // Two of three have lost their data: that is for a person.
-            (vec![member, blank], false),
-            (vec![blank, None, None, None], false),
-            (vec![blank, founder, None, None], true),
-        ] {
-            assert_eq!(may_found(&others), expected, "{others:?}");
-        }
+    fn stages_keep_their_numbers() {
         for stage in [Stage::Member, Stage::Blank, Stage::Founder] {
             assert_eq!(Stage::of(stage.number()), stage);
         }

@@ -1,20 +1,16 @@
-//! The loops that follow what happens: leadership, connections, the disk, and
-//! whether the replicas still agree.
+//! The loops that follow what happens: leadership, connections and the disk.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use barque_faults::Place;
-use barque_proto::v1::DescribeRequest;
 use barque_store::{Leadership, MasterId, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::epoch::Epoch;
 use crate::log::Growth;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
@@ -29,10 +25,6 @@ const FIRST_CHECK: Duration = Duration::from_millis(5);
 const DISK_CHECK: Duration = Duration::from_millis(250);
 /// For handing leadership over because of the disk, and before it is tried again.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
-/// How often the replicas are compared.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
-/// For one answer.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Core {
     fn observe(&self) -> Leadership {
@@ -198,38 +190,4 @@ async fn heirs_with_room(core: &Core) -> Vec<MasterId> {
     let told = core.describe_all().await;
     let has_room = |id: &MasterId| told.get(id).and_then(Option::as_ref).is_some_and(|told| !told.disk_low);
     core.heirs().into_iter().filter(has_room).collect()
-}
-
-/// Compares the digests of the state with those of the peers.
-pub(crate) async fn compare_states(core: Arc<Core>) {
-    let mut tick = core.every(COMPARE_INTERVAL);
-    loop {
-        tick.tick().await;
-        for (peer, link) in core.links.all() {
-            let Some(mut client) = link.client() else { continue };
-            let Ok(Ok(reply)) = timeout(DESCRIBE_TIMEOUT, client.describe(DescribeRequest {})).await else {
-                continue;
-            };
-            let reply = reply.into_inner();
-            if !core.heard(Epoch::of(reply.term), peer) {
-                continue;
-            }
-            let theirs = reply.digests;
-            let ours = core.state.digests();
-            let differs = ours.iter().find(|(index, digest)| {
-                theirs.iter().any(|their| their.log_index == *index && their.digest != digest.0)
-            });
-            let same = ours.iter().rfind(|(index, digest)| {
-                theirs.iter().any(|their| their.log_index == *index && their.digest == digest.0)
-            });
-            if let Some((index, _)) = same {
-                core.next_compared.fetch_max(index + 1, Ordering::Relaxed);
-            }
-            if let Some((index, _)) = differs
-                && !core.diverged.swap(true, Ordering::Relaxed)
-            {
-                error!(%peer, index, "the state of a peer differs from ours at the same log index");
-            }
-        }
-    }
 }

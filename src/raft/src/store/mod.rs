@@ -3,8 +3,12 @@
 
 pub(crate) mod administer;
 pub(crate) mod beginning;
+pub(crate) mod bootstrap;
+mod bootstrap_id;
 mod company;
 pub mod describe;
+mod diagnosis;
+mod divergence;
 mod follow;
 pub(crate) mod identity;
 mod pace;
@@ -158,6 +162,9 @@ pub(crate) struct Core {
     pub opened: Instant,
     pub stop: CancellationToken,
     pub diverged: AtomicBool,
+    /// Set until a majority confirms the state here.
+    pub differs_from_leader: AtomicBool,
+    pub callers: bootstrap_id::Callers,
     /// One more than the last entry after which a peer was seen to have the same
     /// state.
     pub next_compared: AtomicU64,
@@ -206,6 +213,9 @@ impl Core {
     pub fn check_alive(&self) -> Result<(), StoreError> {
         if self.stop.is_cancelled() {
             return Err(StoreError::ShuttingDown);
+        }
+        if let Some(reason) = self.doubt() {
+            return Err(StoreError::Damaged(reason));
         }
         match &self.raft.metrics().borrow_watched().running_state {
             Ok(()) => Ok(()),
@@ -335,6 +345,8 @@ impl RaftStore {
             opened: Instant::now(),
             stop: stop.clone(),
             diverged: AtomicBool::new(false),
+            differs_from_leader: AtomicBool::new(false),
+            callers: bootstrap_id::Callers::default(),
             next_compared: AtomicU64::new(0),
             own,
             reads_level: options.reads,
@@ -359,7 +371,9 @@ impl RaftStore {
             follow::follow_links(Arc::clone(&core), events).boxed(),
             follow::watch_disk(Arc::clone(&core)).boxed(),
             follow::leave_bad_disk(Arc::clone(&core)).boxed(),
-            follow::compare_states(Arc::clone(&core)).boxed(),
+            divergence::run(Arc::clone(&core)).boxed(),
+            bootstrap_id::learn(Arc::clone(&core)).boxed(),
+            diagnosis::log(Arc::clone(&core)).boxed(),
             describe::observe(Arc::clone(&core)).boxed(),
             ticks::run(Arc::clone(&core)).boxed(),
             steward::run(Arc::clone(&core)).boxed(),
@@ -393,7 +407,7 @@ impl RaftStore {
     /// Forms a new group of those members that are to vote; its leader then
     /// adds the others. May be called on every one of its first members, with
     /// the same list; founds nothing on one that belongs to a group. Does not
-    /// wait for the others: the group is there when a majority of them is.
+    /// wait for the others: the group is there when all voters are.
     ///
     /// # Errors
     /// When the list does not contain this master, or Raft has stopped.
@@ -775,6 +789,14 @@ impl Store for RaftStore {
             result
         }
         .boxed()
+    }
+
+    fn serves_stale_reads(&self) -> bool {
+        self.core.view.revision() > Revision::default() && self.core.doubt().is_none()
+    }
+
+    fn diagnosis(&self) -> Option<String> {
+        self.core.diagnosis()
     }
 
     fn view(&self) -> &Arc<View> {

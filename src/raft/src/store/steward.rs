@@ -86,7 +86,10 @@ pub(crate) async fn run(core: Arc<Core>) {
                 debug!(%error, "an earlier change of the membership is not finished yet");
             }
             core.welcome_blank().await;
-            core.add_planned().await;
+            // A planned learner may hold another cluster's data, and needs the id to tell.
+            if core.ensure_bootstrap_id(leadership.term).await {
+                core.add_planned().await;
+            }
             core.promote_next().await;
             if Instant::now() >= register_due {
                 register_due = Instant::now() + REGISTER_PERIOD;

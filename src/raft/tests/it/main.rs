@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod authority;
+mod bootstrap;
 mod damage;
 mod disk;
 mod encryption;

@@ -209,6 +209,7 @@ async fn who_has_what_the_others_lost_is_built_anew() {
     group.kill(keeper).await;
     let refused = RaftStore::open(group.options(keeper)).await.err().unwrap();
     assert!(refused.is_damage() && refused.to_string().contains("lacks what was committed"), "{refused}");
+    assert!(recovery::is_quarantined(group.dir(keeper)), "only an operator may give these writes up");
     recovery::set_damaged_aside(group.dir(keeper)).unwrap();
     restart(&mut group, keeper).await;
     whole(&group).await;

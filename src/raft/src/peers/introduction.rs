@@ -1,0 +1,91 @@
+//! Headers that a master adds to every request to a peer: its bootstrap id and its
+//! advertised address. Versions that predate them neither send nor read them.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use futures::future::BoxFuture;
+use http::HeaderValue;
+use serde::{Deserialize, Serialize};
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+
+use crate::epoch::Epoch;
+use crate::peers::wire::{Wire, WireError};
+
+const BOOTSTRAP_ID: &str = "barque-bootstrap-id";
+const ADDRESS: &str = "barque-address";
+
+/// Tells apart clusters that were bootstrapped separately under the same CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BootstrapId {
+    pub epoch: Epoch,
+    pub random: u64,
+}
+
+impl BootstrapId {
+    /// Ids count within an epoch: a later one is an operator's decision to replace
+    /// whatever data the members have.
+    pub fn conflicts_with(self, other: Self) -> bool {
+        self.epoch == other.epoch && self.random != other.random
+    }
+
+    /// The id of a request's sender, if it has one.
+    pub fn of_sender(headers: &MetadataMap) -> Option<Self> {
+        let (epoch, random) = headers.get(BOOTSTRAP_ID)?.to_str().ok()?.split_once('-')?;
+        Some(Self { epoch: Epoch(epoch.parse().ok()?), random: u64::from_str_radix(random, 16).ok()? })
+    }
+}
+
+impl fmt::Display for BootstrapId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}", self.epoch, self.random)
+    }
+}
+
+/// The address that a request's sender advertises.
+pub(crate) fn address_of_sender(headers: &MetadataMap) -> Option<&str> {
+    headers.get(ADDRESS)?.to_str().ok()
+}
+
+/// What this master says about itself, shared by all its links.
+#[derive(Default)]
+pub(crate) struct Introduction {
+    pub bootstrap_id: OnceLock<BootstrapId>,
+    address: Option<HeaderValue>,
+}
+
+impl Introduction {
+    pub fn new(bootstrap_id: Option<BootstrapId>, address: Option<&str>) -> Arc<Self> {
+        Arc::new(Self {
+            bootstrap_id: bootstrap_id.map(OnceLock::from).unwrap_or_default(),
+            address: address.and_then(|address| address.parse().ok()),
+        })
+    }
+
+    /// Makes a connection add the headers.
+    pub fn attach(self: &Arc<Self>, wire: Arc<dyn Wire>) -> Arc<dyn Wire> {
+        Arc::new(Introduced { wire, introduction: Arc::clone(self) })
+    }
+}
+
+struct Introduced {
+    wire: Arc<dyn Wire>,
+    introduction: Arc<Introduction>,
+}
+
+impl Wire for Introduced {
+    fn call(&self, mut request: http::Request<Body>) -> BoxFuture<'static, Result<http::Response<Body>, WireError>> {
+        if let Some(id) = self.introduction.bootstrap_id.get() {
+            request.headers_mut().insert(BOOTSTRAP_ID, id.to_string().parse().expect("digits and a dash"));
+        }
+        if let Some(address) = &self.introduction.address {
+            request.headers_mut().insert(ADDRESS, address.clone());
+        }
+        self.wire.call(request)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.wire.is_closed()
+    }
+}

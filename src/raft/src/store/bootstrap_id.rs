@@ -1,0 +1,134 @@
+//! Keeps apart clusters that were bootstrapped separately under the same CA. Their
+//! terms and log indexes look alike, so Raft would merge their logs.
+//!
+//! A leader that finds no id commits a random one as an ordinary record, which every
+//! version replicates. Each member copies it into `identity.json`, sends it with its
+//! requests, and refuses requests with another. A request without one is accepted:
+//! its sender runs an older version, or has not applied the record yet.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::Object;
+use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Term, Txn};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+use tonic::Status;
+use tracing::{debug, error, info, warn};
+
+use crate::peers::introduction::BootstrapId;
+use crate::store::status::majority;
+use crate::store::{Core, identity};
+
+/// Resource of the record; no kind of the API is stored under it.
+const RESOURCE: &str = "bootstrap.barque";
+const NAME: &str = "id";
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request shows that its sender runs. Members call each other every second.
+const CALLER_TTL: Duration = Duration::from_secs(4);
+
+/// The latest requests with a bootstrap id that this master does not have.
+#[derive(Default)]
+pub(crate) struct Callers {
+    /// While it had none.
+    unmatched: Mutex<Option<(MasterId, Instant)>>,
+    conflicting: Mutex<BTreeMap<MasterId, Instant>>,
+}
+
+impl Callers {
+    /// On an empty master: a running member of the cluster that it belonged to.
+    pub fn bootstrapped(&self) -> Option<MasterId> {
+        self.unmatched.lock().filter(|(_, at)| at.elapsed() < CALLER_TTL).map(|(id, _)| id)
+    }
+}
+
+impl Core {
+    pub(crate) fn bootstrap_id(&self) -> Option<BootstrapId> {
+        self.links.introduction().bootstrap_id.get().copied()
+    }
+
+    fn recorded_bootstrap_id(&self) -> Option<BootstrapId> {
+        let snapshot = self.view.snapshot();
+        let record = snapshot.find(RESOURCE, "", NAME)?;
+        let random = u64::from_str_radix(record.object().text(&["id"]), 16).ok()?;
+        Some(BootstrapId { epoch: self.epoch, random })
+    }
+
+    fn adopt_bootstrap_id(&self, id: BootstrapId) {
+        if self.links.introduction().bootstrap_id.set(id).is_err() {
+            return;
+        }
+        match barque_store::aside(|| identity::save_bootstrap_id(&self.data_dir, id)) {
+            Ok(()) => info!(%id, "bootstrap id saved"),
+            Err(error) => warn!(%id, %error, "cannot save the bootstrap id; it is learned again after a restart"),
+        }
+    }
+
+    /// On the leader: commits an id unless there is one. Returns whether there is one now.
+    pub(crate) async fn ensure_bootstrap_id(&self, term: Term) -> bool {
+        if self.recorded_bootstrap_id().is_none() {
+            let random = self.bootstrap_id().map_or_else(rand::random, |id| id.random);
+            let object = json!({"metadata": {"name": NAME, "uid": "bootstrap-id"}, "id": format!("{random:016x}")});
+            let key = Key::new(RESOURCE, "", NAME);
+            let txn = Txn {
+                request_id: RequestId(rand::random()),
+                actor_term: Some(term),
+                preconditions: vec![Precondition::Absent(key.clone())],
+                ops: vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))],
+            };
+            if let Err(error) = self.propose(txn, WRITE_TIMEOUT).await {
+                debug!(%error, "the bootstrap id is not committed yet");
+            }
+        }
+        self.learn_bootstrap_id()
+    }
+
+    fn learn_bootstrap_id(&self) -> bool {
+        self.recorded_bootstrap_id().inspect(|id| self.adopt_bootstrap_id(*id)).is_some()
+    }
+
+    /// Refuses a request from a member of another cluster.
+    pub(crate) fn check_bootstrap_id(&self, sender: MasterId, theirs: BootstrapId) -> Result<(), Status> {
+        let Some(own) = self.bootstrap_id() else {
+            *self.callers.unmatched.lock() = Some((sender, Instant::now()));
+            // A witness has no records, so it takes its leader's word.
+            if self.own.witness && theirs.epoch == self.epoch && self.follows(sender).is_some() {
+                self.adopt_bootstrap_id(theirs);
+            }
+            return Ok(());
+        };
+        if !own.conflicts_with(theirs) {
+            return Ok(());
+        }
+        let last = self.callers.conflicting.lock().insert(sender, Instant::now());
+        if last.is_none_or(|at| at.elapsed() >= CALLER_TTL) {
+            error!(peer = %sender, %theirs, %own, "refusing a peer with another bootstrap id");
+        }
+        Err(Status::failed_precondition(format!("master {sender} has bootstrap id {theirs}, this master {own}")))
+    }
+
+    /// Why this master must not serve, if the members of another cluster that call it
+    /// are as many as a quorum of its own.
+    pub(crate) fn bootstrap_conflict(&self) -> Option<String> {
+        let peers: Vec<String> = {
+            let mut conflicting = self.callers.conflicting.lock();
+            conflicting.retain(|_, at| at.elapsed() < CALLER_TTL);
+            conflicting.keys().map(ToString::to_string).collect()
+        };
+        (!peers.is_empty() && peers.len() >= majority(self.voters().len())).then(|| {
+            format!(
+                "the cluster was bootstrapped twice: peers ({}) have another bootstrap id; stop all masters, \
+                 and run `barque recover` on one that has the right data",
+                peers.join(", ")
+            )
+        })
+    }
+}
+
+/// Runs until the id is known.
+pub(crate) async fn learn(core: Arc<Core>) {
+    let mut applied = core.state.applied();
+    while core.bootstrap_id().is_none() && !core.learn_bootstrap_id() && applied.changed().await.is_ok() {}
+}
