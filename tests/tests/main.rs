@@ -5,6 +5,7 @@
 mod api;
 mod backup;
 mod balancer;
+mod bootstrap;
 mod certificates;
 mod clients;
 mod commands;

@@ -17,12 +17,19 @@ use crate::error::ServerError;
 use crate::memory;
 
 /// Opens the replica. One that is damaged says so, serves nothing, and is built
-/// anew from its peers; it never guesses.
+/// anew from its peers; it never guesses. One that has diverged is left to the operator.
 pub(crate) async fn open(options: barque_raft::Options) -> Result<RaftStore, OpenError> {
     let damage = match RaftStore::open(options.clone()).await {
         Err(error) if error.is_damage() => error,
         opened => return opened,
     };
+    if recovery::is_quarantined(&options.data_dir) {
+        error!(
+            "this master has diverged: if its data is the right copy, stop all masters and run `barque recover` here; \
+             otherwise move its data directory away, and it is rebuilt from its peers"
+        );
+        return Err(damage);
+    }
     let data_dir = options.data_dir.clone();
     let known = options.clone();
     let aside = tokio::task::spawn_blocking(move || {
