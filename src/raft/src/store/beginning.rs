@@ -356,9 +356,6 @@ impl Core {
         info!("let in by the leader: the data come from there");
         self.beginning.is_rebuilt.store(true, Ordering::Release);
         self.beginning.complete_at.store(complete_at, Ordering::Release);
-        if complete_at > 0 {
-            self.raft.runtime_config().elect(false);
-        }
         self.beginning.enter(if complete_at > 0 { Stage::Incomplete } else { Stage::Member });
         Ok(())
     }
@@ -426,8 +423,6 @@ impl Core {
             Ok(()) => self.beginning.is_rebuilt.store(false, Ordering::Release),
             Err(error) => warn!(%error, "cannot forget that this master was built anew"),
         }
-        // A witness stands by its own rules.
-        self.raft.runtime_config().elect(!self.own.witness);
         true
     }
 
@@ -470,7 +465,6 @@ impl Core {
         error!(what, "the data of this master cannot be used: it stops");
         // First of all it must not vote or stand any more.
         self.condemned.cancel();
-        self.raft.runtime_config().elect(false);
         if let Err(error) = barque_store::aside(|| rejoin::note_damage(&self.data_dir, what)) {
             warn!(%error, "cannot write down that the data cannot be used");
         }
