@@ -187,7 +187,9 @@ async fn a_name_is_free_once_its_node_is_deleted(cluster: &Cluster) {
         let client = Client::at(&credential.access(cluster), &cluster.member("m1").url.unwrap());
         client.post("/api/v1/nodes", &json!({"metadata": {"name": "worker"}})).await.unwrap().status
     };
+    let in_advance = join(cluster, "node", "worker", &[]).await.unwrap();
     let first = join(cluster, "node", "worker", &[]).await.unwrap();
+    assert_eq!(register(&in_advance).await, 401);
     assert_eq!(register(&first).await, 201);
     assert!(join(cluster, "node", "worker", &[]).await.is_err());
     let _ = cluster.client().delete("/api/v1/nodes/worker").await.unwrap().expect(200);

@@ -5,7 +5,8 @@ use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, RequestContext};
 use barque_pki::Subject;
-use barque_store::Store;
+use barque_revocation::records::{self, RevokedNode};
+use barque_store::{Draft, Key, Op, Precondition, Store};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::StatusCode;
@@ -19,6 +20,8 @@ use crate::master_names::MasterNames;
 use crate::sessions;
 
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
+/// One record for each name that has joined by token. Not served by the API.
+const JOINED: &str = "joinednodes.barque";
 /// In whose name agents are approved. No controller signs for it: the master
 /// that the approved node asks again does.
 const SIGNER: &str = "agents.barque/node";
@@ -27,6 +30,12 @@ const DIGITS: usize = 10;
 
 fn forbidden(text: impl Into<String>) -> StatusError {
     StatusError::new(Reason::Forbidden, text)
+}
+
+fn name_taken(name: &str) -> StatusError {
+    let text =
+        format!("node {name} already exists: choose another name, or run `kubectl delete node {name}` to reinstall it");
+    StatusError::new(Reason::Conflict, text)
 }
 
 /// Name of the request by which an operator sees a joining node.
@@ -72,11 +81,7 @@ impl ClusterPaths {
             self.check_outside_pod_range(&asked.name, address)?;
         }
         if self.store.view().snapshot().find("nodes", "", &asked.name).is_some() {
-            let name = &asked.name;
-            let text = format!(
-                "node {name} already exists: choose another name, or run `kubectl delete node {name}` to reinstall it"
-            );
-            return Err(StatusError::new(Reason::Conflict, text));
+            return Err(name_taken(&asked.name));
         }
         let subject = Subject::node(&asked.name, &asked.names);
         barque_pki::check_request(&asked.request)
@@ -99,12 +104,32 @@ impl ClusterPaths {
             .signing_authority()?
             .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
+        self.revoke_earlier_joins(&asked.name).await?;
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "a node joins");
         let masters = sessions::serving(&self.store);
         let admitted = NodeAdmitted { certificate, authority: self.authority(), masters };
         let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
         Ok(OwnAnswer::Json(StatusCode::CREATED, document))
+    }
+
+    /// Otherwise a token's holder could fetch a certificate for a name in advance,
+    /// and use it once the real node runs.
+    async fn revoke_earlier_joins(&self, name: &str) -> Result<(), StatusError> {
+        if !records::is_enforced(&self.store.view().snapshot()) {
+            return Ok(());
+        }
+        let unregistered = || Precondition::Absent(Key::new("nodes", "", name));
+        let key = Key::new(JOINED, "", name);
+        let record = Object::from_value(json!({"metadata": {"name": name, "uid": format!("joined-{name}")}}));
+        let put = Op::Put(key.clone(), Draft::encode(&record.unwrap_or_default()));
+        if self.write(vec![unregistered(), Precondition::Absent(key)], vec![put]).await? {
+            return Ok(());
+        }
+        if !self.write(vec![unregistered()], vec![RevokedNode::default().put(name)]).await? {
+            return Err(name_taken(name));
+        }
+        self.barrier().await
     }
 
     /// What an operator said of the node's request, which is made if there is
