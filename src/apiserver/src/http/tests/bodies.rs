@@ -1,6 +1,7 @@
 //! The memory of request bodies: per request, in total, and while uploads stall.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use axum::body::Body;
 use barque_store::Limits;
@@ -18,7 +19,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 async fn with_memory(body_memory_bytes: usize) -> Cluster {
-    let options = ServerOptions { body_memory_bytes, ..ServerOptions::default() };
+    let options = ServerOptions { body_memory_bytes, body_timeout: Duration::from_secs(1), ..ServerOptions::default() };
     Cluster::with(PipelineOptions::default(), options, Limits::default()).await
 }
 
@@ -92,7 +93,7 @@ async fn a_response_lists_a_bounded_number_of_errors() {
     assert_eq!(status["details"]["causes"].as_array().unwrap().len(), 1_000);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn stalled_uploads_do_not_block_writes_even_of_the_same_user() {
     let cluster = with_memory(1 << 20).await;
     // A user's share of the half for uploads is 384 KiB.
@@ -102,10 +103,10 @@ async fn stalled_uploads_do_not_block_writes_even_of_the_same_user() {
             let body = Body::from_stream(first.chain(stream::pending()));
             Box::pin(cluster.send(request(Method::POST, CONFIG_MAPS, &[("content-length", "100000")], body)))
         };
-        let mut uploads = futures::future::join_all(std::iter::repeat_with(upload).take(100));
-        assert!((&mut uploads).now_or_never().is_none());
+        let mut uploads: Vec<_> = std::iter::repeat_with(upload).take(100).collect();
+        assert!(uploads.iter_mut().all(|upload| upload.now_or_never().is_none()));
         cluster.post(CONFIG_MAPS, config_map(&format!("a{sent}"))).await.expect(201);
-        let answers = uploads.await;
+        let answers = futures::future::join_all(uploads).await;
         let count = |code: u16| answers.iter().filter(|answer| answer.code == code).count();
         assert_eq!((count(408), count(429)), (kept, 100 - kept));
     }
