@@ -96,3 +96,28 @@ async fn blocked_reads_and_writes_of_a_revoked_connection_fail() {
     }
     member.write_u8(1).await.unwrap();
 }
+
+/// Frozen: records as feature level 3 stores them, with the key's hash from OpenSSL.
+#[tokio::test]
+async fn stored_revocations_keep_their_meaning() {
+    const KEY: &str = "0982f0fa2851de3f42ae20c6658c43561e0a21bebce2110a285270a0969919e7";
+    const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----
+MIIBhDCCASugAwIBAgIUXbJgggYmkrVcDtUmUBRw0uBQ5S0wCgYIKoZIzj0EAwIw
+GDEWMBQGA1UEAwwNc3lzdGVtOm5vZGU6YTAeFw0yNjEyMjgwMzMyMjFaFw0yNzAx
+MjcwMzMyMjFaMBgxFjAUBgNVBAMMDXN5c3RlbTpub2RlOmEwWTATBgcqhkjOPQIB
+BggqhkjOPQMBBwNCAASRpejyJexxd+fZjhE7Ace/luS49e7juQKgbmJtK/YxIQvC
+EdDF32GlXa/bLCB+gcEX0iGs0APve8Z9+xDU0C0/o1MwUTAdBgNVHQ4EFgQU8oaL
+Thu8JFJwi8i1O7v0kXCrhC8wHwYDVR0jBBgwFoAU8oaLThu8JFJwi8i1O7v0kXCr
+hC8wDwYDVR0TAQH/BAUwAwEB/zAKBggqhkjOPQQDAgNHADBEAiBVbiDa7XpNV2BP
+2I9Jy8duPdJBNK30/MFmlvIlik69eAIgcV96I9PSASl2NfRH4SkRE7g8j2BzW9x7
+Oh2Umt+mrbA=
+-----END CERTIFICATE-----";
+    let store = MemoryStore::new(Limits::default());
+    let check = || Credential::from_pem(CERTIFICATE).unwrap().check(&store.view().snapshot());
+    put(&store, "revokednodes.barque", "a", json!({"deleted": true, "admittedKeys": []})).await;
+    assert_eq!(check(), Err(Revoked::Node("a".into())));
+    put(&store, "revokednodes.barque", "a", json!({"deleted": true, "admittedKeys": [KEY]})).await;
+    assert_eq!(check(), Ok(()));
+    put(&store, "revokedkeys.barque", KEY, json!({"subject": "system:node:a"})).await;
+    assert_eq!(check(), Err(Revoked::Key("system:node:a".into())));
+}
