@@ -24,11 +24,6 @@ duties: ["*"]
 # Zones in which the leader shall stand, the best first.
 leadership:
   preferredZones: [zone-a, zone-b]
-# Masters in several zones, some milliseconds apart: more patience.
-timings:
-  heartbeatMs: 100
-  electionMinMs: 500
-  electionMaxMs: 1000
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan
