@@ -12,10 +12,13 @@
 //! * [`watches`]: what each watcher was told, against what was written;
 //! * [`cycles`]: dependency cycles between transactions over several objects;
 //! * [`gaps`]: how long clients had to wait.
+//!
+//! [`edn`] exports histories for Jepsen's own checkers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 pub mod cycles;
+pub mod edn;
 pub mod gaps;
 pub mod operation;
 pub mod register;
