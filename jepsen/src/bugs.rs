@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::cluster::{self, Harness};
 use crate::nemesis::{Fault, Forgetting, Tempo};
-use crate::run::{self, Plan};
+use crate::plan::Plan;
+use crate::run;
 use crate::table::Table;
 use crate::verdict::Summary;
 use crate::workload::Workload;
@@ -123,6 +124,7 @@ const READS: &[&str] = &[
     "went-back",
     "out-of-order",
     "not-linearizable",
+    crate::porcupine::ILLEGAL,
     "cycle",
     "torn-list",
     "wrong-count",

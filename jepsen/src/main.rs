@@ -7,8 +7,11 @@ mod cluster;
 mod containers;
 mod disk;
 mod interruption;
+mod lost_majority;
 mod nemesis;
 mod part;
+mod plan;
+mod porcupine;
 mod record;
 mod report;
 mod restore;
@@ -25,7 +28,7 @@ use clap::{Parser, Subcommand};
 
 use crate::cluster::Harness;
 use crate::nemesis::{Fault, Tempo};
-use crate::run::Plan;
+use crate::plan::Plan;
 use crate::workload::Workload;
 
 /// Puts a cluster under faults and checks that it kept its promises.
@@ -60,6 +63,9 @@ struct RunOptions {
     /// Masters.
     #[arg(long, default_value_t = 3)]
     masters: u64,
+    /// How many of the masters are witnesses.
+    #[arg(long, default_value_t = 0)]
+    witnesses: u64,
     /// Simulated nodes; 0 leaves out agents and Pods.
     #[arg(long, default_value_t = 6)]
     nodes: u32,
@@ -69,10 +75,10 @@ struct RunOptions {
     /// Clients of each workload.
     #[arg(long, default_value_t = 4)]
     clients: usize,
-    /// What clients do (default: everything).
+    /// What clients do (default: all but `large`).
     #[arg(long, value_enum, value_delimiter = ',')]
     workloads: Vec<Workload>,
-    /// Faults to choose from (default: all).
+    /// Faults to choose from (default: all up to `restore`).
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// Mean time between the beginnings of two faults (ms).
@@ -84,9 +90,10 @@ struct RunOptions {
     /// Where the verdict goes; a directory for this run is made in it.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
-    /// Fewer answered calls per second than this make the run void.
-    #[arg(long, default_value_t = 100)]
-    least_rate: u64,
+    /// Fewer answered calls per second than this make the run void (default: 100,
+    /// or 0 with a fault that judges availability itself).
+    #[arg(long)]
+    least_rate: Option<u64>,
     /// Ends with the first violation.
     #[arg(long)]
     stop_at_once: bool,
@@ -98,11 +105,14 @@ struct RunOptions {
 impl RunOptions {
     fn plan(&self) -> Plan {
         let longest = self.lasting.last().copied().unwrap_or(self.lasting[0]);
+        let least_rate =
+            if self.faults.iter().any(|fault| fault.runs_alone()) { 0 } else { Plan::default().least_rate };
         Plan {
             seed: self.seed.unwrap_or_else(rand::random),
             time: Duration::from_secs(self.seconds),
             count: self.count,
             masters: self.masters,
+            witnesses: self.witnesses,
             nodes: self.nodes,
             docker: self.docker_nodes,
             clients: self.clients,
@@ -114,7 +124,7 @@ impl RunOptions {
                 longest: Duration::from_millis(longest),
                 ..Tempo::default()
             },
-            least_rate: self.least_rate,
+            least_rate: self.least_rate.unwrap_or(least_rate),
             hasty: self.stop_at_once,
             recovery: Duration::from_secs(self.recovery),
             ..Plan::default()

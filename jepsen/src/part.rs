@@ -1,5 +1,5 @@
 //! What clients do and see between two restarts of history: a run has one part,
-//! or two with a restored backup in between.
+//! and another after each restore or recovery.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,12 +11,12 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::cluster::Harness;
-use crate::run::Plan;
+use crate::plan::Plan;
 use crate::verdict::{self, violation};
 use crate::workload::once::SERVICES;
 use crate::workload::{
-    Run, Workload, append, apply, backup, count, identity, lock, once, pair, placement, quota, register, rollout,
-    watcher,
+    Run, Workload, append, apply, backup, count, identity, large, lock, once, pair, placement, quota, register,
+    rollout, watcher,
 };
 
 /// Collections of which everything that happens is written down. Without
@@ -43,6 +43,8 @@ pub struct Seen {
     pub registers: Arc<register::Seen>,
     /// What they did with lists.
     pub appends: Arc<append::Seen>,
+    /// What they did with large objects.
+    pub large: Arc<large::Seen>,
     onces: Arc<once::Seen>,
     locks: Arc<lock::Seen>,
     applies: Arc<apply::Seen>,
@@ -101,7 +103,11 @@ impl Part {
     /// Starts everybody; nothing that they care about happened since `from`.
     pub fn start(run: &Arc<Run>, number: usize, load: &Load, from: u64) -> Self {
         run.go_on();
-        let seen = Seen { registers: Arc::new(register::Seen::of(number)), ..Seen::default() };
+        let seen = Seen {
+            registers: Arc::new(register::Seen::of(number)),
+            large: Arc::new(large::Seen::of(number)),
+            ..Seen::default()
+        };
         let mut part = Self {
             run: run.clone(),
             load: load.clone(),
@@ -126,6 +132,7 @@ impl Part {
                     Workload::Registers => clients.spawn(register::client(run, seen.registers.clone(), number)),
                     Workload::Lists => clients.spawn(register::lister(run, seen.registers.clone())),
                     Workload::Append => clients.spawn(append::client(run, seen.appends.clone(), number)),
+                    Workload::Large => clients.spawn(large::client(run, seen.large.clone())),
                     Workload::Once => clients.spawn(once::client(run, seen.onces.clone())),
                     Workload::Count => clients.spawn(count::client(run, seen.counts.clone())),
                     Workload::Pairs => clients.spawn(pair::client(run, seen.pairs.clone())),
@@ -228,6 +235,7 @@ impl Part {
             Err(_) => found.push(violation("watch-stuck", "a watcher does not come to the end".to_owned())),
         }
         found.extend(verdict::check(&self.seen.registers, &self.seen.appends, &self.seen.onces, &watched));
+        found.extend(large::check(&self.seen.large));
         // Masters that are wrong may take long to answer what follows.
         if plan.is_enough(found) {
             return Ok(watched);

@@ -13,9 +13,11 @@ use tokio::time::Instant;
 use crate::cluster::Harness;
 use crate::disk::REPORTED;
 use crate::nemesis::{Fault, Tempo};
-use crate::run::{self, Plan};
+use crate::plan::Plan;
+use crate::run;
 use crate::table::Table;
 use crate::verdict::{self, Summary};
+use crate::workload::Workload;
 
 /// Options of `barque-jepsen record`.
 #[derive(Debug, Args)]
@@ -49,16 +51,19 @@ const TABLE: Table = Table {
     columns: &["batch", "faults", "calls answered", "without answer", "served again after", "minutes", "outcome"],
 };
 
-/// Fewer answered calls a second, on average, prove nothing.
-const LEAST_RATE: u64 = 100;
-
 /// For a run that makes up for kinds of faults that never came.
 const MAKING_UP: Duration = Duration::from_mins(2);
+
+/// Workloads that need neither nodes nor controllers.
+const STORE_WORKLOADS: &[Workload] = &[Workload::Registers, Workload::Lists, Workload::Append, Workload::Once];
+/// What each variant of the cluster or the load is put through.
+const COMMON_FAULTS: &[Fault] =
+    &[Fault::KillLeader, Fault::PauseLeader, Fault::Halves, Fault::PowerCut, Fault::PowerOutage];
 
 /// Faults for the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Batch {
-    /// 300 faults of all kinds.
+    /// 300 faults of all default kinds.
     Everything,
     /// The power of all masters is cut 100 times.
     PowerOutages,
@@ -66,6 +71,16 @@ pub enum Batch {
     Corruptions,
     /// The leader sleeps 50 times, for 1 to 30 seconds.
     Pauses,
+    /// Sustained slow disks and long round trips, with availability judged meanwhile.
+    Degraded,
+    /// 30 faults on five masters, among them the loss of two and of three disks.
+    FiveMasters,
+    /// 30 faults on two masters and a witness.
+    Witness,
+    /// 20 faults under objects of up to 1 MiB.
+    LargeObjects,
+    /// The storage quota is filled twice.
+    StorageQuota,
 }
 
 /// How a batch is run.
@@ -89,6 +104,11 @@ impl Batch {
             Self::PowerOutages => "power-outages",
             Self::Corruptions => "corruptions",
             Self::Pauses => "pauses",
+            Self::Degraded => "degraded",
+            Self::FiveMasters => "five-masters",
+            Self::Witness => "witness",
+            Self::LargeObjects => "large-objects",
+            Self::StorageQuota => "storage-quota",
         }
     }
 
@@ -100,6 +120,18 @@ impl Batch {
             docker: 0,
             ..Plan::default()
         };
+        // These batches are slow by design. Instead of a rate, each fault waits for writes.
+        let store_only = |faults: &[Fault]| Plan {
+            faults: Some(faults.to_vec()),
+            workloads: Some(STORE_WORKLOADS.to_vec()),
+            tempo: tempo(1400, [300, 2000], 2, 30),
+            nodes: 0,
+            docker: 0,
+            least_rate: 0,
+            ..Plan::default()
+        };
+        let common_and = |more: &[Fault]| store_only(&[COMMON_FAULTS, more].concat());
+        let one_run = |total, plan| Recipe { total, each: total, runs: 3, time: Duration::from_mins(4), plan };
         match self {
             Self::Everything => Recipe {
                 total: 300,
@@ -130,6 +162,20 @@ impl Batch {
                 time: Duration::from_mins(7),
                 plan: of(Fault::PauseLeader, 1000, [1000, 30_000], 50),
             },
+            Self::Degraded => one_run(4, store_only(&[Fault::SustainedSlowDisks, Fault::LongRoundTrips])),
+            Self::FiveMasters => one_run(
+                30,
+                Plan { masters: 5, ..common_and(&[Fault::Bridge, Fault::LostMinority, Fault::LostMajority]) },
+            ),
+            Self::Witness => one_run(
+                30,
+                Plan { witnesses: 1, ..common_and(&[Fault::LostDisk, Fault::Replace, Fault::LostMajority]) },
+            ),
+            Self::LargeObjects => {
+                let workloads = Some([STORE_WORKLOADS, &[Workload::Large]].concat());
+                one_run(20, Plan { workloads, ..common_and(&[Fault::LostDisk, Fault::SlowLink]) })
+            }
+            Self::StorageQuota => one_run(2, store_only(&[Fault::StorageQuota])),
         }
     }
 }
@@ -149,6 +195,7 @@ struct Total {
     answered: u64,
     unknown: u64,
     recovered_ms: u64,
+    longest_gap_ms: Option<u64>,
     damages: usize,
     /// What became of flipped bits.
     flips: BTreeMap<String, usize>,
@@ -179,6 +226,7 @@ impl Total {
         self.answered += summary.answered;
         self.unknown += summary.unknown;
         self.recovered_ms = self.recovered_ms.max(summary.recovered_ms);
+        self.longest_gap_ms = self.longest_gap_ms.max(summary.longest_gap_ms);
         self.damages += summary.damages;
         for (fate, count) in &summary.flips {
             *self.flips.entry((*fate).to_owned()).or_default() += count;
@@ -196,8 +244,8 @@ impl Total {
 
     /// Kinds of faults that should have come and did not.
     fn missing(&self, batch: Batch) -> Vec<Fault> {
-        let all = if batch == Batch::Everything { Fault::value_variants() } else { &[] };
-        all.iter().copied().filter(|fault| !self.kinds.contains_key(&fault.name())).collect()
+        let all = batch.recipe().plan.faults.unwrap_or_else(Fault::defaults);
+        all.into_iter().filter(|fault| !self.kinds.contains_key(&fault.name())).collect()
     }
 
     /// Whether there were enough faults, and of each kind. A rehearsal has too few
@@ -212,7 +260,10 @@ impl Total {
 
     /// Whether the batch proves what it is for.
     fn is_good(&self, batch: Batch, wanted: usize) -> bool {
-        self.violations.is_empty() && self.broken == 0 && self.rate() >= LEAST_RATE && self.is_complete(batch, wanted)
+        self.violations.is_empty()
+            && self.broken == 0
+            && self.rate() >= batch.recipe().plan.least_rate
+            && self.is_complete(batch, wanted)
     }
 
     fn row(&self, batch: Batch, wanted: usize) -> String {
@@ -224,12 +275,16 @@ impl Total {
         if self.broken > 0 {
             outcome.push(format!("**{} runs without a verdict**", self.broken));
         }
-        if self.rate() < LEAST_RATE {
-            outcome.push(format!("**void: fewer than {LEAST_RATE} calls a second**"));
+        let least_rate = batch.recipe().plan.least_rate;
+        if self.rate() < least_rate {
+            outcome.push(format!("**void: fewer than {least_rate} calls a second**"));
         }
         let missing: Vec<_> = self.missing(batch).into_iter().map(Fault::name).collect();
         if !missing.is_empty() {
             outcome.push(format!("**never came: {}**", missing.join(", ")));
+        }
+        if let Some(gap) = self.longest_gap_ms {
+            outcome.push(format!("longest gap in service, with failover: {:.1} s", gap as f64 / 1000.0));
         }
         let mut harmless = self.flips.clone();
         harmless.remove(REPORTED);
@@ -292,7 +347,7 @@ async fn run(batch: Batch, total: &mut Total, wanted: usize, options: &Options) 
     };
     let began = Instant::now();
     let seed = options.seed + total.runs;
-    let plan = Plan { seed, count: Some(count), time, least_rate: LEAST_RATE, clients: options.clients, ..plan };
+    let plan = Plan { seed, count: Some(count), time, clients: options.clients, ..plan };
     let mut more = true;
     match run::recorded(&plan, &options.store).await {
         Ok((summary, store)) => {

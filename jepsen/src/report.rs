@@ -1,12 +1,12 @@
-//! What is kept of a run: the verdict and the history as JSON, and a time line
-//! for people.
+//! What is kept of a run: the verdict and the history as JSON and EDN, and a time
+//! line for people.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use barque_history::cycles::Transaction;
-use barque_history::{Action, Operation, Outcome};
+use barque_history::{Action, Operation, Outcome, edn};
 use barque_tests::time_stamp;
 use serde::Serialize;
 
@@ -48,7 +48,10 @@ pub fn write(store: &Path, summary: &Summary, parts: &[Record], faults: &[Event]
     std::fs::write(store.join("faults.json"), serde_json::to_vec_pretty(faults)?)?;
     let mut operations: Vec<Operation> = parts
         .iter()
-        .flat_map(|part| part.seen.registers.operations.lock().expect("no panic while it is held").clone())
+        .flat_map(|part| part.seen.registers.history())
+        .chain(
+            parts.iter().flat_map(|part| part.seen.large.operations.lock().expect("no panic while it is held").clone()),
+        )
         .collect();
     let transactions: Vec<Transaction> = parts
         .iter()
@@ -56,11 +59,30 @@ pub fn write(store: &Path, summary: &Summary, parts: &[Record], faults: &[Event]
         .collect();
     lines(&store.join("history.jsonl"), &operations)?;
     lines(&store.join("appends.jsonl"), &transactions)?;
+    export(store, &operations, parts)?;
     let watched: Vec<_> = parts.iter().flat_map(|part| &part.watched).map(|(_, watcher)| watcher).collect();
     std::fs::write(store.join("watchers.json"), serde_json::to_vec(&watched)?)?;
     operations.extend(transactions.iter().flat_map(drawn));
     operations.sort_by_key(|operation| operation.call);
     std::fs::write(store.join("timeline.html"), timeline(summary, &operations, faults)?)?;
+    Ok(())
+}
+
+/// Writes the histories for Knossos and Elle.
+fn export(store: &Path, operations: &[Operation], parts: &[Record]) -> Harness<()> {
+    let (knossos, elle) = (store.join("knossos"), store.join("elle"));
+    std::fs::create_dir_all(&knossos)?;
+    std::fs::create_dir_all(&elle)?;
+    for (key, history) in edn::registers(operations) {
+        std::fs::write(knossos.join(format!("{key}.edn")), history)?;
+    }
+    // Each part starts with empty lists under the same keys.
+    for (number, part) in parts.iter().enumerate() {
+        let transactions = part.seen.appends.transactions.lock().expect("no panic while it is held");
+        if !transactions.is_empty() {
+            std::fs::write(elle.join(format!("part-{number}.edn")), edn::list_append(&transactions))?;
+        }
+    }
     Ok(())
 }
 

@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// For a backup to arrive.
 const TRANSFER: Duration = Duration::from_secs(20);
 
-type Names = Arc<Mutex<Vec<String>>>;
+/// Names of the objects whose creation was acknowledged.
+pub type Names = Arc<Mutex<Vec<String>>>;
 
 async fn write(run: Arc<Run>, acknowledged: Names) {
     loop {
@@ -36,7 +37,18 @@ async fn write(run: Arc<Run>, acknowledged: Names) {
     }
 }
 
-async fn more(acknowledged: &Names) -> Result<Vec<String>, String> {
+/// Starts clients that create objects until they are dropped.
+pub fn start_writers(run: &Arc<Run>) -> (Names, JoinSet<()>) {
+    let acknowledged = Names::default();
+    let mut writers = JoinSet::new();
+    for _ in 0..WRITERS {
+        writers.spawn(write(run.clone(), acknowledged.clone()));
+    }
+    (acknowledged, writers)
+}
+
+/// Waits for some more acknowledged writes; returns all so far.
+pub async fn more(acknowledged: &Names) -> Result<Vec<String>, String> {
     let names = || acknowledged.lock().expect("no panic while it is held").clone();
     let goal = names().len() + WRITES;
     until(PATIENCE, || async { if names().len() >= goal { Ok(()) } else { Err("writes are not taken".to_owned()) } })
@@ -63,11 +75,7 @@ async fn back_up(run: &Run, to: &Path) -> Result<(), String> {
 /// # Errors
 /// When the cluster does not come back: there is nothing to go on with.
 pub async fn restore(cluster: &mut Cluster, run: &Arc<Run>, scratch: &Path) -> Harness<(String, Vec<Violation>)> {
-    let acknowledged = Names::default();
-    let mut writers = JoinSet::new();
-    for _ in 0..WRITERS {
-        writers.spawn(write(run.clone(), acknowledged.clone()));
-    }
+    let (acknowledged, mut writers) = start_writers(run);
     let before = more(&acknowledged).await?;
     let backup = scratch.join("cluster.backup");
     back_up(run, &backup).await?;
@@ -78,8 +86,9 @@ pub async fn restore(cluster: &mut Cluster, run: &Arc<Run>, scratch: &Path) -> H
 
     let masters = cluster.masters();
     cluster.kill(&masters)?;
-    let chosen = rand::random::<u32>() as usize % masters.len();
-    let name = masters[chosen].clone();
+    let servers = cluster.servers();
+    let chosen = rand::random::<u32>() as usize % servers.len();
+    let name = servers[chosen].clone();
     cluster.restore(&name, &backup).await.map_err(|why| format!("{name} cannot be restored: {why}"))?;
     cluster.revive(&name)?;
     until(PATIENCE, || async { serves(&run.turn(chosen)).await }).await?;
@@ -90,14 +99,15 @@ pub async fn restore(cluster: &mut Cluster, run: &Arc<Run>, scratch: &Path) -> H
     Ok((name, judge(run, &before, old).await?))
 }
 
-async fn judge(run: &Run, before: &[String], old: u64) -> Harness<Vec<Violation>> {
+/// Checks that the objects of `before` exist, and that no watch resumes from `old`.
+pub async fn judge(run: &Run, before: &[String], old: u64) -> Harness<Vec<Violation>> {
     let mut found = Vec::new();
     let there = verdict::list(run, &format!("{CONFIGMAPS}?labelSelector=workload%3Dkept")).await?;
     let there: std::collections::BTreeSet<_> =
         there.iter().filter_map(|object| object["metadata"]["name"].as_str()).collect();
     let lost: Vec<_> = before.iter().filter(|name| !there.contains(name.as_str())).collect();
     if !lost.is_empty() {
-        found.push(violation("lost-write", format!("acknowledged before the backup, and not restored: {lost:?}")));
+        found.push(violation("lost-write", format!("in the backup or on the survivor, and gone: {lost:?}")));
     }
     for client in run.clients() {
         let path = format!("{CONFIGMAPS}?watch=true&timeoutSeconds=2&resourceVersion={old}");

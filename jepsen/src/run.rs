@@ -5,88 +5,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_faults::{Bug, Place};
+use barque_faults::Place;
 use barque_history::Violation;
 use barque_tests::{Client, unique};
-use clap::ValueEnum;
 use http::Method;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::{self, Cluster, Harness, Shape};
 use crate::containers::{self, Witness};
-use crate::disk;
-use crate::nemesis::{Event, Fault, Forgetting, Nemesis, Tempo};
+use crate::lost_majority;
+use crate::nemesis::{Event, Fault, Nemesis};
 use crate::part::{Load, Part, Record};
+use crate::plan::Plan;
 use crate::restore;
 use crate::verdict::{self, Summary, violation};
 use crate::workload::{
     Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, identity, quota, revision, rollout, until,
 };
-
-/// What a run is made of.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    /// Chooses the faults.
-    pub seed: u64,
-    /// How long faults are injected.
-    pub time: Duration,
-    /// It ends earlier after so many faults.
-    pub count: Option<usize>,
-    /// Masters.
-    pub masters: u64,
-    /// Simulated nodes; 0 leaves out agents and Pods.
-    pub nodes: u32,
-    /// Nodes with real containers, if this machine has Docker.
-    pub docker: u32,
-    /// Clients of each workload.
-    pub clients: usize,
-    /// What clients do; `None` for all that is possible.
-    pub workloads: Option<Vec<Workload>>,
-    /// Faults to choose from; `None` for all that are possible.
-    pub faults: Option<Vec<Fault>>,
-    /// Ways of amnesia to choose from.
-    pub forgetting: &'static [Forgetting],
-    /// How often they come and how long they last.
-    pub tempo: Tempo,
-    /// Fewer answered calls per second make the run void.
-    pub least_rate: u64,
-    /// Bugs that the masters have.
-    pub bugs: Vec<Bug>,
-    /// The run ends with the first violation.
-    pub hasty: bool,
-    /// Of these kinds only, if there are any.
-    pub sought: Vec<&'static str>,
-    /// A master that lost its data is built anew within this time, and watchers
-    /// come to the end.
-    pub patience: Duration,
-    /// Within this time after the last fault all operations succeed.
-    pub recovery: Duration,
-}
-
-impl Default for Plan {
-    fn default() -> Self {
-        Self {
-            seed: 0,
-            time: Duration::from_mins(2),
-            count: None,
-            masters: 3,
-            nodes: 6,
-            docker: 3,
-            clients: 4,
-            workloads: None,
-            faults: None,
-            forgetting: Forgetting::ALL,
-            tempo: Tempo::default(),
-            least_rate: 100,
-            bugs: Vec::new(),
-            hasty: false,
-            sought: Vec::new(),
-            patience: Duration::from_mins(1),
-            recovery: Duration::from_secs(10),
-        }
-    }
-}
 
 /// What a run may take beyond the time of its faults: to found the cluster, to
 /// restore it, to heal, to wait for everybody and to judge.
@@ -103,31 +39,6 @@ const DIGEST_INTERVAL: u64 = 64;
 /// last one after which another master had the same state.
 const APPLIED: &str = "barque_raft_next_applied_index ";
 const COMPARED: &str = "barque_raft_next_compared_index ";
-
-impl Plan {
-    /// The faults to choose from, as far as this machine and binary can do
-    /// them.
-    fn possible(&self) -> Vec<Fault> {
-        let all = self.faults.clone().unwrap_or_else(|| Fault::value_variants().to_vec());
-        let can = |fault: &Fault| {
-            (disk::available() || !fault.needs_disk()) && (cluster::is_armed() || *fault != Fault::Place)
-        };
-        all.into_iter().filter(can).collect()
-    }
-
-    /// Whether the run ends with these violations.
-    pub fn is_enough(&self, found: &[Violation]) -> bool {
-        self.hasty && found.iter().any(|violation| self.sought.is_empty() || self.sought.contains(&violation.kind))
-    }
-
-    /// What clients are to do.
-    fn workloads(&self) -> Vec<Workload> {
-        let mut workloads = self.workloads.clone().unwrap_or_else(|| Workload::value_variants().to_vec());
-        let needs_nodes = |workload: &Workload| matches!(workload, Workload::Placement | Workload::Rollout);
-        workloads.retain(|workload| self.nodes > 0 || !needs_nodes(workload));
-        workloads
-    }
-}
 
 /// Whether a master is ready.
 ///
@@ -219,8 +130,8 @@ struct Course<'a> {
     nemesis: Nemesis,
     load: Load,
     witness: Option<Witness>,
-    /// History begins anew so often.
-    parts: usize,
+    /// The faults between two parts of the run.
+    disasters: Vec<Fault>,
     /// The revision from which the next part goes on.
     from: u64,
     records: Vec<Record>,
@@ -256,6 +167,7 @@ impl Course<'_> {
                 _ => found.push(violation("damage-without-cause", what)),
             }
         }
+        found.extend(self.nemesis.found.iter().cloned());
         found.extend(self.nemesis.unnoticed.iter().map(|what| violation("damage-unnoticed", what.clone())));
         found
     }
@@ -338,8 +250,9 @@ impl Course<'_> {
         let mut part = Part::start(&self.run, number, &self.load, self.from);
         // Whatever happens to this part, what its clients saw is kept.
         self.records.push(Record { seen: part.seen.clone(), watched: Vec::new() });
-        let count = self.plan.count.map(|count| count * (number + 1) / self.parts);
-        let time = self.plan.time / self.parts as u32;
+        let parts = self.disasters.len() + 1;
+        let count = self.plan.count.map(|count| count * (number + 1) / parts);
+        let time = self.plan.time / parts as u32;
         if !self.torment(&part, time, count).await? || !self.recover().await? {
             self.found.extend(part.seen.look());
             return Ok(false);
@@ -357,9 +270,9 @@ impl Course<'_> {
     /// All parts, and what can be said only at the end.
     async fn go(&mut self, scratch: &Path) -> Harness<()> {
         let mut goes_on = true;
-        for number in 0..self.parts {
+        for number in 0..=self.disasters.len() {
             if number > 0 {
-                self.from = self.restore(scratch).await?;
+                self.from = self.disaster(self.disasters[number - 1], scratch).await?;
             }
             goes_on = self.part(number).await?;
             if !goes_on {
@@ -372,7 +285,7 @@ impl Course<'_> {
             self.found.extend(containers::check(&lives));
         }
         // One alone has nobody to compare itself with.
-        if goes_on && !self.plan.hasty && self.plan.masters > 1 {
+        if goes_on && !self.plan.hasty && self.cluster.servers().len() > 1 {
             self.compare().await?;
         }
         Ok(())
@@ -404,24 +317,29 @@ impl Course<'_> {
         Ok(())
     }
 
-    /// The cluster is lost and restored; the revision from which it goes on.
-    async fn restore(&mut self, scratch: &Path) -> Harness<u64> {
+    /// The cluster is lost and brought back; the revision from which it goes on.
+    async fn disaster(&mut self, fault: Fault, scratch: &Path) -> Harness<u64> {
         let since = self.run.now();
-        println!("{:>7.2}s  restore", since as f64 / 1e9);
+        println!("{:>7.2}s  {}", since as f64 / 1e9, fault.name());
         let before = self.holders().await?;
-        let (name, found) = restore::restore(&mut self.cluster, &self.run, scratch).await?;
+        let (victims, found) = if fault == Fault::Restore {
+            let (name, found) = restore::restore(&mut self.cluster, &self.run, scratch).await?;
+            (vec![name], found)
+        } else {
+            lost_majority::lose_and_recover(&mut self.cluster, &self.run, self.plan.seed).await?
+        };
         self.found.extend(found);
         if let Some(namespace) = &self.load.holders {
             identity::settled(&self.run, namespace, self.plan.patience).await?;
         }
         let after = self.holders().await?;
         if before != after {
-            let what = format!("Pods before and after a restore: {before:?}, {after:?}");
+            let what = format!("Pods before and after {}: {before:?}, {after:?}", fault.name());
             self.found.push(violation("disturbed", what));
         }
         let from = restore::clear(&self.run).await?;
-        let (to, victims) = (self.run.now(), vec![name]);
-        self.nemesis.events.push(Event { from: since, to, fault: Fault::Restore, victims, detail: String::new() });
+        let to = self.run.now();
+        self.nemesis.events.push(Event { from: since, to, fault, victims, detail: String::new() });
         Ok(from)
     }
 
@@ -439,9 +357,17 @@ impl Course<'_> {
         }
         let rate = self.answered * SECOND / self.time.max(1);
         let least = self.plan.least_rate;
+        let skipped =
+            self.plan.faults.iter().flatten().find(|fault| fault.is_opt_in() && !kinds.contains_key(&fault.name()));
+        let void = if rate < least {
+            Some(format!("{rate} calls/s were answered, {least} are asked for"))
+        } else {
+            skipped.map(|fault| format!("{} was never injected", fault.name()))
+        };
         Summary {
             seed: self.plan.seed,
             masters: self.plan.masters,
+            witnesses: self.plan.witnesses,
             seconds: self.time / SECOND,
             faults: self.nemesis.events.len(),
             kinds,
@@ -453,8 +379,8 @@ impl Course<'_> {
             unknown: self.run.counts().1,
             rate,
             recovered_ms: self.recovered / 1_000_000,
-            void: (self.broken.is_none() && rate < least)
-                .then(|| format!("{rate} calls/s were answered, {least} are asked for")),
+            longest_gap_ms: self.nemesis.longest_gap.map(|gap| gap.as_millis() as u64),
+            void: void.filter(|_| self.broken.is_none()),
             broken: self.broken,
             violations: self.found,
         }
@@ -463,17 +389,18 @@ impl Course<'_> {
 
 /// Founds a cluster and makes what the workloads need.
 async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
-    let mut faults = plan.possible();
-    let parts = 1 + usize::from(faults.contains(&Fault::Restore));
-    faults.retain(|fault| *fault != Fault::Restore);
+    let (disasters, faults): (Vec<_>, Vec<_>) =
+        plan.possible().into_iter().partition(|fault| matches!(fault, Fault::Restore | Fault::LostMajority));
     let mut workloads = plan.workloads();
     let wanted = plan.docker > 0 && workloads.contains(&Workload::Identity);
     let docker = if wanted && barque_tests::docker::available().await { plan.docker } else { 0 };
     let shape = Shape {
         masters: plan.masters,
+        witnesses: plan.witnesses,
+        storage_quota: faults.contains(&Fault::StorageQuota),
         nodes: plan.nodes,
         docker,
-        disks: faults.iter().any(|fault| fault.needs_disk()),
+        disks: faults.iter().chain(&disasters).any(|fault| fault.needs_disk()),
         old: faults.contains(&Fault::Upgrade),
         encrypted: faults.contains(&Fault::Keys),
         bugs: plan.bugs.clone(),
@@ -508,7 +435,7 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
         nemesis,
         load,
         witness,
-        parts,
+        disasters,
         from,
         records: Vec::new(),
         containers: 0,
@@ -553,6 +480,7 @@ pub async fn run(plan: &Plan, scratch: &Path, store: &Path) -> Harness<Summary> 
 /// # Errors
 /// As [`run`].
 pub async fn recorded(plan: &Plan, all: &Path) -> Harness<(Summary, PathBuf)> {
+    plan.validate()?;
     let store = crate::report::directory(all, plan.seed)?;
     let scratch = tempfile::Builder::new().prefix("barque-jepsen-").tempdir()?;
     println!("seed {}; {}", plan.seed, store.display());

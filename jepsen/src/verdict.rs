@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cluster::Harness;
+use crate::porcupine;
 use crate::workload::{Answer, CONFIGMAPS, Run, append, configmap, once, register, revision, watcher};
 
 /// The outcome of a run.
@@ -20,6 +21,8 @@ pub struct Summary {
     pub seed: u64,
     /// Masters.
     pub masters: u64,
+    /// How many of them were witnesses.
+    pub witnesses: u64,
     /// How long faults were injected.
     pub seconds: u64,
     /// How many.
@@ -44,6 +47,9 @@ pub struct Summary {
     /// From the end of the last fault until every master took a write, showed
     /// it and removed it again.
     pub recovered_ms: u64,
+    /// The longest time that a master served no write or no read under sustained
+    /// slow disks or long round trips, failover included.
+    pub longest_gap_ms: Option<u64>,
     /// Why it proves nothing.
     pub void: Option<String>,
     /// Why it did not come to its end; what was seen until then is here.
@@ -152,6 +158,7 @@ pub fn check(
     let mut operations = registers.operations.lock().expect("no panic while it is held").clone();
     operations.retain(|operation| operation.key.starts_with('r'));
     let mut found = linearizability::check(&operations);
+    found.extend(porcupine::check(&operations, porcupine::TIMEOUT));
     // Without a watcher that saw it all from the start, every write would seem lost.
     if watchers.iter().any(|(manner, _)| !manner.odd && !manner.fresh) {
         found.extend(order(registers, &operations, watchers));

@@ -40,4 +40,8 @@ fn a_short_run_finds_nothing() {
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
+    let run = std::fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path();
+    for checker in ["knossos", "elle"] {
+        assert!(std::fs::read_dir(run.join(checker)).unwrap().next().is_some(), "no history for {checker}");
+    }
 }

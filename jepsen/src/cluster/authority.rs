@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{API_PORT, Cluster, Harness, Member, Role, put};
 
-/// What masters have of the authority; agents have the first only.
+/// What masters have of the authority; agents and witnesses have the first only.
 const SHARED: [&str; 3] = ["ca.crt", "ca.key", "service-accounts.key"];
 /// Masters look at their files every two seconds.
 const TAKEN_OVER: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ impl Cluster {
 
     /// Carries the authority over to a member; agents are told by masters later.
     fn hand_out(&self, member: &Member) -> Harness<()> {
-        let known = if matches!(member.role, Role::Master(_)) { &SHARED[..] } else { &SHARED[..1] };
+        let known = if matches!(member.role, Role::Master(_)) && !member.witness { &SHARED[..] } else { &SHARED[..1] };
         for file in known {
             carry(&self.directory.join("pki").join(file), &self.keys_of(&member.name).join(file))?;
         }

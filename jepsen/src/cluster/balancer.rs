@@ -64,7 +64,7 @@ impl Cluster {
             let address = format!("{}:{API_PORT}", self.network.address(&name));
             (name, address)
         };
-        let masters: Vec<_> = self.masters().into_iter().map(address).collect();
+        let masters: Vec<_> = self.servers().into_iter().map(address).collect();
         let config = self.directory.join("haproxy.cfg");
         std::fs::write(&config, adapted(&self.balanced_at(), &self.directory.join("pki/ca.crt"), &masters)?)?;
         let log = File::options().create(true).append(true).open(self.directory.join("haproxy.out"))?;

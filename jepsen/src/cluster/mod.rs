@@ -2,6 +2,7 @@
 
 mod authority;
 mod balancer;
+mod disaster;
 mod encryption;
 mod setup;
 mod told;
@@ -35,6 +36,8 @@ const CLUSTER_PORT: u16 = 6444;
 /// Seconds without masters after which agents stop what must be unique. Most
 /// outages are shorter: containers are dear.
 pub const FENCE_AFTER: u64 = 6;
+/// The storage quota in runs that fill it.
+pub const STORAGE_QUOTA_MIB: usize = 16;
 /// What a master is told that behaves like one of the first version.
 const FIRST_LEVEL: &str = "storage.maxFeatureLevel=1";
 
@@ -43,6 +46,10 @@ const FIRST_LEVEL: &str = "storage.maxFeatureLevel=1";
 pub struct Shape {
     /// Masters.
     pub masters: u64,
+    /// How many of them, the last ones, are witnesses.
+    pub witnesses: u64,
+    /// Masters get [`STORAGE_QUOTA_MIB`] instead of the default quota.
+    pub storage_quota: bool,
     /// Simulated nodes; 0 for none.
     pub nodes: u32,
     /// Nodes that run containers on this machine's Docker.
@@ -93,6 +100,8 @@ struct Member {
     /// `m1`, `m2`, ..., `nodes`, `d1`, ...
     name: String,
     role: Role,
+    /// A master that votes but serves no clients.
+    witness: bool,
     child: Option<Child>,
     paused: bool,
     /// What its wall clock does.
@@ -174,17 +183,6 @@ impl Cluster {
             command.args(["--set", FIRST_LEVEL]);
         }
         command
-    }
-
-    /// Makes a master that does not run begin anew with a backup.
-    ///
-    /// # Errors
-    /// When it refuses; that is a finding, not a fault of the harness.
-    pub async fn restore(&self, name: &str, backup: &Path) -> Result<(), String> {
-        let mut command = tokio::process::Command::from(self.inside(&self.members[self.index(name)], "restore"));
-        command.arg("--set-aside").arg("--from").arg(backup);
-        let output = process::run(command, b"", Duration::from_mins(1)).await?;
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
     }
 
     fn orders_file(&self, name: &str) -> PathBuf {
@@ -313,6 +311,21 @@ impl Cluster {
         self.names(|role| matches!(role, Role::Master(_)))
     }
 
+    /// Names of the masters that serve clients, in the order of [`Self::clients`].
+    pub fn servers(&self) -> Vec<String> {
+        self.masters().into_iter().filter(|name| !self.is_witness(name)).collect()
+    }
+
+    /// Whether a master is a witness.
+    pub fn is_witness(&self, name: &str) -> bool {
+        self.members[self.index(name)].witness
+    }
+
+    /// A master's role, as the configuration and the API spell it.
+    pub fn role_of(&self, name: &str) -> &'static str {
+        if self.is_witness(name) { "witness" } else { "voter" }
+    }
+
     /// Names of all agents.
     pub fn agents(&self) -> Vec<String> {
         self.names(|role| !matches!(role, Role::Master(_)))
@@ -334,9 +347,9 @@ impl Cluster {
         format!("{agent}-{}", self.network.identity().0)
     }
 
-    /// Clients of each master.
+    /// Clients of each master but the witnesses.
     pub fn clients(&self) -> Vec<Client> {
-        self.masters()
+        self.servers()
             .iter()
             .map(|name| Client::at(&self.access, &format!("https://{}:{API_PORT}", self.network.address(name))))
             .collect()
@@ -482,7 +495,17 @@ pub fn is_armed() -> bool {
 
 impl Member {
     fn new(name: String, role: Role) -> Self {
-        Self { name, role, child: None, paused: false, clock: Clock::RIGHT, may_end: false, old: false, disk: None }
+        Self {
+            name,
+            role,
+            witness: false,
+            child: None,
+            paused: false,
+            clock: Clock::RIGHT,
+            may_end: false,
+            old: false,
+            disk: None,
+        }
     }
 }
 

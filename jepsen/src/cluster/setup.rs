@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::authority::{self, Replacement, certs};
 use super::encryption::Rotation;
-use super::{API_PORT, CLUSTER_PORT, Cluster, FENCE_AFTER, Harness, Member, Role, Shape, put};
+use super::{API_PORT, CLUSTER_PORT, Cluster, FENCE_AFTER, Harness, Member, Role, STORAGE_QUOTA_MIB, Shape, put};
 use crate::disk::Disk;
 
 /// Where Debian's package `faketime` puts its library.
@@ -28,6 +28,7 @@ fn members(shape: &Shape) -> Vec<Member> {
     }
     members.extend((1..=shape.docker).map(|number| Member::new(format!("d{number}"), Role::Docker)));
     for member in &mut members {
+        member.witness = matches!(member.role, Role::Master(id) if id > shape.masters - shape.witnesses);
         member.old = shape.old && matches!(member.role, Role::Master(_));
     }
     members
@@ -114,12 +115,13 @@ impl Cluster {
         let masters: Vec<Value> = (1..=shape.masters)
             .map(|id| {
                 let name = format!("m{id}");
-                json!({"id": id, "name": name, "address": self.peers_at(&name), "zone": zone(id)})
+                let role = self.role_of(&name);
+                json!({"id": id, "name": name, "address": self.peers_at(&name), "zone": zone(id), "role": role})
             })
             .collect();
         if let Role::Master(id) = member.role {
             let encryption = shape.encrypted.then(|| self.encryption_keys());
-            return json!({
+            let mut config = json!({
                 "id": id, "name": name, "dataDir": data,
                 "api": {"listen": format!("{address}:{API_PORT}")},
                 "cluster": {"listen": format!("{address}:{CLUSTER_PORT}")},
@@ -129,8 +131,12 @@ impl Cluster {
                 "connections": {"drainDelayMs": 200, "drainTimeoutMs": 2000},
                 "storage": {"snapshotEntries": 2000, "reserveMib": 8, "encryptionKeys": encryption},
             });
+            if shape.storage_quota {
+                config["storage"]["quotaMib"] = json!(STORAGE_QUOTA_MIB);
+            }
+            return config;
         }
-        let addresses: Vec<_> = masters.iter().map(|master| &master["address"]).collect();
+        let addresses: Vec<_> = self.servers().iter().map(|name| self.peers_at(name)).collect();
         let mut config = json!({
             "dataDir": data, "masters": addresses, "address": address, "logsListen": format!("{address}:0"),
             "tls": {"ca": keys.join("ca.crt"), "cert": keys.join("own.crt"), "key": keys.join("own.key")},

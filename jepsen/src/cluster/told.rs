@@ -36,6 +36,17 @@ fn digits(text: &str) -> Option<u64> {
 impl Cluster {
     /// The master that the members' logs show as leader in the highest term.
     pub fn leader(&self) -> Option<String> {
+        let (_, id) = self.leadership()?;
+        self.members.iter().find(|member| member.role == Role::Master(id)).map(|member| member.name.clone())
+    }
+
+    /// The highest term that had a leader.
+    pub fn term(&self) -> u64 {
+        self.leadership().map_or(0, |(term, _)| term)
+    }
+
+    /// That term, and the id of its leader.
+    fn leadership(&self) -> Option<(u64, u64)> {
         let mut best: Option<(u64, u64)> = None;
         for name in self.masters() {
             let Ok(text) = end_of(&self.directory.join(format!("{name}.log"))) else { continue };
@@ -50,8 +61,7 @@ impl Cluster {
             });
             best = best.max(last);
         }
-        let (_, id) = best?;
-        self.members.iter().find(|member| member.role == Role::Master(id)).map(|member| member.name.clone())
+        best
     }
 
     /// Lines in the members' logs with a text.
@@ -81,6 +91,11 @@ impl Cluster {
 
     /// Whether a master has found its data damaged since it had said so much.
     pub fn reports_damage(&self, name: &str, since: u64) -> bool {
-        rest_of(&self.directory.join(format!("{name}.log")), since).is_ok_and(|text| text.contains(DAMAGED))
+        self.has_logged(name, since, DAMAGED)
+    }
+
+    /// Whether a member's log contains a text after a byte offset.
+    pub fn has_logged(&self, name: &str, since: u64, what: &str) -> bool {
+        rest_of(&self.directory.join(format!("{name}.log")), since).is_ok_and(|text| text.contains(what))
     }
 }

@@ -27,6 +27,9 @@ fn all(victims: Vec<String>) -> Harness<Option<Begun>> {
 impl Nemesis {
     /// Begins a fault; `None` if that is not possible now.
     pub(super) async fn begin(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+        if fault.runs_alone() && (self.is_active() || !self.is_intact(cluster).await) {
+            return Ok(None);
+        }
         let masters = cluster.masters();
         match fault {
             Fault::Kill | Fault::KillLeader | Fault::Pause | Fault::PauseLeader | Fault::Restart | Fault::Stutter => {
@@ -104,8 +107,11 @@ impl Nemesis {
                 cluster.order(&victim, Some(order))?;
                 one(victim, order.to_string())
             }
-            // It takes more than a fault: see `restore`.
-            Fault::Restore => Ok(None),
+            // It takes more than a fault: see `restore` and `lost_majority`.
+            Fault::Restore | Fault::LostMajority => Ok(None),
+            Fault::LostMinority => self.wipe_minority(cluster).await,
+            Fault::SustainedSlowDisks | Fault::LongRoundTrips => self.degrade(cluster, fault).await.map(Some),
+            Fault::StorageQuota => self.exhaust_quota(cluster).await.map(Some),
             Fault::Rolling
             | Fault::HandOver
             | Fault::Learner
@@ -181,20 +187,39 @@ impl Nemesis {
         one(victim, detail)
     }
 
-    /// A master's data are not what they were.
-    async fn damage(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
-        // The promise holds as long as a majority has its data.
-        let masters = cluster.masters();
-        let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
+    /// Whether every master votes, has caught up, and has no corruption left to report.
+    async fn is_intact(&mut self, cluster: &Cluster) -> bool {
         for _ in 0..2 {
             if !cluster.is_whole().await {
-                return Ok(None);
+                return false;
             }
             // A change of the membership may still be on its way.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // A report of damage must not be taken for that of an earlier one.
-        if !self.judge_flips(cluster).await {
+        self.judge_flips(cluster).await
+    }
+
+    /// See [`Fault::LostMinority`].
+    async fn wipe_minority(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
+        let mut victims = self.shuffled(&cluster.masters());
+        victims.truncate(cluster.minority());
+        if victims.iter().any(|name| self.holds(name)) || !self.is_intact(cluster).await {
+            return Ok(None);
+        }
+        cluster.wipe(&victims).await?;
+        for name in &victims {
+            *self.harmed.entry(name.clone()).or_default() += 1;
+        }
+        all(victims)
+    }
+
+    /// A master's data are not what they were.
+    async fn damage(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+        // The promise holds as long as a majority has its data.
+        let masters = cluster.masters();
+        let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
+        if !self.is_intact(cluster).await {
             return Ok(None);
         }
         cluster.kill(std::slice::from_ref(&victim))?;

@@ -89,6 +89,16 @@ pub enum Fault {
     Upgrade,
     /// Half way, all masters are lost and begin anew with a backup.
     Restore,
+    /// The largest possible minority of masters loses its disks at once.
+    LostMinority,
+    /// A majority loses its disks, has to wait, and `barque recover` is run.
+    LostMajority,
+    /// All masters have slow fsyncs; availability is judged meanwhile.
+    SustainedSlowDisks,
+    /// All masters are far apart; availability is judged meanwhile.
+    LongRoundTrips,
+    /// The storage quota is filled, the leader killed, and the space freed.
+    StorageQuota,
 }
 
 /// How a master forgets in [`Fault::Amnesia`].
@@ -108,15 +118,35 @@ impl Forgetting {
 }
 
 impl Fault {
+    /// The faults of a run that names none.
+    pub fn defaults() -> Vec<Self> {
+        Self::value_variants().iter().copied().filter(|fault| !fault.is_opt_in()).collect()
+    }
+
+    /// Whether it has to be named: it takes long, or is meant for five masters.
+    pub fn is_opt_in(self) -> bool {
+        self.runs_alone() || matches!(self, Self::LostMinority | Self::LostMajority)
+    }
+
+    /// Whether availability is judged during it, so that no other fault may overlap.
+    pub fn runs_alone(self) -> bool {
+        matches!(self, Self::SustainedSlowDisks | Self::LongRoundTrips | Self::StorageQuota)
+    }
+
     /// Whether it needs a disk of our own.
     pub fn needs_disk(self) -> bool {
         use Fault::{BrokenDisk, FullDisk, LeaderBehind, PowerCut, PowerOutage, SlowDisk};
-        self.costs_data() || matches!(self, PowerCut | PowerOutage | LeaderBehind | SlowDisk | FullDisk | BrokenDisk)
+        self.costs_data()
+            || self == Self::SustainedSlowDisks
+            || matches!(self, PowerCut | PowerOutage | LeaderBehind | SlowDisk | FullDisk | BrokenDisk)
     }
 
     /// Whether a master is no copy of the data any more afterwards.
     pub fn costs_data(self) -> bool {
-        matches!(self, Self::Corrupt | Self::OldCopy | Self::LostDisk | Self::Amnesia)
+        matches!(
+            self,
+            Self::Corrupt | Self::OldCopy | Self::LostDisk | Self::Amnesia | Self::LostMinority | Self::LostMajority
+        )
     }
 
     /// Whether its victims are not to be touched meanwhile. Others may well be
@@ -130,7 +160,11 @@ impl Fault {
 
     /// How long it lasts, if that is not a matter of chance.
     pub(super) fn lasts(self) -> Option<Duration> {
-        (self == Self::Exile).then_some(super::operators::EXILE)
+        match self {
+            Self::Exile => Some(super::operators::EXILE),
+            // These are over when `begin` returns.
+            _ => self.runs_alone().then_some(Duration::ZERO),
+        }
     }
 
     /// Its name, as in options.

@@ -1,14 +1,17 @@
 //! Faults, chosen by a seed: each begins, lasts, and is undone; they overlap.
 
 mod begin;
+mod degraded;
 mod fault;
 mod network;
 mod operators;
+mod storage_quota;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_history::Violation;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
@@ -117,6 +120,10 @@ pub struct Nemesis {
     pub flips: BTreeMap<&'static str, usize>,
     /// Flipped bits that a master read, kept, and said nothing about.
     pub unnoticed: Vec<String>,
+    /// Violations seen during the faults that run alone.
+    pub found: Vec<Violation>,
+    /// The longest time without service under sustained latency.
+    pub longest_gap: Option<Duration>,
     flipped: Option<Flipped>,
     next: u64,
     next_copy: u64,
@@ -151,6 +158,8 @@ impl Nemesis {
             harmed: BTreeMap::new(),
             flips: BTreeMap::new(),
             unnoticed: Vec::new(),
+            found: Vec::new(),
+            longest_gap: None,
             flipped: None,
             next: 0,
             next_copy: 0,
@@ -180,6 +189,10 @@ impl Nemesis {
             return true;
         }
         if every_master_serves(&self.run).await.is_err() {
+            return false;
+        }
+        if self.flipped.as_ref().is_some_and(|flipped| cluster.is_witness(&flipped.victim)) && !cluster.is_whole().await
+        {
             return false;
         }
         if let Some(Flipped { victim, detail, said }) = self.flipped.take() {
@@ -344,6 +357,10 @@ impl Nemesis {
             | Fault::Corrupt
             | Fault::OldCopy
             | Fault::LostDisk
+            | Fault::LostMinority
+            | Fault::SustainedSlowDisks
+            | Fault::LongRoundTrips
+            | Fault::StorageQuota
             | Fault::Amnesia => {
                 // Another fault may have its hands on one of many.
                 for victim in active.victims.iter().filter(|victim| !self.holds(victim)) {
@@ -393,6 +410,7 @@ impl Nemesis {
             | Fault::Authority
             | Fault::Keys
             | Fault::Restore
+            | Fault::LostMajority
             | Fault::Halves
             | Fault::Ring
             | Fault::IsolateLeader

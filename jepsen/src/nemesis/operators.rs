@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Begun, Fault, Nemesis, network};
 use crate::cluster::{Cluster, FENCE_AFTER, Harness};
-use crate::workload::Answer;
+use crate::workload::{Answer, until};
 
 /// Where masters are added and removed.
 const MEMBERS: &str = "/barque/v1/cluster/members";
@@ -178,7 +178,7 @@ impl Nemesis {
         if !matches!(gone, Answer::Done(_) | Answer::Absent) {
             return None;
         }
-        let newcomer = json!({"name": name, "address": cluster.peers_at(name), "role": "voter"});
+        let newcomer = json!({"name": name, "address": cluster.peers_at(name), "role": cluster.role_of(name)});
         match self.run.call(&self.run.any(), Method::POST, MEMBERS, Some(&newcomer)).await {
             Answer::Done(member) => member["id"].as_u64(),
             _ => None,
@@ -187,7 +187,11 @@ impl Nemesis {
 
     /// Waits until a master serves, or for some time.
     async fn wait_for(&self, cluster: &Cluster, name: &str) {
-        let Some(turn) = cluster.masters().iter().position(|master| master == name) else { return };
+        let Some(turn) = cluster.servers().iter().position(|master| master == name) else {
+            // A witness has no API to ask.
+            let _ = until(ROLLING_PATIENCE, || async { cluster.is_whole().await.then_some(()).ok_or(()) }).await;
+            return;
+        };
         let ready = async {
             loop {
                 let client = self.run.turn(turn);

@@ -5,6 +5,7 @@ pub mod apply;
 pub mod backup;
 pub mod count;
 pub mod identity;
+pub mod large;
 pub mod lock;
 pub mod once;
 pub mod pair;
@@ -67,6 +68,8 @@ pub enum Workload {
     Rollout,
     /// Containers hold identities.
     Identity,
+    /// Objects of up to 1 MiB are written and read.
+    Large,
 }
 
 impl Workload {
@@ -74,7 +77,7 @@ impl Workload {
     pub fn clients(self) -> usize {
         match self {
             Self::Registers | Self::Append | Self::Once | Self::Placement => usize::MAX,
-            Self::Pairs => 2,
+            Self::Pairs | Self::Large => 2,
             Self::Lock | Self::Apply | Self::Quota => 3,
             Self::Lists | Self::Count | Self::Backup | Self::Rollout | Self::Identity => 1,
         }
@@ -320,10 +323,16 @@ impl Answer {
             403 if body["message"].as_str().is_some_and(|text| text.contains("exceeded quota")) => Self::Refused,
             // Taken on by nobody: the client may send it again at once.
             429 => Self::Refused,
+            _ if is_over_storage_quota(&response) => Self::Refused,
             500..=599 => Self::Unknown,
             status => Self::Odd(format!("{} answered {status}: {body}", response.asked)),
         }
     }
+}
+
+/// Whether the storage quota refused a write.
+pub fn is_over_storage_quota(response: &Response) -> bool {
+    response.status == 507 && response.text().contains("storage quota")
 }
 
 /// Revision of an object or a list; 0 without one.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use barque_history::revisions::Listing;
 use barque_history::{Action, Operation, Outcome, Violation, register};
@@ -11,6 +12,7 @@ use http::Method;
 use serde_json::Value;
 
 use super::{Answer, CONFIGMAPS, Run, configmap, revision, value_of};
+use crate::porcupine;
 
 /// Keys in use at the same time.
 const SLOTS: u64 = 6;
@@ -19,6 +21,8 @@ const SLOTS: u64 = 6;
 const CALLS_PER_KEY: u64 = 250;
 /// Steps of the search in the midst of a run.
 const STEPS: u64 = 1_000_000;
+/// The same bound for Porcupine.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the clients saw.
 #[derive(Default)]
@@ -52,14 +56,22 @@ impl Seen {
         self.open.lock().expect("no panic while it is held").remove(&process);
     }
 
-    /// What is wrong already, while clients go on: what is under way may have
-    /// taken effect or not.
-    pub fn look(&self) -> Vec<Violation> {
+    /// All calls so far; those in flight are indeterminate.
+    pub fn history(&self) -> Vec<Operation> {
         let operations = self.operations.lock().expect("no panic while it is held");
         let mut so_far = operations.clone();
         so_far.extend(self.open.lock().expect("no panic while it is held").values().cloned());
-        drop(operations);
+        so_far
+    }
+
+    /// What is wrong already, while clients go on.
+    pub fn look(&self) -> Vec<Violation> {
+        let so_far = self.history();
         let mut found = register::check_within(&so_far, STEPS);
+        // A run may end on this finding, before the final verdict asks Porcupine.
+        if found.iter().any(|violation| violation.kind != "undecided") {
+            found.extend(porcupine::check(&so_far, SEARCH_TIMEOUT));
+        }
         found.retain(|violation| violation.kind != "undecided");
         found
     }
@@ -150,6 +162,6 @@ pub async fn lister(run: Arc<Run>, seen: Arc<Seen>) {
             .collect();
         let listing = Listing { process, call, back: run.now(), revision: revision(&list), objects };
         seen.listings.lock().expect("no panic while it is held").push(listing);
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

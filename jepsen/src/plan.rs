@@ -1,0 +1,134 @@
+//! The parameters of a run.
+
+use std::time::Duration;
+
+use barque_faults::Bug;
+use barque_history::Violation;
+use clap::ValueEnum;
+
+use crate::nemesis::{Fault, Forgetting, Tempo};
+use crate::workload::Workload;
+use crate::{cluster, disk};
+
+/// What a run is made of.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// Chooses the faults.
+    pub seed: u64,
+    /// How long faults are injected.
+    pub time: Duration,
+    /// It ends earlier after so many faults.
+    pub count: Option<usize>,
+    /// Masters.
+    pub masters: u64,
+    /// How many of them are witnesses.
+    pub witnesses: u64,
+    /// Simulated nodes; 0 leaves out agents and Pods.
+    pub nodes: u32,
+    /// Nodes with real containers, if this machine has Docker.
+    pub docker: u32,
+    /// Clients of each workload.
+    pub clients: usize,
+    /// What clients do; `None` for all but large objects.
+    pub workloads: Option<Vec<Workload>>,
+    /// Faults to choose from; `None` for [`Fault::defaults`].
+    pub faults: Option<Vec<Fault>>,
+    /// Ways of amnesia to choose from.
+    pub forgetting: &'static [Forgetting],
+    /// How often they come and how long they last.
+    pub tempo: Tempo,
+    /// Fewer answered calls per second make the run void.
+    pub least_rate: u64,
+    /// Bugs that the masters have.
+    pub bugs: Vec<Bug>,
+    /// The run ends with the first violation.
+    pub hasty: bool,
+    /// Of these kinds only, if there are any.
+    pub sought: Vec<&'static str>,
+    /// A master that lost its data is built anew within this time, and watchers
+    /// come to the end.
+    pub patience: Duration,
+    /// Within this time after the last fault all operations succeed.
+    pub recovery: Duration,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Self {
+            seed: 0,
+            time: Duration::from_mins(2),
+            count: None,
+            masters: 3,
+            witnesses: 0,
+            nodes: 6,
+            docker: 3,
+            clients: 4,
+            workloads: None,
+            faults: None,
+            forgetting: Forgetting::ALL,
+            tempo: Tempo::default(),
+            least_rate: 100,
+            bugs: Vec::new(),
+            hasty: false,
+            sought: Vec::new(),
+            patience: Duration::from_mins(1),
+            recovery: Duration::from_secs(10),
+        }
+    }
+}
+
+impl Plan {
+    /// Checks that the cluster can exist and suits the faults.
+    ///
+    /// # Errors
+    /// Names the option to change.
+    pub fn validate(&self) -> Result<(), &'static str> {
+        if self.witnesses >= self.masters.div_ceil(2) {
+            return Err("--masters must be more than twice --witnesses");
+        }
+        let loses_disks = |fault: &Fault| matches!(fault, Fault::LostMinority | Fault::LostMajority);
+        if self.masters < 3 && self.faults.iter().flatten().any(loses_disks) {
+            return Err("lost-minority and lost-majority need --masters 3 or more");
+        }
+        Ok(())
+    }
+
+    /// The faults to choose from, as far as this machine and binary can do
+    /// them.
+    pub fn possible(&self) -> Vec<Fault> {
+        let all = self.faults.clone().unwrap_or_else(Fault::defaults);
+        let can = |fault: &Fault| {
+            (disk::available() || !fault.needs_disk()) && (cluster::is_armed() || *fault != Fault::Place)
+        };
+        all.into_iter().filter(can).collect()
+    }
+
+    /// Whether the run ends with these violations.
+    pub fn is_enough(&self, found: &[Violation]) -> bool {
+        self.hasty && found.iter().any(|violation| self.sought.is_empty() || self.sought.contains(&violation.kind))
+    }
+
+    /// What clients are to do.
+    pub fn workloads(&self) -> Vec<Workload> {
+        let mut workloads = self.workloads.clone().unwrap_or_else(|| {
+            Workload::value_variants().iter().copied().filter(|workload| *workload != Workload::Large).collect()
+        });
+        let needs_nodes = |workload: &Workload| matches!(workload, Workload::Placement | Workload::Rollout);
+        workloads.retain(|workload| self.nodes > 0 || !needs_nodes(workload));
+        workloads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_clusters_are_refused() {
+        let valid = |masters, witnesses, fault| {
+            Plan { masters, witnesses, faults: Some(vec![fault]), ..Plan::default() }.validate().is_ok()
+        };
+        assert!(valid(3, 1, Fault::LostMajority) && valid(5, 2, Fault::LostMinority) && valid(1, 0, Fault::Kill));
+        assert!(!valid(0, 0, Fault::Kill) && !valid(4, 2, Fault::Kill) && !valid(2, 0, Fault::LostMajority));
+    }
+}
