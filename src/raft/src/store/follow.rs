@@ -117,7 +117,9 @@ pub(crate) async fn follow_links(core: Arc<Core>, mut events: mpsc::UnboundedRec
 /// Has a log that is too large purged, after a snapshot if it needs one, and makes
 /// up for snapshots and purges that were put off.
 async fn shorten_log(core: &Core) {
-    if core.own.witness {
+    let leads = core.leadership.borrow().leader == Some(core.id);
+    // A witness leads only to hand its log to a master, and has no snapshot to send instead.
+    if core.own.witness && leads {
         return;
     }
     let (retention, snapshot) = (core.state.retention(), core.state.snapshot());
@@ -125,7 +127,6 @@ async fn shorten_log(core: &Core) {
     retention.press(excess.is_some() || core.disk.is_low());
     retention.give_up_without(snapshot.filter(|_| is_overgrown));
     let covered_by = |id: Option<LogId>| excess.filter(|last| id.is_some_and(|id| id.index >= *last));
-    let leads = core.leadership.borrow().leader == Some(core.id);
     let purge = if leads {
         covered_by(snapshot)
     } else {
