@@ -150,7 +150,7 @@ async fn one_and_five_masters() {
     })
     .await;
     // With `Retry-After`, kubectl would go on in silence.
-    let refusal = client.get(CONFIGMAPS).await.unwrap().expect(503);
+    let refusal = client.get(CONFIGMAPS).await.unwrap().expect(503).json();
     assert!(refusal["message"].as_str().unwrap().starts_with("no quorum"), "{refusal}");
     assert!(refusal["details"]["retryAfterSeconds"].is_null(), "{refusal}");
     five.restart(&leader.name).await;
