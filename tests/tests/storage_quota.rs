@@ -21,21 +21,25 @@ pub(crate) async fn create_deletable(cluster: &Cluster) -> Vec<String> {
     let (pods, apps) =
         (format!("/api/v1/namespaces/{namespace}/pods"), format!("/apis/apps/v1/namespaces/{namespace}/replicasets"));
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
-    client.post(&pods, &json!({"metadata": {"name": "p"}, "spec": spec})).await.unwrap().expect(201);
+    let _ = client.post(&pods, &json!({"metadata": {"name": "p"}, "spec": spec})).await.unwrap().expect(201);
     for name in ["foreground", "orphan"] {
         let template = json!({"metadata": {"labels": {"app": name}}, "spec": spec});
         let spec = json!({"selector": {"matchLabels": {"app": name}}, "template": template});
-        client.post(&apps, &json!({"metadata": {"name": name}, "spec": spec})).await.unwrap().expect(201);
+        let _ = client.post(&apps, &json!({"metadata": {"name": name}, "spec": spec})).await.unwrap().expect(201);
     }
     let version =
         json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
     let names = json!({"plural": "widgets", "kind": "Widget"});
     let spec = json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": [version]});
-    client.post(CRDS, &json!({"metadata": {"name": "widgets.example.com"}, "spec": spec})).await.unwrap().expect(201);
+    let _ = client
+        .post(CRDS, &json!({"metadata": {"name": "widgets.example.com"}, "spec": spec}))
+        .await
+        .unwrap()
+        .expect(201);
     let widgets = "/apis/example.com/v1/widgets";
     await_status(&client, widgets, 200).await;
     let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "w"}});
-    client.post(widgets, &widget).await.unwrap().expect(201);
+    let _ = client.post(widgets, &widget).await.unwrap().expect(201);
     eventually("the Pods run", || async {
         let running = client.get(&format!("{pods}?fieldSelector=status.phase%3DRunning")).await.unwrap();
         if running.json()["items"].as_array().map(Vec::len) == Some(3) { Ok(()) } else { Err(running.text()) }
@@ -53,7 +57,7 @@ pub(crate) async fn create_deletable(cluster: &Cluster) -> Vec<String> {
 /// Deletes each object and waits until it is gone.
 pub(crate) async fn delete_to_completion(client: &Client, paths: &[String]) {
     for path in paths {
-        client.delete(path).await.unwrap().expect(200);
+        let _ = client.delete(path).await.unwrap().expect(200);
         await_status(client, path.split('?').next().unwrap(), 404).await;
     }
 }
@@ -66,7 +70,7 @@ async fn growth_is_refused_until_objects_are_deleted() {
     // This also uses up the headroom: no deletion may depend on it.
     let data = json!({"a": "x".repeat(1_000_000)});
     let large = json!({"metadata": {"name": "large", "annotations": {"a": "x".repeat(200_000)}}, "data": data});
-    client.post(CONFIGMAPS, &large).await.unwrap().expect(201);
+    let _ = client.post(CONFIGMAPS, &large).await.unwrap().expect(201);
     let small = json!({"metadata": {"name": "small"}});
     let refused = client.post(CONFIGMAPS, &small).await.unwrap();
     assert!(refused.json()["message"].as_str().unwrap().starts_with("the storage quota is exceeded"));
@@ -82,7 +86,7 @@ async fn growth_is_refused_until_objects_are_deleted() {
     let large = format!("{CONFIGMAPS}/large");
     await_status(&client, &large, 200).await;
     delete_to_completion(&client, &deletable).await;
-    client.post(CONFIGMAPS, &small).await.unwrap().expect(507);
-    client.delete(&large).await.unwrap().expect(200);
-    client.post(CONFIGMAPS, &small).await.unwrap().expect(201);
+    let _ = client.post(CONFIGMAPS, &small).await.unwrap().expect(507);
+    let _ = client.delete(&large).await.unwrap().expect(200);
+    let _ = client.post(CONFIGMAPS, &small).await.unwrap().expect(201);
 }
