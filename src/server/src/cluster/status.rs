@@ -113,7 +113,7 @@ pub(crate) fn compose(
 
 fn problems(status: &ClusterStatus) -> Vec<String> {
     let mut found = Vec::new();
-    if status.reachable < status.needed {
+    if status.voters > 0 && status.reachable < status.needed {
         found.push(format!(
             "only {} of {} voters answer, {} are needed: nothing can be written",
             status.reachable, status.voters, status.needed
