@@ -87,6 +87,11 @@ impl Core {
         is_leased || self.follows(self.id).is_some() && self.has_quorum_lease()
     }
 
+    pub(crate) fn yield_to_candidate(&self) {
+        let timeouts = self.timeouts();
+        self.election_timer().yield_to_candidate(Instant::now(), &timeouts);
+    }
+
     /// Starts a pre-vote, which disturbs nobody who hears a leader.
     pub(crate) async fn campaign(&self) -> Result<(), Fatal<C>> {
         self.election_timer().campaigned(Instant::now());
@@ -103,6 +108,9 @@ impl Core {
         let (vote, last_log_id) = (request.vote, request.last_log_id);
         let own = self.raft.pre_vote(request).await?;
         let vote_granted = vote >= own.vote && last_log_id >= own.last_log_id && !self.has_live_leader();
+        if vote_granted {
+            self.yield_to_candidate();
+        }
         Ok(VoteResponse { vote_granted, ..own })
     }
 

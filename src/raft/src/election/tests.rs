@@ -102,6 +102,19 @@ fn the_lease_is_renewed_by_the_leader_and_ended_only_by_its_own_transfer() {
 }
 
 #[test]
+fn only_the_first_candidate_gets_time_to_sync_its_vote() {
+    let (start, timeouts) = (Instant::now(), timeouts(0, 500));
+    let mut timer = following(start);
+    for at in [450, 1400] {
+        timer.yield_to_candidate(start + ms(at), &timeouts);
+        assert_eq!(timer.deadline(&timeouts, false, 0.0), start + ms(1450));
+    }
+    assert!(timer.is_yielding(start + ms(1400)));
+    timer.observe(start + ms(1400), Some(Vote::new_committed(1, 9)), Some(start + ms(1400)));
+    assert!(!timer.is_yielding(start + ms(1400)));
+}
+
+#[test]
 fn a_sole_voter_campaigns_at_once_and_then_waits_for_its_disk() {
     let (now, timeouts) = (Instant::now(), timeouts(0, 500));
     let mut timer = ElectionTimer::new(now, Some(Vote::new(1, 1)));

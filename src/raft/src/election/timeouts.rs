@@ -83,6 +83,11 @@ impl Timeouts {
         floor.max(self.round_trip * 2)
     }
 
+    /// From backing a candidate until its vote request arrives: it syncs its own vote first.
+    pub fn head_start(&self) -> Duration {
+        (self.round_trip + self.sync) * 2
+    }
+
     /// After a message of its leader, a follower refuses other candidates so long.
     pub fn follower_lease(&self) -> Duration {
         self.election_max.max(self.round_trip * 3)

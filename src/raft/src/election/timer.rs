@@ -28,11 +28,13 @@ pub(crate) struct ElectionTimer {
     since: Instant,
     /// The last pre-vote after that.
     campaigned: Option<Instant>,
+    /// Until when another candidate goes first.
+    yields_until: Option<Instant>,
 }
 
 impl ElectionTimer {
     pub fn new(now: Instant, vote: Option<Vote>) -> Self {
-        Self { vote, phase: Phase::Started, since: now, campaigned: None }
+        Self { vote, phase: Phase::Started, since: now, campaigned: None, yields_until: None }
     }
 
     /// Takes in the current vote, and when the leader was last heard.
@@ -43,10 +45,10 @@ impl ElectionTimer {
                 Phase::Electing { failed } => Phase::Electing { failed: failed.saturating_add(1) },
                 _ => Phase::Electing { failed: 0 },
             };
-            *self = Self { vote, phase, since: now, campaigned: None };
+            *self = Self { vote, phase, since: now, campaigned: None, yields_until: None };
         }
         if let Some(heard) = heard.filter(|heard| *heard > self.since) {
-            (self.since, self.campaigned) = (heard, None);
+            (self.since, self.campaigned, self.yields_until) = (heard, None, None);
             if self.phase == Phase::Started {
                 self.phase = Phase::Following;
             }
@@ -68,13 +70,24 @@ impl ElectionTimer {
     /// When the next pre-vote is due. Pre-votes that fail cause no backoff: they
     /// disturb nobody, and a healed partition should have a leader soon.
     pub fn deadline(&self, timeouts: &Timeouts, is_sole_voter: bool, jitter: f64) -> Instant {
-        match (self.campaigned, self.phase) {
+        let due = match (self.campaigned, self.phase) {
             (Some(at), _) => at + timeouts.pre_vote(jitter),
             (None, Phase::Electing { failed }) => self.since + timeouts.election(failed, jitter),
             (None, _) if is_sole_voter => self.since,
             (None, Phase::Following) => self.since + timeouts.follower_lease() + timeouts.pre_vote(jitter),
             (None, Phase::Started | Phase::Released) => self.since + timeouts.pre_vote(jitter),
-        }
+        };
+        self.yields_until.map_or(due, |until| due.max(until + timeouts.head_start().mul_f64(jitter)))
+    }
+
+    /// Gives a candidate that this master backs a head start, or the vote would split.
+    /// Only the first gets one: a candidate that cannot win must not block the others.
+    pub fn yield_to_candidate(&mut self, now: Instant, timeouts: &Timeouts) {
+        self.yields_until.get_or_insert(now + timeouts.head_start());
+    }
+
+    pub fn is_yielding(&self, now: Instant) -> bool {
+        self.yields_until.is_some_and(|until| now < until)
     }
 
     pub fn campaigned(&mut self, now: Instant) {

@@ -14,7 +14,7 @@ use barque_proto::v1::SuspectRequest;
 use barque_store::{Leadership, MasterId};
 use futures::future::join_all;
 use openraft::raft::TransferLeaderRequest;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
 use crate::peers::candidacy;
@@ -52,13 +52,13 @@ pub(crate) async fn agrees(core: &Core, question: &SuspectRequest) -> bool {
     if (question.last_log_term, question.last_log_index) < last_log(core) {
         return false;
     }
-    match core.links.get(leader) {
-        Some(link) => {
-            timeout(link.timeouts().stagger(EVIDENCE_WAIT), link.refused()).await.is_ok()
-                && !voted_after(core, question.term)
-        }
-        None => false,
+    let Some(link) = core.links.get(leader) else { return false };
+    let is_gone = timeout(link.timeouts().stagger(EVIDENCE_WAIT), link.refused()).await.is_ok();
+    if !is_gone || voted_after(core, question.term) {
+        return false;
     }
+    core.yield_to_candidate();
+    true
 }
 
 /// Called when nobody listens at a peer's address any more.
@@ -77,7 +77,8 @@ pub(crate) async fn on_refused(core: Arc<Core>, peer: MasterId) {
         if !still_suspected(&core, leadership, peer) {
             return;
         }
-        if majority_agrees(&core, leadership, peer, &voters).await {
+        let is_yielding = core.election_timer().is_yielding(Instant::now());
+        if !is_yielding && majority_agrees(&core, leadership, peer, &voters).await {
             if still_suspected(&core, leadership, peer) {
                 elect(&core, leadership, peer).await;
             }
