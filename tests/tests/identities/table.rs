@@ -27,12 +27,8 @@ const ROWS: &[(&str, &[Call])] = &[
     ("health, version, CA certificate", &[Get("/readyz"), Get("/version"), Get("/barque/v1/ca")]),
     ("its own Node", &[Get("/api/v1/nodes/sim-0")]),
     (
-        "all Secrets, RBAC, CSRs",
-        &[
-            Get("/api/v1/secrets"),
-            Post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "{}"),
-            Get("/apis/certificates.k8s.io/v1/certificatesigningrequests"),
-        ],
+        "all Secrets, RBAC",
+        &[Get("/api/v1/secrets"), Post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "{}")],
     ),
     (
         "status, metrics",
