@@ -13,7 +13,7 @@ async fn two_empty_masters_wait_until_the_third_is_recovered() {
     let masters = cluster.masters();
     let (empty, survivor) = (&masters[..2], &masters[2]);
     let object = json!({"metadata": {"name": "precious"}});
-    cluster.client_of(survivor).post(CONFIG_MAPS, &object).await.unwrap().expect(201);
+    let _ = cluster.client_of(survivor).post(CONFIG_MAPS, &object).await.unwrap().expect(201);
     for master in &masters {
         cluster.kill(master).await;
     }
@@ -50,6 +50,6 @@ async fn two_empty_masters_wait_until_the_third_is_recovered() {
     assert!(cluster.try_restart(&survivor.name).await.status.success());
     for master in &masters {
         cluster.await_ready(master).await;
-        cluster.client_of(master).get(&path).await.unwrap().expect(200);
+        let _ = cluster.client_of(master).get(&path).await.unwrap().expect(200);
     }
 }
