@@ -49,6 +49,7 @@ async fn log_and_state_do_not_grow_with_the_number_of_writes() {
         options.bounds.keep_entries = 10;
         options.bounds.write_buffer_bytes = 128 << 10;
         options.limits.history_events_per_resource = 16;
+        options.limits.history_bytes = 512 << 10;
         options.limits.remembered_requests = 64;
     })
     .await;
