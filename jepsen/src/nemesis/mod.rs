@@ -266,6 +266,10 @@ impl Nemesis {
         let over = self.events.iter().map(|event| event.fault);
         let came: Vec<Fault> = over.chain(self.active.iter().map(|active| active.fault)).collect();
         let new: Vec<Fault> = self.faults.iter().copied().filter(|fault| !came.contains(fault)).collect();
+        // These take so long that a run has only a few.
+        if let Some(fault) = new.iter().find(|fault| fault.runs_alone()) {
+            return *fault;
+        }
         let among = if new.is_empty() || self.random.random_bool(0.5) { &self.faults } else { &new };
         among[self.random.random_range(0..among.len())]
     }
