@@ -9,7 +9,7 @@
 //! |---|---|
 //! | 1 | everything that the first version wrote |
 //! | 2 | large log entries are compressed; stored history leaves out objects that are found elsewhere |
-//! | 3 | history has one budget in bytes over all resources, and an archive; remembered responses are bounded in bytes; revocations |
+//! | 3 | history has one budget in bytes over all resources, and an archive; remembered responses are bounded in bytes; revocations; `masternames.barque` and `joinednodes.barque` records |
 //!
 //! Whoever changes a format adds a level here, reads both forms, and writes
 //! the new one only at that level.

@@ -25,8 +25,10 @@ pub(crate) async fn open(options: barque_raft::Options) -> Result<RaftStore, Ope
     };
     if recovery::is_quarantined(&options.data_dir) {
         error!(
+            data_dir = %options.data_dir.display(),
             "this master has diverged: if its data is the right copy, stop all masters and run `barque recover` here; \
-             otherwise move its data directory away, and it is rebuilt from its peers"
+             otherwise, also after `barque recover` or `barque restore` on another master, stop this one, \
+             move its data directory away and start it again: it is rebuilt from its peers"
         );
         return Err(damage);
     }

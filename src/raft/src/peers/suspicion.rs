@@ -64,8 +64,8 @@ pub(crate) async fn agrees(core: &Core, question: &SuspectRequest) -> bool {
 /// Called when nobody listens at a peer's address any more.
 pub(crate) async fn on_refused(core: Arc<Core>, peer: MasterId) {
     let leadership = *core.leadership.borrow();
-    // A witness stands after the others, by its own rules.
-    if leadership.leader != Some(peer) || core.own.witness || !core.is_complete() {
+    // A witness or a diverged master stands after the others, by its own rules.
+    if leadership.leader != Some(peer) || core.campaigns_last() || !core.is_complete() {
         return;
     }
     let voters: Vec<MasterId> = core.voters();

@@ -109,15 +109,15 @@ impl Core {
         Err(Status::failed_precondition(format!("master {sender} has bootstrap id {theirs}, this master {own}")))
     }
 
-    /// Why this master must not serve, if the members of another cluster that call it
-    /// are as many as a quorum of its own.
+    /// Why this master must not serve, if it [`is_outnumbered`].
     pub(crate) fn bootstrap_conflict(&self) -> Option<String> {
-        let peers: Vec<String> = {
+        let peers: Vec<MasterId> = {
             let mut conflicting = self.callers.conflicting.lock();
             conflicting.retain(|_, at| at.elapsed() < CALLER_TTL);
-            conflicting.keys().map(ToString::to_string).collect()
+            conflicting.keys().copied().collect()
         };
-        (!peers.is_empty() && peers.len() >= majority(self.voters().len())).then(|| {
+        (!peers.is_empty() && is_outnumbered(&peers, &self.voters())).then(|| {
+            let peers: Vec<String> = peers.iter().map(ToString::to_string).collect();
             format!(
                 "the cluster was bootstrapped twice: peers ({}) have another bootstrap id; stop all masters, \
                  and run `barque recover` on one that has the right data",
@@ -131,4 +131,26 @@ impl Core {
 pub(crate) async fn learn(core: Arc<Core>) {
     let mut applied = core.state.applied();
     while core.bootstrap_id().is_none() && !core.learn_bootstrap_id() && applied.changed().await.is_ok() {}
+}
+
+/// Whether callers with another id are as many as a quorum. One that is no voter here is
+/// a leftover. Several count: a master that bootstrapped alone does not know its former peers.
+fn is_outnumbered(callers: &[MasterId], voters: &[MasterId]) -> bool {
+    let known = callers.iter().filter(|id| voters.contains(id)).count();
+    let counted = if callers.len() - known > 1 { callers.len() } else { known };
+    counted >= majority(voters.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_leftover_master_does_not_stop_a_cluster() {
+        let ids = [1, 2, 3, 4].map(MasterId);
+        assert!(!is_outnumbered(&ids[3..], &ids[..1]));
+        assert!(!is_outnumbered(&ids[2..], &ids[..3]));
+        assert!(is_outnumbered(&ids[1..3], &ids[..1]));
+        assert!(is_outnumbered(&ids[1..3], &ids[..3]));
+    }
 }

@@ -3,7 +3,8 @@
 //! A master that a majority contradicts stops, and its data stays in place: the
 //! majority is not always right. Without a majority either way, a follower that
 //! differs from its leader refuses clients but goes on voting, so that clients see one
-//! state and a returning member can still break the tie.
+//! state and a returning member can still break the tie. It campaigns last, and hands
+//! over if it is elected. If no peer keeps the leadership, it serves its own state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use barque_proto::v1::DescribeRequest;
 use barque_store::MasterId;
 use futures::future::join_all;
 use tokio::time::timeout;
-use tracing::error;
+use tracing::{error, warn};
 
 use crate::epoch::Epoch;
 use crate::store::Core;
@@ -23,6 +24,25 @@ use crate::types::MemberRole;
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Comparisons after which a leader that refuses clients stops trying to hand over.
+const MAX_TRANSFERS: usize = 15;
+
+/// Recent attempts to hand over. Bounded, or two masters could pass leadership back and forth forever.
+#[derive(Default)]
+struct Transfers {
+    attempts: usize,
+    idle_rounds: usize,
+}
+
+impl Transfers {
+    /// Counts one comparison, and returns whether the attempts are used up.
+    fn exhausted(&mut self, is_due: bool) -> bool {
+        self.idle_rounds = if is_due { 0 } else { self.idle_rounds.saturating_add(1) };
+        self.attempts = if self.idle_rounds > MAX_TRANSFERS { 0 } else { self.attempts + usize::from(is_due) };
+        is_due && self.attempts > MAX_TRANSFERS
+    }
+}
 
 /// Digests of one replica's state, by log index.
 type Digests = BTreeMap<u64, u64>;
@@ -61,8 +81,22 @@ fn judge(ours: &Digests, peers: &BTreeMap<MasterId, Digests>, replicas: usize, l
 }
 
 impl Core {
-    /// The periodic digests and the current one, by which idle replicas are compared.
+    /// Whether this member could not serve clients as the leader.
+    pub(crate) fn campaigns_last(&self) -> bool {
+        self.own.witness || self.differs_from_leader.load(Ordering::Relaxed)
+    }
+
+    fn leads_in_doubt(&self) -> bool {
+        self.differs_from_leader.load(Ordering::Relaxed) && self.leadership.borrow().leader == Some(self.id)
+    }
+
+    /// What peers are told. A leader in doubt tells nothing, or its followers would refuse clients too.
     pub(crate) fn digests(&self) -> Digests {
+        if self.leads_in_doubt() { Digests::new() } else { self.own_digests() }
+    }
+
+    /// The periodic digests and the current one, by which idle replicas are compared.
+    fn own_digests(&self) -> Digests {
         let now = self.state.summary();
         let current = now.applied.filter(|_| !self.own.witness).map(|id| (id.index, now.digest));
         self.state.digests().into_iter().chain(current).map(|(index, digest)| (index, digest.0)).collect()
@@ -79,13 +113,14 @@ impl Core {
 /// See the module's documentation.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut tick = core.every(COMPARE_INTERVAL);
+    let mut transfers = Transfers::default();
     loop {
         tick.tick().await;
         let mut replicas = core.status().members;
         replicas.retain(|replica| replica.member.role != MemberRole::Witness);
         let replies = join_all(replicas.iter().map(|replica| core.digests_of(replica.member.id))).await;
         let peers: BTreeMap<MasterId, Digests> = replies.into_iter().flatten().collect();
-        let ours = core.digests();
+        let ours = core.own_digests();
         for (peer, theirs) in &peers {
             let Some((index, same)) = compare(&ours, theirs) else { continue };
             if same {
@@ -101,12 +136,34 @@ pub(crate) async fn run(core: Arc<Core>) {
             Verdict::Outvoted(index) => core.quarantine(&format!("a majority has another state at log index {index}")),
             Verdict::Unknown => {}
         }
+        let mut heirs = core.voters();
+        heirs.retain(|id| *id != core.id && peers.contains_key(id));
+        let is_due = core.leads_in_doubt() && !heirs.is_empty();
+        if transfers.exhausted(is_due) {
+            warn!("no peer keeps the leadership: this master serves its own state");
+            core.differs_from_leader.store(false, Ordering::Relaxed);
+        } else if is_due {
+            let heir = heirs[transfers.attempts % heirs.len()];
+            if let Err(error) = core.hand_to(heir, TRANSFER_TIMEOUT).await {
+                warn!(%heir, %error, "this diverged master could not hand leadership over");
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn leadership_is_not_passed_back_and_forth_forever() {
+        let gives_up = |period: usize| {
+            let mut transfers = Transfers::default();
+            (0..1000_usize).any(|round| transfers.exhausted(round.is_multiple_of(period)))
+        };
+        assert!(gives_up(1) && gives_up(2));
+        assert!(!gives_up(MAX_TRANSFERS + 2), "separate elections do not add up");
+    }
 
     #[test]
     fn only_a_majority_that_agrees_stops_a_master() {

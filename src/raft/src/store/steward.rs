@@ -192,6 +192,10 @@ impl Core {
             }
         };
         let urgent = reason == Reason::Witness;
+        // A diverged master would refuse clients and hand leadership back.
+        if !urgent && status.diverged && self.observed.fresh().get(&heir).is_some_and(|told| told.diverged) {
+            return;
+        }
         if !urgent && (since.elapsed() < rules.settle || leading_since.elapsed() < rules.pause) {
             return;
         }

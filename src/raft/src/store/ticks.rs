@@ -53,7 +53,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         } else if now < due {
             // A leadership transfer, or lower latency, brings the deadline forward.
             next = due.min(now + core.timings.election_min);
-        } else if core.is_complete() && (!core.own.witness || witness::takes_turn(&core, &timeouts, jitter)) {
+        } else if core.is_complete() && (!core.campaigns_last() || witness::takes_turn(&core, &timeouts, jitter)) {
             jitter = rand::rng().random();
             if core.campaign().await.is_err() {
                 return;

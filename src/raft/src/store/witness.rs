@@ -42,7 +42,7 @@ pub(crate) fn takes_turn(core: &Core, timeouts: &Timeouts, jitter: f64) -> bool 
     if core.heard.ago() < wait {
         return false;
     }
-    info!("no leader was heard of: this witness stands for election");
+    info!("no leader was heard of: this member stands for election");
     core.heard.now();
     true
 }

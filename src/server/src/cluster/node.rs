@@ -6,7 +6,7 @@ use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, RequestContext};
 use barque_pki::Subject;
 use barque_revocation::records::{self, RevokedNode};
-use barque_store::{Draft, Key, Op, Precondition, Store};
+use barque_store::{Draft, Key, Op, Precondition, Snapshot, Store};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::StatusCode;
@@ -22,6 +22,10 @@ use crate::sessions;
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
 /// One record for each name that has joined by token. Not served by the API.
 const JOINED: &str = "joinednodes.barque";
+/// Names that have joined and have no Node.
+const MAX_PENDING: usize = 4096;
+/// Obsolete records that one join deletes.
+const PRUNE_BATCH: usize = 32;
 /// In whose name agents are approved. No controller signs for it: the master
 /// that the approved node asks again does.
 const SIGNER: &str = "agents.barque/node";
@@ -36,6 +40,31 @@ fn name_taken(name: &str) -> StatusError {
     let text =
         format!("node {name} already exists: choose another name, or run `kubectl delete node {name}` to reinstall it");
     StatusError::new(Reason::Conflict, text)
+}
+
+/// Refuses a new name if `limit` are pending. Otherwise returns deletions of the records of
+/// deleted and revoked nodes, whose revocation guards the name from then on.
+fn prune_joined(snapshot: &Snapshot, joining: &str, limit: usize) -> Result<Vec<Op>, StatusError> {
+    let (mut pending, mut obsolete) = (0, Vec::new());
+    for record in snapshot.list(JOINED, None) {
+        let name = &*record.key().object.name;
+        if name == joining {
+            return Ok(Vec::new());
+        }
+        if RevokedNode::find(snapshot, name).is_some_and(|revoked| revoked.admitted_keys.is_empty()) {
+            obsolete.push(Op::Delete(record.key().clone()));
+        } else if snapshot.find("nodes", "", name).is_none() {
+            pending += 1;
+            if pending >= limit && snapshot.find(JOINED, "", joining).is_none() {
+                return Err(forbidden(format!(
+                    "{limit} nodes joined but never registered, such as {name}: start their agents, \
+                     or revoke them with `barque cluster revoke` and `--force`"
+                )));
+            }
+        }
+    }
+    obsolete.truncate(PRUNE_BATCH);
+    Ok(obsolete)
 }
 
 /// Name of the request by which an operator sees a joining node.
@@ -123,7 +152,9 @@ impl ClusterPaths {
         let key = Key::new(JOINED, "", name);
         let record = Object::from_value(json!({"metadata": {"name": name, "uid": format!("joined-{name}")}}));
         let put = Op::Put(key.clone(), Draft::encode(&record.unwrap_or_default()));
-        if self.write(vec![unregistered(), Precondition::Absent(key)], vec![put]).await? {
+        let mut ops = prune_joined(&self.store.view().snapshot(), name, MAX_PENDING)?;
+        ops.push(put);
+        if self.write(vec![unregistered(), Precondition::Absent(key)], ops).await? {
             return Ok(());
         }
         if !self.write(vec![unregistered()], vec![RevokedNode::default().put(name)]).await? {
@@ -160,7 +191,29 @@ impl ClusterPaths {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use barque_store::{MemoryStore, RequestId, Txn};
+
     use super::*;
+
+    #[tokio::test]
+    async fn pending_names_are_capped_and_revoked_ones_pruned() {
+        let put = |resource: &str, name: &str| {
+            let object = Object::from_value(json!({"metadata": {"name": name, "uid": format!("{resource}-{name}")}}));
+            Op::Put(Key::new(resource, "", name), Draft::encode(&object.unwrap()))
+        };
+        let mut ops = vec![put("nodes", "live"), RevokedNode::default().put("gone")];
+        ops.extend(["live", "gone", "pending"].map(|name| put(JOINED, name)));
+        let store = MemoryStore::default();
+        let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops };
+        store.propose(txn, Duration::from_secs(1)).await.unwrap();
+        let snapshot = store.view().snapshot();
+        let pruned = prune_joined(&snapshot, "new", 2).unwrap();
+        assert!(matches!(&pruned[..], [Op::Delete(key)] if &*key.object.name == "gone"));
+        assert!(prune_joined(&snapshot, "new", 1).is_err());
+        assert!(prune_joined(&snapshot, "pending", 1).is_ok());
+    }
 
     #[test]
     fn a_request_tells_what_became_of_it() {

@@ -9,7 +9,7 @@ use barque_store::{Draft, Key, Op, Record, Snapshot, Txn};
 
 /// Counted for each object on top of its weight: its key, and entries in maps and indexes.
 const OBJECT_OVERHEAD_BYTES: u64 = 512;
-/// Growth of an edit such as scaling, cordoning, or a new holder of a Lease.
+/// Growth of an edit such as scaling down, cordoning, or a new holder of a Lease.
 const SMALL_GROWTH_BYTES: u64 = 1 << 10;
 /// Growth of one step of a deletion: a timestamp, finalizers, conditions.
 const DELETION_GROWTH_BYTES: u64 = 4 << 10;
@@ -67,7 +67,13 @@ impl<'a> Demand<'a> {
 
     /// The write that crosses the quota is accepted, so that usage shows whether writes are refused.
     pub fn fits_quota(&self, used: u64, quota: u64) -> bool {
-        if used < quota || self.growth() == 0 {
+        if used < quota {
+            return true;
+        }
+        if puts(self.txn).any(|(key, draft)| self.scales_up(key, draft)) {
+            return false;
+        }
+        if self.growth() == 0 {
             return true;
         }
         let has_headroom = |divisor| used - quota < quota / divisor;
@@ -104,6 +110,24 @@ impl<'a> Demand<'a> {
                 || ((by_controller || is_eviction || update.is_deletion_step())
                     && left_percent >= UPDATE_RESERVE_PERCENT)
         })
+    }
+
+    /// More Pods would use up the headroom for replacements, whether a client or an autoscaler asks.
+    fn scales_up(&self, key: &Key, draft: &Draft) -> bool {
+        let name = match &*key.resource {
+            "deployments.apps" | "replicasets.apps" | "statefulsets.apps" | "replicationcontrollers" => "replicas",
+            "jobs.batch" => "parallelism",
+            _ => return false,
+        };
+        let Some(update) = self.update(key, draft) else { return false };
+        // A rollout moves Pods between ReplicaSets, within the Deployment's own count.
+        let is_rollout = self.txn.actor_term.is_some()
+            && &*key.resource == "replicasets.apps"
+            && field(update.old, "metadata", "ownerReferences").is_some();
+        let count = |record: &Record| {
+            field(record, "spec", name).and_then(|text| serde_json::from_slice::<u64>(text).ok()).unwrap_or(1)
+        };
+        !is_rollout && count(&update.new) > count(update.old)
     }
 
     fn update(&self, key: &Key, draft: &Draft) -> Option<Update<'a>> {

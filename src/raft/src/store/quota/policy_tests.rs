@@ -97,3 +97,19 @@ async fn the_cluster_is_kept_running_within_bounds() {
         assert_eq!(limits(CONTROLLER, existing, &[op]).await, expected, "{write}");
     }
 }
+
+#[tokio::test]
+async fn workloads_scale_down_but_not_up() {
+    for (resource, name, by_controller) in [
+        ("deployments.apps", "replicas", 99),
+        ("statefulsets.apps", "replicas", 99),
+        ("replicasets.apps", "replicas", 200),
+        ("jobs.batch", "parallelism", 99),
+    ] {
+        let sized =
+            |count: u64| put(resource, json!({"metadata": {"ownerReferences": [{"uid": "u"}]}, "spec": {name: count}}));
+        assert_eq!(limits(CLIENT, sized(2), &[sized(9)]).await.0, 99, "{resource}");
+        assert_eq!(limits(CLIENT, sized(10), &[sized(9)]).await.0, 200, "{resource}");
+        assert_eq!(limits(CONTROLLER, sized(2), &[sized(9)]).await.0, by_controller, "{resource}");
+    }
+}
