@@ -43,7 +43,9 @@ impl Fingerprint {
     /// Fails with 422 if `request` was committed with another fingerprint. Writes
     /// through masters of version 0.1.0 have none, and match any.
     pub(super) fn verify(self, view: &View, request: RequestId) -> Result<(), StatusError> {
-        let Some(RememberedOutcome::Committed { results, .. }) = view.remembered(request) else { return Ok(()) };
+        let Some(RememberedOutcome::Committed { results, .. }) = view.remembered_outcome(request) else {
+            return Ok(());
+        };
         if results.iter().any(|result| *result.key.resource == *FINGERPRINTS && result.key != self.key()) {
             let message = "the Idempotency-Key was already used with another body or query; nothing was changed";
             return Err(StatusError::new(Reason::Invalid, message));

@@ -35,10 +35,23 @@ impl QuorumMonitor {
         self.confirmed_at.lock().map(|at| at.elapsed()).filter(|age| *age >= OUTAGE_AFTER)
     }
 
+    async fn await_outage(&self) -> Duration {
+        loop {
+            match self.outage() {
+                Some(outage) => return outage,
+                None => sleep(OUTAGE_TIMEOUT).await,
+            }
+        }
+    }
+
     /// [`Store::read_barrier`], shortened during an outage.
     pub(super) async fn read_barrier(&self, store: &dyn Store, timeout: Duration) -> Result<Revision, StatusError> {
         let Some(outage) = self.outage() else {
-            return store.read_barrier(timeout).await.map_err(|error| store_error(&error));
+            return tokio::select! {
+                biased;
+                revision = store.read_barrier(timeout) => revision.map_err(|error| store_error(&error)),
+                _ = self.await_outage() => Err(store_error(&StoreError::ReadTimeout)),
+            };
         };
         let revision = store.read_barrier(timeout.min(OUTAGE_TIMEOUT)).await.map_err(|error| match error {
             StoreError::NoLeader | StoreError::ReadTimeout => no_quorum(store, outage, &error),
@@ -58,18 +71,10 @@ impl QuorumMonitor {
         if self.outage().is_some() {
             self.read_barrier(store, timeout).await?;
         }
-        let outage = async {
-            loop {
-                match self.outage() {
-                    Some(outage) => return outage,
-                    None => sleep(OUTAGE_TIMEOUT).await,
-                }
-            }
-        };
         tokio::select! {
             biased;
             outcome = store.propose(txn, timeout) => outcome.map_err(|error| store_error(&error)),
-            outage = outage => Err(no_quorum(store, outage, &StoreError::OutcomeUnknown)),
+            outage = self.await_outage() => Err(no_quorum(store, outage, &StoreError::OutcomeUnknown)),
         }
     }
 }
@@ -125,7 +130,9 @@ mod tests {
     async fn a_read_is_retried_only_before_an_outage() {
         let monitor = QuorumMonitor::default();
         let read = async |timeout| monitor.read_barrier(&Partitioned, timeout).await.unwrap_err();
-        begin_outage(&monitor);
+        let waiting = tokio::time::timeout(TIMEOUT / 2, read(TIMEOUT));
+        let (first, ()) = tokio::join!(biased; waiting, async { begin_outage(&monitor) });
+        assert_eq!(first.unwrap().retry_after_seconds, Some(1));
         let error = tokio::time::timeout(TIMEOUT / 2, read(TIMEOUT)).await.unwrap();
         assert_eq!((error.code(), error.retry_after_seconds), (503, None));
         assert!(error.message.starts_with("no quorum"), "{error}");
