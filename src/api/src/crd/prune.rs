@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::structural::{Additional, Schema};
 use super::values::whole;
+use crate::budget::{MAX_DECODED_BYTES, entry_cost, weight};
 
 /// Most paths of dropped fields that are told.
 const MAX_PATHS: usize = 100;
@@ -106,13 +107,31 @@ impl Walk {
 
 /// Sets absent fields that have a default; nulls count as absent where null is
 /// no value, and vanish where there is no default.
+///
+/// A large default in a long list multiplies. Defaulting stops once the object is too
+/// large for [`crate::storable::check`], which then refuses it.
 pub fn default(map: &mut Map<String, Value>, schema: &Schema) {
+    fill_map(map, schema, &mut 0);
+}
+
+/// A copy of a default, unless the copies so far (`added`, in bytes) exceed the limit.
+fn copy(default: &Value, added: &mut usize) -> Option<Value> {
+    (*added <= MAX_DECODED_BYTES).then(|| {
+        *added += weight(default);
+        default.clone()
+    })
+}
+
+fn fill_map(map: &mut Map<String, Value>, schema: &Schema, added: &mut usize) {
     if schema.has_defaults {
         for (name, schema) in &schema.properties {
             if let Some(default) = &schema.default {
                 let absent = map.get(name).is_none_or(|value| value.is_null() && !schema.nullable);
-                if absent {
-                    map.insert(name.clone(), default.clone());
+                if absent && let Some(default) = copy(default, added) {
+                    let cost = entry_cost(map.len(), name);
+                    if map.insert(name.clone(), default).is_none() {
+                        *added += cost;
+                    }
                 }
             }
         }
@@ -121,17 +140,21 @@ pub fn default(map: &mut Map<String, Value>, schema: &Schema) {
         let Some(schema) = schema.field(name) else { return true };
         if value.is_null() && !schema.nullable {
             let Some(default) = &schema.default else { return false };
-            value.clone_from(default);
+            *value = copy(default, added).unwrap_or_default();
         }
-        default_value(value, schema);
+        fill(value, schema, added);
         true
     });
 }
 
 /// The same for a value of any kind.
 pub fn default_value(value: &mut Value, schema: &Schema) {
+    fill(value, schema, &mut 0);
+}
+
+fn fill(value: &mut Value, schema: &Schema, added: &mut usize) {
     match value {
-        Value::Object(map) => default(map, schema),
+        Value::Object(map) => fill_map(map, schema, added),
         Value::Array(list) => {
             let Some(items) = schema.items.as_deref() else { return };
             for item in list {
@@ -139,9 +162,9 @@ pub fn default_value(value: &mut Value, schema: &Schema) {
                     && !items.nullable
                     && let Some(default) = &items.default
                 {
-                    *item = default.clone();
+                    *item = copy(default, added).unwrap_or_default();
                 }
-                default_value(item, items);
+                fill(item, items, added);
             }
         }
         _ => {}
@@ -249,6 +272,16 @@ mod tests {
         assert!(!is_canonical(&object, &schema));
         assert_eq!(prune(&mut object, &schema), ["list[0].n.y", "open.b.x"]);
         assert_eq!(Value::Object(object), json!({"open": free["open"], "list": free["list"]}));
+    }
+
+    #[test]
+    fn defaults_that_multiply_stop_where_the_object_is_refused() {
+        let item = json!({"type": "object", "properties": {"p": {"type": "string", "default": "x".repeat(1 << 20)}}});
+        let schema = Schema::parse(&json!({"type": "object", "properties": {"l": {"type": "array", "items": item}}}));
+        let mut object = map(json!({"l": vec![json!({}); 200]}));
+        default(&mut object, &schema);
+        assert_eq!(object["l"][50], json!({}));
+        assert_eq!(crate::storable::check(&crate::Object(object), None).unwrap_err().code(), 413);
     }
 
     #[test]

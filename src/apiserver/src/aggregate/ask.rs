@@ -65,7 +65,7 @@ impl Extension for Line<'_> {
         request.headers_mut().extend(headers);
         let limits = CallLimits { timeout: TIMEOUT, max_bytes: MAX_BYTES };
         let answer = self.outbound.exchange(&peer, request, limits).await.map_err(Refusal::unanswered)?;
-        let document: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let document: Value = barque_api::json::from_untrusted(answer.body()).unwrap_or_default();
         let status = answer.status();
         if status.is_success() {
             return Ok(document);

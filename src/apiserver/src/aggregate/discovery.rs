@@ -101,7 +101,7 @@ async fn ask(outbound: &Outbound, remote: &Remote, identity: Option<ClientIdenti
     if !answer.status().is_success() {
         return None;
     }
-    let list: Value = serde_json::from_slice(answer.body()).ok()?;
+    let list: Value = barque_api::json::from_untrusted(answer.body()).ok()?;
     Some(resources_of(remote, &list))
 }
 

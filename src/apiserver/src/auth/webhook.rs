@@ -65,7 +65,7 @@ async fn ask(remote: &dyn Remote, review: &Value) -> Result<Value, String> {
             Ok(answer) => break answer,
         }
     };
-    let mut answer: Value = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
+    let mut answer: Value = barque_api::json::from_untrusted(&answer).map_err(|error| error.to_string())?;
     Ok(answer.get_mut("status").map(Value::take).unwrap_or_default())
 }
 

@@ -133,7 +133,7 @@ impl OidcAuthenticator {
 
     async fn fetch(&self) -> Result<Vec<PublicKey>, String> {
         let issuer = &self.provider.issuer;
-        let read = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).map_err(|error| error.to_string());
+        let read = |bytes: &[u8]| barque_api::json::from_untrusted::<Value>(bytes).map_err(|error| error.to_string());
         let document = read(&self.remote.get(&self.provider.discovery_url).await?)?;
         let text = |field: &str| document.get(field).and_then(Value::as_str).unwrap_or_default();
         if text("issuer") != issuer {
