@@ -24,6 +24,7 @@ mod lives;
 mod members;
 mod monitoring;
 mod network;
+mod node;
 mod reach;
 mod releases;
 mod revocation;
