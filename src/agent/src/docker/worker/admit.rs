@@ -1,0 +1,71 @@
+//! Admission of a Pod, and bookkeeping before each decision.
+
+use super::*;
+
+impl Worker {
+    /// Bookkeeping before a decision.
+    pub(super) fn admit(&mut self, desired: &Desired) {
+        let now = self.now();
+        if self.memory.start_time.is_none() {
+            let known = self.seen.sandbox.as_ref().and_then(|sandbox| sandbox.start_time);
+            let object = desired.pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
+            self.memory.start_time = known.or(object).or(Some(now));
+            if !already_terminal(desired) && !desired.removed {
+                let forbidden = sysctls::refuse(desired, &self.shared.site.read().docker.allowed_unsafe_sysctls);
+                let refusal = admission::refuse(desired).or(unsupported(desired)).or(forbidden);
+                let refusal = refusal.or_else(|| self.shared.ports.lock().take(desired));
+                // What has a sandbox was accepted, though its object may not say so yet.
+                if let Some(verdict) = refusal.filter(|_| known.is_none()) {
+                    self.tell(desired, "Warning", &verdict.reason, &verdict.message, "");
+                    self.memory.verdict = Some(verdict);
+                }
+            }
+        }
+        self.measure(desired);
+        if self.key != desired.key {
+            self.key = desired.key;
+            // Something it waits for may have come.
+            self.memory.starts.retain(|_, failure| failure.waiting.reason != "CreateContainerConfigError");
+        }
+        let running = |id: &String| self.seen.containers.iter().any(|record| record.running() && record.id == *id);
+        self.memory.kills.retain(|id, _| running(id));
+        self.hooks.retain(|id, _| running(id));
+        self.probers.retain(|id, _| running(id));
+        self.memory.probes.retain(|id, _| running(id));
+        self.memory.hooked.retain(running);
+        self.resizes.retain(|id, _| running(id));
+        let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
+        self.memory.resized.retain(exists);
+        self.memory.not_resized.retain(|id, _| running(id));
+        if desired.deleting() || desired.removed {
+            self.pulls.clear();
+            self.memory.pulls.retain(|_, pull| *pull != Pull::Running);
+        }
+    }
+
+    /// Looks after what a limited Pod keeps on the disk while it runs.
+    pub(super) fn measure(&mut self, desired: &Desired) {
+        let over = desired.deleting() || desired.removed || already_terminal(desired) || self.memory.verdict.is_some();
+        if over {
+            self.measuring = None;
+        } else if self.measuring.is_none() && storage::is_limited(desired) {
+            let (engine, desired, answers) = (self.shared.engine.clone(), desired.clone(), self.answers.0.clone());
+            self.measuring = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                let problem = storage::exceeded(&engine, &desired).await;
+                let _ = answers.send(Answer::Exceeded(problem)).await;
+            })));
+        }
+    }
+
+    pub(super) fn evict(&mut self, desired: &Desired, message: String) {
+        self.tell(desired, "Warning", EVICTED, &message, "");
+        self.memory.verdict = Some(Verdict { reason: EVICTED.to_owned(), message });
+    }
+}
+
+/// Why a Pod is refused for what the engine cannot do.
+fn unsupported(desired: &Desired) -> Option<Verdict> {
+    let features = unsupported_by_docker_agent(&desired.pod);
+    let message = format!("Pod was rejected: the node does not support {}", features.join(", "));
+    (!features.is_empty()).then(|| Verdict { reason: "Unsupported".to_owned(), message })
+}

@@ -1,0 +1,52 @@
+//! Starts a Pod's probes when they are due.
+
+use super::*;
+
+impl Worker {
+    /// Starts the probes that are due; gives when the next ones are.
+    pub(super) fn probe(&mut self, desired: &Desired) -> Option<Timestamp> {
+        let now = self.now();
+        let mut wake: Option<Timestamp> = None;
+        let ip = self.pod_ip(desired);
+        for record in &self.seen.containers {
+            let RunState::Running { started_at } = record.state else { continue };
+            let Some((_, container)) = desired.container(&record.name) else { continue };
+            // A new prober would know nothing of a hook that has failed.
+            let is_condemned = self.memory.probes.get(&record.id).is_some_and(|results| results.failed.is_some());
+            if is_condemned || self.memory.hooked.contains(&record.id) {
+                continue;
+            }
+            if !self.probers.contains_key(&record.id) {
+                let Some(mut prober) = Prober::new(container, started_at) else { continue };
+                if let Some(before) = desired.reported(&record.id) {
+                    prober.resume(before);
+                }
+                self.memory.probes.insert(record.id.clone(), prober.results().clone());
+                self.probers.insert(record.id.clone(), prober);
+            }
+            let Some(prober) = self.probers.get_mut(&record.id) else { continue };
+            if self.memory.kills.contains_key(&record.id) {
+                prober.end();
+            }
+            let (due, next) = prober.due(container, now);
+            wake = [wake, next].into_iter().flatten().min();
+            for (kind, definition) in due {
+                let (engine, id, container) = (self.shared.engine.clone(), record.id.clone(), container.clone());
+                let (answers, ip) = (self.answers.0.clone(), ip.clone());
+                tokio::spawn(async move {
+                    let result = probe::probe(&engine, &id, &container, &definition, &ip).await;
+                    // A worker that is gone needs no answer.
+                    let _ = answers.send(Answer::Probed { id, kind, result }).await;
+                });
+            }
+        }
+        wake
+    }
+
+    pub(super) fn pod_ip(&self, desired: &Desired) -> String {
+        if desired.host_network() {
+            return "127.0.0.1".to_owned();
+        }
+        self.seen.live_sandbox().and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
+    }
+}
