@@ -71,7 +71,9 @@ class Answer:
                 body = [json.loads(line) for line in text.splitlines()]
             except ValueError:
                 body = text
-        return {"status": self.status, "form": self.form, "warnings": sorted(self.warnings), "body": orderly(body)}
+        # Only Barque warns of fields that its nodes cannot run.
+        warnings = [text for text in self.warnings if "is not supported by Docker nodes" not in text]
+        return {"status": self.status, "form": self.form, "warnings": sorted(warnings), "body": orderly(body)}
 
 
 def orderly(value: typing.Any) -> typing.Any:

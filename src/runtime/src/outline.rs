@@ -147,7 +147,9 @@ impl Outline {
             volume.remove("name");
         }
         for container in containers.iter_mut().chain(&mut init_containers) {
-            container.remove("volumeMounts");
+            if !container.get("volumeMounts").is_some_and(|mounts| mounts.get().contains("recursiveReadOnly")) {
+                container.remove("volumeMounts");
+            }
         }
         let ephemeral = volumes.iter().any(|volume| has(volume, "ephemeral"));
         let name = (ephemeral || !devices.is_empty()).then_some(&*record.key().object.name);
@@ -195,8 +197,8 @@ impl Outline {
 ///
 /// Pods are alike if they have the same
 /// - namespace, labels and annotations;
-/// - spec, but for `nodeName`, `volumeMounts` and the names of volumes that are
-///   not ephemeral;
+/// - spec, but for `nodeName`, `volumeMounts` without `recursiveReadOnly`, and the
+///   names of volumes that are not ephemeral;
 /// - resources and claims in their status, and verdict about a resize;
 /// - name, if they have ephemeral volumes or claims for devices.
 pub struct Alike<T>(HashMap<Likeness, T>);

@@ -17,7 +17,8 @@ pub enum Rejection {
     NodeAffinity,
     /// The node affinity that the profile adds to all Pods.
     EnforcedAffinity,
-    /// The node does not declare a feature that the Pod needs.
+    /// The node does not declare a feature that the Pod needs, or cannot run the
+    /// field with this path.
     Feature(&'static str),
     /// Not among the nodes that the required node affinity names.
     NotNamed,
@@ -102,6 +103,7 @@ impl Rejection {
             Self::NodeAffinity => "node(s) didn't match Pod's node affinity/selector".into(),
             Self::EnforcedAffinity => "node(s) didn't match scheduler-enforced node affinity".into(),
             Self::NotNamed => "node(s) didn't satisfy plugin(s) [NodeAffinity]".into(),
+            Self::Feature(field) if field.starts_with("spec.") => format!("node(s) didn't support {field}").into(),
             Self::Feature(name) => {
                 format!("node declared features check failed - unsatisfied requirements: {name}").into()
             }

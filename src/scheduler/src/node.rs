@@ -15,6 +15,8 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Taint of a node on which `spec.unschedulable` is set.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+/// Prefix of a Docker node's `containerRuntimeVersion`.
+const DOCKER: &str = "docker://";
 
 /// The part of a Node object that matters here.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,7 +35,7 @@ pub struct NodeInfo {
     pub allocatable: Resources,
     /// Pods the node takes.
     pub max_pods: u32,
-    /// `status.declaredFeatures`.
+    /// `status.declaredFeatures`, and `docker://` for a node with that runtime.
     pub features: Vec<String>,
     /// Images that it has, under each of their names, with their sizes in
     /// bytes.
@@ -79,6 +81,13 @@ impl NodeInfo {
             image.names.iter().flatten().map(move |name| (image_name(name), size))
         });
         let max_pods = allocatable.and_then(|a| a.get("pods")).and_then(|q| milli(&q.0)).unwrap_or(0) / 1000;
+        let mut features = status.and_then(|s| s.declared_features.clone()).unwrap_or_default();
+        if status
+            .and_then(|s| s.node_info.as_ref())
+            .is_some_and(|info| info.container_runtime_version.starts_with(DOCKER))
+        {
+            features.push(DOCKER.to_owned());
+        }
         Self {
             name: Arc::from(node.metadata.name.as_deref().unwrap_or_default()),
             labels: node.metadata.labels.clone().unwrap_or_default(),
@@ -87,9 +96,13 @@ impl NodeInfo {
             unschedulable: spec.and_then(|s| s.unschedulable).unwrap_or(false),
             allocatable: resources,
             max_pods: u32::try_from(max_pods).unwrap_or(0),
-            features: status.and_then(|s| s.declared_features.clone()).unwrap_or_default(),
+            features,
             images: images.collect(),
         }
+    }
+
+    pub(crate) fn runs_docker(&self) -> bool {
+        self.features.iter().any(|feature| feature == DOCKER)
     }
 
     /// The node's zone, if it has one.

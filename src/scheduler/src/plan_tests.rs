@@ -442,3 +442,15 @@ fn rebalancing_moves_what_its_node_would_not_take_and_what_crowds() {
         "it comes to an end"
     );
 }
+
+#[test]
+fn unsupported_fields_keep_a_pod_off_docker_nodes() {
+    let running =
+        |name: &str| node(name, json!({"status": {"nodeInfo": {"containerRuntimeVersion": format!("{name}://1")}}}));
+    let pods = || [pod("plain", json!({})), pod("p", json!({"hostUsers": false}))];
+    let plan = run(&cluster([running("docker")], []), pods());
+    assert_eq!(binds(&plan), [("plain".to_owned(), "docker".to_owned())]);
+    assert!(message(&plan).contains("1 node(s) didn't support spec.hostUsers: false"), "{}", message(&plan));
+    let plan = run(&cluster([running("docker"), running("simulated")], []), pods());
+    assert!(binds(&plan).contains(&("p".to_owned(), "simulated".to_owned())));
+}

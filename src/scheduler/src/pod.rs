@@ -9,7 +9,9 @@ use barque_api::k8s_openapi::api::core::v1::{
     TopologySpreadConstraint,
 };
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use barque_api::kinds::unsupported_fields;
 use barque_api::tolerations::{Operator, Rule};
+use barque_api::typed;
 use barque_runtime::{Alike, ObjectName, Record};
 
 use crate::SCHEDULER_NAME;
@@ -224,6 +226,8 @@ pub struct Shape {
     pub extended: Extended,
     /// What nodes have to declare.
     pub features: Vec<&'static str>,
+    /// The first of its fields that Docker nodes cannot run.
+    pub unsupported: Option<&'static str>,
     /// Something the Pod refers to and that is not there.
     pub missing: Option<Missing>,
 }
@@ -331,6 +335,7 @@ impl Shape {
             devices,
             extended: Extended::of(spec),
             features: features(spec),
+            unsupported: unsupported_fields(&typed::to_value(spec)).first().map(|field| field.pattern),
             missing,
         }
     }

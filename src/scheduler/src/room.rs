@@ -42,6 +42,9 @@ pub fn reject_by(plugin: Plugin, profile: &Profile, shape: &Shape, node: &NodeIn
             (!shape.selects(&node.name, &node.labels)).then_some(Rejection::NodeAffinity)
         }
         Plugin::NodeDeclaredFeatures => {
+            if let Some(field) = shape.unsupported.filter(|_| node.runs_docker()) {
+                return Some(Rejection::Feature(field));
+            }
             let missing =
                 shape.features.iter().copied().find(|feature| !node.features.iter().any(|own| own == feature))?;
             Some(Rejection::Feature(missing))

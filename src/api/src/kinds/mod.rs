@@ -42,7 +42,7 @@ pub use autoscaling::scale;
 pub use defaults::NAMESPACE_NAME_LABEL;
 pub use measured::measured;
 pub use prepare::NAMESPACE_FINALIZER;
-pub use unsupported::unsupported_by_docker_agent;
+pub use unsupported::{UnsupportedField, unsupported_by_docker_agent, unsupported_fields};
 
 /// Rows of every group, in discovery's order.
 const GROUPS: &[fn() -> Vec<Resource>] = &[

@@ -1,88 +1,71 @@
-//! What a Docker agent cannot honour. Such Pods are stored like any other, as
-//! Kubernetes does; the agent that gets one refuses it with an event instead
-//! of running something else than what was asked for.
-//!
-//! To teach the agent a feature, remove its line from a table here.
+//! Pod fields that a Docker agent cannot run. The API server warns of them, the
+//! scheduler keeps such Pods off Docker nodes, and an agent that gets one anyway
+//! leaves it pending.
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::Value;
 
-/// A feature of a Pod as a whole and how to see that it is asked for.
-type PodFeature = (&'static str, fn(&PodSpec) -> bool);
-/// A feature of one container.
-type ContainerFeature = (&'static str, fn(&Container) -> bool);
-/// A source of volumes.
-type VolumeFeature = (&'static str, fn(&Volume) -> bool);
+use crate::validation::Fields as _;
 
-const POD: &[PodFeature] = &[
-    ("hostUsers: false", |s| s.host_users == Some(false)),
-    ("resourceClaims", |s| is_some(s.resource_claims.as_ref())),
-    ("resources", |s| s.resources.as_ref().is_some_and(|r| r.limits.is_some() || r.requests.is_some())),
-    ("securityContext.appArmorProfile: Localhost", |s| {
-        context(s, |c| c.app_armor_profile.as_ref().is_some_and(|p| p.type_ == "Localhost"))
-    }),
-    ("securityContext.seccompProfile: Localhost", |s| {
-        context(s, |c| c.seccomp_profile.as_ref().is_some_and(|p| p.type_ == "Localhost"))
-    }),
-    ("securityContext.windowsOptions", |s| context(s, |c| c.windows_options.is_some())),
+/// Paths, with the unsupported value if only one is. A trailing `*` in a key or
+/// value matches any rest. A test compares them with `docs/unsupported-fields.md`.
+const PATTERNS: &[&str] = &[
+    "spec.hostUsers: false",
+    "spec.securityContext.supplementalGroupsPolicy: Strict",
+    "spec.os.name: windows",
+    "spec.securityContext.windowsOptions.hostProcess: true",
+    "spec.containers[*].securityContext.windowsOptions.hostProcess: true",
+    "spec.resourceClaims",
+    "spec.containers[*].resources.claims",
+    "spec.resources.*.hugepages-*",
+    "spec.containers[*].resources.*.hugepages-*",
+    "spec.volumes[*].emptyDir.medium: HugePages*",
+    "spec.containers[*].volumeMounts[*].recursiveReadOnly: Enabled",
+    "spec.volumes[*].projected.sources[*].clusterTrustBundle",
+    "spec.volumes[*].projected.sources[*].podCertificate",
+    "spec.volumes[*].gitRepo",
+    "spec.volumes[*].awsElasticBlockStore",
+    "spec.volumes[*].azureDisk",
+    "spec.volumes[*].azureFile",
+    "spec.volumes[*].cephfs",
+    "spec.volumes[*].cinder",
+    "spec.volumes[*].fc",
+    "spec.volumes[*].flexVolume",
+    "spec.volumes[*].flocker",
+    "spec.volumes[*].gcePersistentDisk",
+    "spec.volumes[*].glusterfs",
+    "spec.volumes[*].iscsi",
+    "spec.volumes[*].photonPersistentDisk",
+    "spec.volumes[*].portworxVolume",
+    "spec.volumes[*].quobyte",
+    "spec.volumes[*].rbd",
+    "spec.volumes[*].scaleIO",
+    "spec.volumes[*].storageos",
+    "spec.volumes[*].vsphereVolume",
 ];
 
-const CONTAINER: &[ContainerFeature] = &[
-    ("resources other than cpu, memory, ephemeral-storage", |c| {
-        let all = c.resources.iter().flat_map(|r| r.limits.iter().chain(&r.requests)).flat_map(|map| map.keys());
-        // Extended ones (`example.com/seat`) are only counted, by the scheduler.
-        all.into_iter()
-            .any(|name| !matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") && !name.contains('/'))
-    }),
-    ("volumeMounts.recursiveReadOnly", |c| {
-        c.volume_mounts.iter().flatten().any(|m| m.recursive_read_only.as_deref() == Some("Enabled"))
-    }),
-    ("resources.claims", |c| c.resources.as_ref().is_some_and(|r| is_some(r.claims.as_ref()))),
-    ("securityContext.appArmorProfile: Localhost", |c| {
-        let profile = c.security_context.as_ref().and_then(|s| s.app_armor_profile.as_ref());
-        profile.is_some_and(|p| p.type_ == "Localhost")
-    }),
-    ("securityContext.seccompProfile: Localhost", |c| {
-        let profile = c.security_context.as_ref().and_then(|s| s.seccomp_profile.as_ref());
-        profile.is_some_and(|p| p.type_ == "Localhost")
-    }),
-    ("securityContext.windowsOptions", |c| c.security_context.as_ref().is_some_and(|s| s.windows_options.is_some())),
-];
+/// What `containers` stands for in a pattern.
+const CONTAINER_LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
-const VOLUME: &[VolumeFeature] = &[
-    ("awsElasticBlockStore", |v| v.aws_elastic_block_store.is_some()),
-    ("azureDisk", |v| v.azure_disk.is_some()),
-    ("azureFile", |v| v.azure_file.is_some()),
-    ("cephfs", |v| v.cephfs.is_some()),
-    ("cinder", |v| v.cinder.is_some()),
-    ("csi", |v| v.csi.is_some()),
-    ("fc", |v| v.fc.is_some()),
-    ("flexVolume", |v| v.flex_volume.is_some()),
-    ("flocker", |v| v.flocker.is_some()),
-    ("gcePersistentDisk", |v| v.gce_persistent_disk.is_some()),
-    ("gitRepo", |v| v.git_repo.is_some()),
-    ("glusterfs", |v| v.glusterfs.is_some()),
-    ("iscsi", |v| v.iscsi.is_some()),
-    ("photonPersistentDisk", |v| v.photon_persistent_disk.is_some()),
-    ("portworxVolume", |v| v.portworx_volume.is_some()),
-    ("quobyte", |v| v.quobyte.is_some()),
-    ("rbd", |v| v.rbd.is_some()),
-    ("scaleIO", |v| v.scale_io.is_some()),
-    ("storageos", |v| v.storageos.is_some()),
-    ("vsphereVolume", |v| v.vsphere_volume.is_some()),
-    ("projected.clusterTrustBundle", |v| projects(v, |p| p.cluster_trust_bundle.is_some())),
-    ("projected.podCertificate", |v| projects(v, |p| p.pod_certificate.is_some())),
-];
-
-fn is_some<T>(list: Option<&Vec<T>>) -> bool {
-    list.is_some_and(|list| !list.is_empty())
+/// One use of an unsupported field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnsupportedField {
+    /// As the manual lists it: `spec.volumes[*].rbd`.
+    pub pattern: &'static str,
+    /// As the Pod has it: `spec.volumes[2].rbd`.
+    pub path: String,
 }
 
-fn context(spec: &PodSpec, holds: fn(&k8s_openapi::api::core::v1::PodSecurityContext) -> bool) -> bool {
-    spec.security_context.as_ref().is_some_and(holds)
-}
-
-fn projects(volume: &Volume, holds: fn(&k8s_openapi::api::core::v1::VolumeProjection) -> bool) -> bool {
-    volume.projected.as_ref().is_some_and(|p| p.sources.iter().flatten().any(holds))
+/// The fields of a Pod's spec that a Docker agent cannot run.
+#[must_use]
+pub fn unsupported_fields(spec: &Value) -> Vec<UnsupportedField> {
+    let mut found = Vec::new();
+    for &pattern in PATTERNS {
+        let paths = find(spec, &pattern["spec".len()..]);
+        found.extend(paths.into_iter().map(|path| UnsupportedField { pattern, path: format!("spec{path}") }));
+    }
+    found
 }
 
 /// Field paths of what a Pod asks for and a Docker agent cannot do; empty for
@@ -90,25 +73,48 @@ fn projects(volume: &Volume, holds: fn(&k8s_openapi::api::core::v1::VolumeProjec
 #[must_use]
 pub fn unsupported_by_docker_agent(pod: &Pod) -> Vec<String> {
     let Some(spec) = &pod.spec else { return Vec::new() };
-    let mut found: Vec<String> =
-        POD.iter().filter(|(_, asks)| asks(spec)).map(|(name, _)| format!("spec.{name}")).collect();
-    let lists = [("containers", Some(&spec.containers)), ("initContainers", spec.init_containers.as_ref())];
-    for (list, containers) in lists {
-        for (at, container) in containers.into_iter().flatten().enumerate() {
-            let asked = CONTAINER.iter().filter(|(_, asks)| asks(container));
-            found.extend(asked.map(|(name, _)| format!("spec.{list}[{at}].{name}")));
-        }
+    unsupported_fields(&crate::typed::to_value(spec)).into_iter().map(|field| field.path).collect()
+}
+
+/// The paths below `value` that match the rest of a pattern. It runs for every
+/// new Pod, and allocates only for a match.
+fn find(value: &Value, pattern: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    if value.is_null() {
+        return found;
     }
-    for (at, volume) in spec.volumes.iter().flatten().enumerate() {
-        let asked = VOLUME.iter().filter(|(_, asks)| asks(volume));
-        found.extend(asked.map(|(name, _)| format!("spec.volumes[{at}].{name}")));
+    if let Some(rest) = pattern.strip_prefix("[*]") {
+        for (at, item) in value.as_array().into_iter().flatten().enumerate() {
+            found.extend(find(item, rest).iter().map(|path| format!("[{at}]{path}")));
+        }
+    } else if let Some(rest) = pattern.strip_prefix('.') {
+        let (key, rest) = rest.split_at(rest.find(['.', '[', ':']).unwrap_or(rest.len()));
+        let mut visit = |key: &str| found.extend(find(value.at(key), rest).iter().map(|path| format!(".{key}{path}")));
+        if key == "containers" {
+            CONTAINER_LISTS.into_iter().for_each(visit);
+        } else if key.ends_with('*') {
+            let keys = value.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
+            keys.filter(|name| matches(key, name)).for_each(visit);
+        } else {
+            visit(key);
+        }
+    } else if let Some(wanted) = pattern.strip_prefix(": ") {
+        let text = value.as_str().or(value.as_bool().map(|flag| if flag { "true" } else { "false" }));
+        found.extend(text.filter(|text| matches(wanted, text)).map(|text| format!(": {text}")));
+    } else if !value.as_array().is_some_and(Vec::is_empty) && value.as_str() != Some("0") {
+        // An empty list or a zero quantity asks for nothing.
+        found.push(String::new());
     }
     found
 }
 
+fn matches(pattern: &str, text: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start))
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -119,15 +125,10 @@ mod tests {
     #[test]
     fn what_works_is_not_listed() {
         let spec = json!({
-            "hostNetwork": true, "hostPID": true, "hostname": "a", "securityContext": {"runAsUser": 1, "fsGroup": 2},
-            "runtimeClassName": "r",
-            "containers": [{
-                "name": "c", "image": "i", "livenessProbe": {"exec": {"command": ["a"]}},
-                "lifecycle": {"preStop": {"exec": {"command": ["a"]}}}, "resources": {"limits": {"cpu": "1"}},
-                "securityContext": {"privileged": true, "capabilities": {"add": ["NET_ADMIN"]}},
-                "volumeMounts": [{"name": "a", "mountPath": "/a", "subPath": "x"}]
-            }],
-            "volumes": [{"name": "a", "hostPath": {"path": "/"}}, {"name": "b", "projected": {"sources": [{"configMap": {"name": "c"}}]}}]
+            "hostUsers": true, "resourceClaims": [], "resources": {"limits": {"memory": "1Gi"}},
+            "securityContext": {"windowsOptions": {"runAsUserName": "a"}, "seccompProfile": {"type": "Localhost"}},
+            "containers": [{"name": "c", "resources": {"limits": {"example.com/seat": "1", "hugepages-2Mi": "0"}}}],
+            "volumes": [{"name": "a", "csi": {"driver": "d"}}, {"name": "b", "emptyDir": {"medium": "Memory"}}]
         });
         assert_eq!(unsupported(spec), Vec::<String>::new());
     }
@@ -136,19 +137,25 @@ mod tests {
     fn what_does_not_work_is_named() {
         let spec = json!({
             "hostUsers": false,
-            "containers": [{"name": "c", "resources": {"limits": {"hugepages-2Mi": "2Mi"}}}],
-            "initContainers": [{"name": "i", "volumeMounts": [
-                {"name": "a", "mountPath": "/a", "recursiveReadOnly": "Enabled"}]}],
-            "volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "csi": {"driver": "d"}}]
+            "containers": [{"name": "c"}],
+            "initContainers": [{"name": "i", "resources": {"limits": {"hugepages-2Mi": "2Mi"}}}],
+            "volumes": [{"name": "a", "emptyDir": {"medium": "HugePages-2Mi"}}, {"name": "b", "fc": {}}]
         });
         assert_eq!(
             unsupported(spec),
             [
                 "spec.hostUsers: false",
-                "spec.containers[0].resources other than cpu, memory, ephemeral-storage",
-                "spec.initContainers[0].volumeMounts.recursiveReadOnly",
-                "spec.volumes[1].csi",
+                "spec.initContainers[0].resources.limits.hugepages-2Mi",
+                "spec.volumes[0].emptyDir.medium: HugePages-2Mi",
+                "spec.volumes[1].fc",
             ]
         );
+    }
+
+    #[test]
+    fn the_manual_lists_exactly_these_fields() {
+        let rows = include_str!("../../../../docs/unsupported-fields.md").lines().filter(|line| line.starts_with('|'));
+        let listed: Vec<_> = rows.flat_map(|row| row.split('`')).filter(|text| text.starts_with("spec.")).collect();
+        assert_eq!(listed, PATTERNS);
     }
 }

@@ -72,10 +72,11 @@ fn is_changed(object: &Object, old: Option<&Object>) -> bool {
     old.is_none_or(|old| differ_beyond_status(object, old))
 }
 
-/// About a Pod; changes of Pods are too frequent to be looked at.
+/// About a Pod. Changes are frequent: only new ephemeral containers are looked at.
 pub(crate) fn pod(pod: &Object, old: Option<&Object>) -> Warnings {
-    if old.is_some() {
-        return Vec::new();
+    if let Some(old) = old {
+        let count = |pod: &Object| pod.at("spec").list("ephemeralContainers").len();
+        return if count(pod) > count(old) { unsupported(pod.at("spec"), None) } else { Vec::new() };
     }
     let mut found = pod_names(pod, old, "the Pod's hostname");
     found.extend(pod_spec(pod.at("spec"), pod.at("metadata"), None));
@@ -447,7 +448,17 @@ fn pod_spec(spec: &Value, metadata: &Value, of: Option<&Path>) -> Warnings {
     }
     affinity(&mut found, spec, &spec_path);
     pod_addresses(&mut found, spec, &spec_path);
+    found.extend(unsupported(spec, of));
     found
+}
+
+/// Barque's own: fields that its nodes cannot run.
+fn unsupported(spec: &Value, of: Option<&Path>) -> Warnings {
+    let warning = |field: crate::kinds::UnsupportedField| {
+        let template = of.map(|path| format!("{path}.")).unwrap_or_default();
+        format!("{template}{} is not supported by Docker nodes, and will keep containers from starting", field.path)
+    };
+    crate::kinds::unsupported_fields(spec).into_iter().map(warning).collect()
 }
 
 fn pod_addresses(found: &mut Warnings, spec: &Value, path: &Path) {
@@ -727,6 +738,7 @@ mod tests {
                 "spec.containers[1].resources.limits[memory]: fractional byte value \"100m\" is invalid, must be an integer",
                 "spec.containers[1].ports[0]: duplicate port name \"p\" with spec.containers[0].ports[0], services and probes that select ports by name will use spec.containers[0].ports[0]",
                 "spec.containers[1].ports[0]: duplicate port definition with spec.containers[0].ports[0]",
+                "spec.volumes[0].gitRepo is not supported by Docker nodes, and will keep containers from starting",
             ]
         );
         assert!(pod(&old, Some(&fine)).is_empty(), "changes of Pods are not looked at");
