@@ -206,8 +206,9 @@ impl Pass<'_> {
         }
         if let Some(revision) = self.revision.filter(|revision| record.object().annotation(REVISION) != Some(revision))
         {
-            let patch = json!({"metadata": {"uid": record.uid(), "annotations": {REVISION: revision}}});
-            reconcile.writes.push(patch::write_to(DEPLOYMENTS, &record, WriteKind::Patch(patch)));
+            // Through the status: any other change of annotations raises the generation.
+            let patch = json!({"metadata": {"uid": record.uid(), "annotations": {REVISION: revision}}, "status": {}});
+            reconcile.writes.push(patch::write_to(DEPLOYMENTS, &record, WriteKind::PatchStatus(patch)));
         }
         reconcile.writes.extend(patch::status(DEPLOYMENTS, &record, &self.current));
         reconcile.events = self.notes;

@@ -128,6 +128,9 @@ impl TestClient {
             WriteKind::PatchStatus(patch) | WriteKind::PatchPart { patch, .. } => {
                 Self::check(current, patch.get("metadata"))?;
                 merge(&mut object, &json!({"status": patch["status"]}));
+                if let Some(annotations) = patch["metadata"].get("annotations") {
+                    merge(&mut object, &json!({"metadata": {"annotations": annotations}}));
+                }
             }
             WriteKind::StrategicPatchStatus(patch) => {
                 Self::check(current, patch.get("metadata"))?;
