@@ -167,7 +167,9 @@ impl Keeper {
             let managed = object.text(&["metadata", "labels", AUTOMANAGED]);
             if managed == "true" && Remote::of(object).is_none() && !names.contains(object.name()) {
                 let target = self.pipeline.target(STORAGE, "", object.name())?;
-                let options = DeleteOptions { uid: Some(object.uid().to_owned()), ..DeleteOptions::default() };
+                // An add-on may be pointing it at its Service just now.
+                let resource_version = Some(object.text(&["metadata", "resourceVersion"]).to_owned());
+                let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
                 settled(self.pipeline.delete(&context(term), &target, &options).await.map(|_| ()))?;
             }
         }

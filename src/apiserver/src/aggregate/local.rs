@@ -47,6 +47,9 @@ const BUILT_IN: &[(&str, &str, i64, i64)] = &[
 const UNREGISTERED: &[&str] = &["apiregistration.k8s.io"];
 /// Their priorities: clients see them before all others.
 const FIRST: (i64, i64) = (20_000, 15);
+/// Served only until an add-on registers it. Helm and server-side apply refuse to take
+/// over an existing object, so it has none.
+const REPLACEABLE: (&str, &str) = ("metrics.k8s.io", "v1beta1");
 
 fn built_in(group: &str, version: &str) -> Option<(i64, i64)> {
     let (.., group, version) = BUILT_IN.iter().find(|(g, v, ..)| (*g, *v) == (group, version))?;
@@ -62,7 +65,8 @@ pub fn priority(group: &str, version: &str) -> (i64, i64) {
 /// The `APIService`s of a registry, by name.
 #[must_use]
 pub fn local_services(registry: &Registry) -> Vec<Value> {
-    let served: BTreeSet<(&str, &str)> = registry.rows().iter().map(|row| (&*row.group, &*row.version)).collect();
+    let mut served: BTreeSet<(&str, &str)> = registry.rows().iter().map(|row| (&*row.group, &*row.version)).collect();
+    served.remove(&REPLACEABLE);
     let mut services: Vec<Value> =
         served.into_iter().filter(|(group, _)| !UNREGISTERED.contains(group)).map(|(g, v)| local(g, v)).collect();
     services.sort_by_key(|service| service["metadata"]["name"].as_str().unwrap_or_default().to_owned());

@@ -4,6 +4,7 @@
 
 mod flow;
 mod identity;
+mod metrics;
 
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::{Door, Pipeline, RequestContext, services};
 use crate::admission::SYSTEM_CLASSES;
-use crate::auth::rbac::CLUSTER_ROLES;
 use crate::auth::token::service_account;
 
 pub use identity::{IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity};
@@ -22,20 +22,6 @@ pub const SYSTEM_NAMESPACES: &[&str] = &["default", "kube-system", "kube-public"
 /// The ConfigMap that says since when it is noted in Secrets that their tokens
 /// are used: what has no note was not used since.
 const TOKEN_TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
-
-/// Lets those who may look at Pods see what these use.
-const METRICS_READER: &str = "system:aggregated-metrics-reader";
-
-fn metrics_reader() -> Value {
-    let labels =
-        ["view", "edit", "admin"].map(|role| (format!("rbac.authorization.k8s.io/aggregate-to-{role}"), "true"));
-    let labels: serde_json::Map<String, Value> = labels.into_iter().map(|(key, value)| (key, json!(value))).collect();
-    json!({
-        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
-        "metadata": {"name": METRICS_READER, "labels": labels},
-        "rules": [{"apiGroups": ["metrics.k8s.io"], "resources": ["pods", "nodes"], "verbs": ["get", "list", "watch"]}],
-    })
-}
 
 /// The Service `default/kubernetes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +52,7 @@ impl Pipeline {
             self.ensure(context, "priorityclasses.scheduling.k8s.io", "", name, class).await?;
         }
         if self.registry().by_storage("pods.metrics.k8s.io").is_some() {
-            self.ensure(context, CLUSTER_ROLES, "", METRICS_READER, metrics_reader()).await?;
+            self.metrics_reader(context).await?;
         }
         for (storage, objects) in [(flow::LEVELS, flow::levels()), (flow::SCHEMAS, flow::schemas())] {
             if self.registry().by_storage(storage).is_none() {
