@@ -13,6 +13,7 @@ mod leadership;
 mod master_names;
 mod memory;
 mod metrics;
+mod node_access;
 mod nodes;
 mod otlp;
 mod outside;

@@ -22,17 +22,22 @@ use barque_tls::Verifier;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
+use tower::ServiceExt as _;
 
 /// How long an agent may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Period and timeout of pings, which end pooled connections to Pods on a dead node.
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// Limits for a response of an agent's kubelet endpoints.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_PAGE_BYTES: usize = 32 << 20;
 
 /// Opens streams on agents.
 pub struct NodeStreams {
@@ -48,6 +53,10 @@ impl NodeStreams {
 
     /// A client of a node's agent.
     async fn agent(&self, node: &str) -> Result<AgentStreamsClient<Channel>, StatusError> {
+        self.channel(node).await.map(AgentStreamsClient::new)
+    }
+
+    async fn channel(&self, node: &str) -> Result<Channel, StatusError> {
         let (host, port) = {
             let snapshot = self.store.view().snapshot();
             let record =
@@ -55,8 +64,22 @@ impl NodeStreams {
             stream_address(record.object())
                 .ok_or_else(|| unreachable_node(node, "its agent has not said where it listens"))?
         };
-        let channel = self.connect(node, &host, port).await.map_err(|error| unreachable_node(node, &error))?;
-        Ok(AgentStreamsClient::new(channel))
+        self.connect(node, &host, port).await.map_err(|error| unreachable_node(node, &error))
+    }
+
+    async fn get(&self, node: &str, path: &str) -> Result<Option<String>, StatusError> {
+        let failed = |error: &dyn std::fmt::Display| unreachable_node(node, &error.to_string());
+        let request = http::Request::get(path).body(tonic::body::Body::empty()).map_err(|error| failed(&error))?;
+        let response = self.channel(node).await?.oneshot(request).await.map_err(|error| failed(&error))?;
+        let status = response.status();
+        // Agents of 0.1.0 speak only gRPC.
+        if status == http::StatusCode::NOT_FOUND || response.headers().contains_key("grpc-status") {
+            return Ok(None);
+        }
+        let body =
+            Limited::new(response.into_body(), MAX_PAGE_BYTES).collect().await.map_err(|error| failed(&error))?;
+        let text = String::from_utf8(body.to_bytes().into()).map_err(|error| failed(&error))?;
+        if status.is_success() { Ok(Some(text)) } else { Err(failed(&text.trim_end())) }
     }
 
     async fn open(
@@ -190,6 +213,14 @@ impl NodeStreams {
 }
 
 impl NodeProxy for NodeStreams {
+    fn page(&self, node: &str, path: &str) -> BoxFuture<'_, Result<Option<String>, StatusError>> {
+        let (node, path) = (node.to_owned(), path.to_owned());
+        Box::pin(async move {
+            let page = tokio::time::timeout(PAGE_TIMEOUT, self.get(&node, &path)).await;
+            page.unwrap_or_else(|_| Err(unreachable_node(&node, "the request timed out")))
+        })
+    }
+
     fn logs(
         &self,
         node: &str,

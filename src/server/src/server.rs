@@ -29,6 +29,7 @@ use crate::backup::{self, BackupPaths};
 use crate::cluster::ClusterPaths;
 use crate::error::ServerError;
 use crate::leadership::{LeaderEvents, LeadershipPage};
+use crate::node_access::Reviewer;
 use crate::nodes::NodeStreams;
 use crate::readiness::{self, Readiness};
 use crate::renewals::{CertificatesPage, Issuer, ReservedNames};
@@ -131,7 +132,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         warn!(%error, "pod network check failed");
     }
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
-    let routes = Routes::new(store.peer_service()).add_service(agents.service());
+    let reviewer = Reviewer::new(Arc::clone(&pipeline));
+    let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let cluster_token = CancellationToken::new();
     let view = Arc::clone(store.view());
     let port =
@@ -143,6 +145,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 
     let access = access::build(&config, &pipeline, &store)?;
     pipeline.set_authorizers(access.authorizers);
+    reviewer.start(Arc::clone(&access.identity));
 
     // Duties, whenever this master leads.
     let duty_token = CancellationToken::new();

@@ -70,6 +70,12 @@ pub trait NodeProxy: Send + Sync + 'static {
         Box::pin(futures::future::ready(Err(error)))
     }
 
+    /// The body of one of an agent's kubelet endpoints; `None` if it does not serve the path.
+    fn page(&self, node: &str, path: &str) -> BoxFuture<'_, Result<Option<String>, StatusError>> {
+        let _ = (node, path);
+        Box::pin(futures::future::ready(Ok(None)))
+    }
+
     /// Connects to a port of a Pod on a node.
     fn port_forward(
         &self,

@@ -1,5 +1,6 @@
-//! What a kubelet serves to those who reach it through `nodes/proxy`. Agents
-//! have no pages: the master answers in their stead, and only what it knows.
+//! What a kubelet serves to those who reach it through `nodes/proxy`. Statistics come
+//! from the agent. The master serves the rest, and stands in with what it knows for
+//! agents that are old, simulated or unreachable.
 
 use std::sync::Arc;
 
@@ -25,8 +26,8 @@ use crate::http::select::Selector;
 use crate::pipeline::{Consistency, Target};
 
 /// For those who ask for something else.
-const SERVED: &str =
-    "/healthz, /pods, /stats/summary, /metrics, /metrics/resource, /logs and /containerLogs/NAMESPACE/POD/CONTAINER";
+const SERVED: &str = "/healthz, /pods, /stats/summary, /metrics, /metrics/resource, \
+     /metrics/{cadvisor,probes,slis} (current Docker agents only), /logs and /containerLogs/NAMESPACE/POD/CONTAINER";
 
 impl Api {
     /// Answers a path of a node's kubelet. As upstream, whoever may use the
@@ -41,6 +42,12 @@ impl Api {
         let accepted = accepted(&asked.headers, &query, Offer::Any)?;
         let reads = matches!(asked.method, Method::GET | Method::HEAD);
         let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
+        if reads && let Some(text) = self.agent_page(&node.name, &segments, asked).await? {
+            if segments[0] == "stats" {
+                return json_response(StatusCode::OK, &accepted, self.options.gzip_threshold_bytes, text.into());
+            }
+            return Ok(text_response(StatusCode::OK, text));
+        }
         match segments.as_slice() {
             ["healthz"] | ["healthz", "ping"] if reads => Ok(self.node_health(node)),
             ["pods"] if reads => self.pods_of_node(&node.name, &accepted).await,
@@ -76,6 +83,23 @@ impl Api {
                 Reason::NotFound,
                 format!("node {:?} does not serve {} {path:?}, only GET of {SERVED}", node.name, asked.method),
             )),
+        }
+    }
+
+    /// A page from the agent; `None` if the master is to respond.
+    async fn agent_page(&self, node: &str, segments: &[&str], request: &Parts) -> Result<Option<String>, StatusError> {
+        let has_fallback = match segments {
+            ["stats", "summary"] | ["metrics"] | ["metrics", "resource"] => true,
+            ["metrics", "cadvisor" | "probes" | "slis"] => false,
+            _ => return Ok(None),
+        };
+        let path = format!("/{}?{}", segments.join("/"), request.uri.query().unwrap_or_default());
+        match self.proxy.page(node, &path).await {
+            Err(error) if has_fallback => {
+                debug!(node, %error, "serving the master's statistics instead of the agent's");
+                Ok(None)
+            }
+            result => result,
         }
     }
 
