@@ -69,3 +69,4 @@ from_conda tofu opentofu=1.11.5 terraform-provider-kubernetes=3.1.0 || failed "O
 from_conda argocd argocd-cli=3.4.3 || failed "Argo CD with micromamba"
 unpack nginx usr/sbin/nginx -v nginx libnginx-mod-stream || failed nginx
 promtool || failed promtool
+[ -x "$clients/promtool/usr/bin/prometheus" ] || unpack prometheus usr/bin/prometheus --version prometheus || failed Prometheus

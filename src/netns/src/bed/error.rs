@@ -26,7 +26,7 @@ pub enum BedError {
         limit: usize,
     },
     /// The hosts would not share the directory with the machine.
-    #[error("{} cannot be used: each host has its own /etc, /run and /var/lib", .0.display())]
+    #[error("{} cannot be used: each host has its own /etc, /run, /var/lib and /var/log", .0.display())]
     PrivateDirectory(PathBuf),
     /// No addresses are available.
     #[error("no addresses for hosts are available in {0}: this machine has other routes to them")]

@@ -22,6 +22,8 @@ for path in /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent 
   mkdir -p $path "$disk$path"
   mount --bind "$disk$path" $path
 done
+mkdir -p "$disk/var/log"
+mount --bind "$disk/var/log" /var/log
 rm -f /etc/resolv.conf /etc/hosts /etc/hostname
 echo "nameserver $gateway" >/etc/resolv.conf
 printf '127.0.0.1 localhost\n::1 localhost\n127.0.1.1 %s\n' "$name" >/etc/hosts

@@ -11,8 +11,8 @@
 //! The machine reaches the hosts over IPv4. Hosts reach each other and the
 //! machine's end of that link, and nothing beyond.
 //!
-//! Hosts share the machine's files, except `/etc`, `/run` and `/var/lib`. Of
-//! these, the directories of Barque and Docker are kept over a reboot, on the
+//! Hosts share the machine's files, except `/etc`, `/run`, `/var/lib` and `/var/log`. Of
+//! these, `/var/log` and the directories of Barque and Docker are kept over a reboot, on the
 //! host's [disk](Bed::disk); other changes there are lost.
 //!
 //! Nothing outlives the process that owns the bed, even if that is killed.
@@ -44,7 +44,7 @@ use self::switch::Switch;
 
 const PROGRAMS: [&str; 8] = ["unshare", "nsenter", "setsid", "flock", "ip", "nft", "iptables", "ip6tables"];
 /// What hosts do not share with the machine.
-const PRIVATE: [&str; 3] = ["/etc", "/run", "/var/lib"];
+const PRIVATE: [&str; 4] = ["/etc", "/run", "/var/lib", "/var/log"];
 
 /// A host to create.
 #[derive(Debug, Clone)]
