@@ -14,6 +14,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("cel", &[]),
     ("faults", &[]),
     ("history", &[]),
+    ("mounts", &[]),
     ("netns", &[]),
     ("proto", &[]),
     ("store", &["api", "faults"]),
@@ -25,7 +26,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
     ("dns", &[]),
-    ("agent", &["api", "dns", "kubelet", "network", "proto", "tls"]),
+    ("agent", &["api", "dns", "kubelet", "mounts", "network", "proto", "tls"]),
     ("network", &["api"]),
     ("kubeconfig", &[]),
     ("kubelet", &[]),
@@ -58,7 +59,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     (
         "devtools",
-        &["admin", "agent", "api", "config", "history", "netns", "network", "pki", "process", "proto", "raft"],
+        &[
+            "admin", "agent", "api", "config", "history", "mounts", "netns", "network", "pki", "process", "proto",
+            "raft",
+        ],
     ),
     (
         "barque",
@@ -83,7 +87,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     // Black boxes: they must not link what they test.
     ("prerequisites", &[]),
-    ("tests", &["netns", "prerequisites"]),
+    ("tests", &["mounts", "netns", "prerequisites"]),
     ("bench", &["network", "tests"]),
     ("fuzz", &["api", "apiserver", "cel", "proto", "raft", "sessions", "store"]),
     // Names of places and bugs only: its binary under test is another one.

@@ -1,0 +1,22 @@
+//! Mounts, and file operations that root can safely run on a directory while
+//! containers write to it.
+//!
+//! A container can replace any path in its volume with a symbolic link at any
+//! time. So nothing here checks a path and uses it later: each file is opened
+//! once, and then inspected and changed through its descriptor. The directory
+//! that the caller names is trusted; what lies beneath it is not.
+//!
+//! All functions block.
+
+mod beneath;
+mod mount;
+mod table;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod walk;
+
+pub use beneath::{Handle, Root};
+pub use mount::{is_mount_point, make_shared, mount_tmpfs, unmount, unmount_beneath};
+pub use table::{mount_points, supports_selinux_labels};
+pub use tree::{FsGroup, Usage, disk_usage, remove_tree, set_group, unmount_and_remove};
