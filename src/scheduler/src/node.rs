@@ -17,6 +17,8 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// Prefix of a Docker node's `containerRuntimeVersion`.
 const DOCKER: &str = "docker://";
+/// A feature that Docker nodes report in `status.runtimeHandlers`.
+pub(crate) const RECURSIVE_READ_ONLY: &str = "spec.containers[*].volumeMounts[*].recursiveReadOnly: Enabled";
 
 /// The part of a Node object that matters here.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,7 +37,8 @@ pub struct NodeInfo {
     pub allocatable: Resources,
     /// Pods the node takes.
     pub max_pods: u32,
-    /// `status.declaredFeatures`, and `docker://` for a node with that runtime.
+    /// `status.declaredFeatures`, and for a Docker node `docker://` with what its
+    /// engine supports.
     pub features: Vec<String>,
     /// Images that it has, under each of their names, with their sizes in
     /// bytes.
@@ -87,6 +90,13 @@ impl NodeInfo {
             .is_some_and(|info| info.container_runtime_version.starts_with(DOCKER))
         {
             features.push(DOCKER.to_owned());
+            let handlers = status.iter().flat_map(|s| s.runtime_handlers.iter().flatten());
+            if handlers
+                .filter_map(|handler| handler.features.as_ref())
+                .any(|has| has.recursive_read_only_mounts == Some(true))
+            {
+                features.push(RECURSIVE_READ_ONLY.to_owned());
+            }
         }
         Self {
             name: Arc::from(node.metadata.name.as_deref().unwrap_or_default()),
@@ -101,8 +111,10 @@ impl NodeInfo {
         }
     }
 
-    pub(crate) fn runs_docker(&self) -> bool {
-        self.features.iter().any(|feature| feature == DOCKER)
+    /// Whether it cannot run a field that not all runtimes support.
+    pub(crate) fn lacks(&self, field: &str) -> bool {
+        let has = |name: &str| self.features.iter().any(|feature| feature == name);
+        has(DOCKER) && !has(field)
     }
 
     /// The node's zone, if it has one.

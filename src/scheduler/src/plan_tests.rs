@@ -454,3 +454,14 @@ fn unsupported_fields_keep_a_pod_off_docker_nodes() {
     let plan = run(&cluster([running("docker"), running("simulated")], []), pods());
     assert!(binds(&plan).contains(&("p".to_owned(), "simulated".to_owned())));
 }
+
+#[test]
+fn recursive_read_only_mounts_need_an_engine_that_has_them() {
+    let mount = json!({"name": "v", "mountPath": "/v", "recursiveReadOnly": "Enabled"});
+    for has in [false, true] {
+        let status = json!({"nodeInfo": {"containerRuntimeVersion": "docker://1"},
+            "runtimeHandlers": [{"name": "", "features": {"recursiveReadOnlyMounts": has}}]});
+        let pod = pod("p", json!({"containers": [{"name": "c", "volumeMounts": [mount]}]}));
+        assert_eq!(run(&cluster([node("a", json!({"status": status}))], []), [pod]).binds.len(), usize::from(has));
+    }
+}

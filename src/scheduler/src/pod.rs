@@ -18,7 +18,7 @@ use crate::SCHEDULER_NAME;
 use crate::affinity::{Term, Terms, WeightedTerm};
 use crate::devices::{DeviceClaim, Extended};
 use crate::failure::{Causes, Missing};
-use crate::node::{TaintInfo, image_name};
+use crate::node::{RECURSIVE_READ_ONLY, TaintInfo, image_name};
 use crate::resources::Requests;
 use crate::selector::{Labels, Requirement};
 use crate::spread::Constraint;
@@ -226,7 +226,7 @@ pub struct Shape {
     pub extended: Extended,
     /// What nodes have to declare.
     pub features: Vec<&'static str>,
-    /// The first of its fields that Docker nodes cannot run.
+    /// The first of its fields that some or all Docker nodes cannot run.
     pub unsupported: Option<&'static str>,
     /// Something the Pod refers to and that is not there.
     pub missing: Option<Missing>,
@@ -335,7 +335,7 @@ impl Shape {
             devices,
             extended: Extended::of(spec),
             features: features(spec),
-            unsupported: unsupported_fields(&typed::to_value(spec)).first().map(|field| field.pattern),
+            unsupported: unsupported(spec),
             missing,
         }
     }
@@ -437,6 +437,14 @@ fn features(spec: &PodSpec) -> Vec<&'static str> {
     let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
     let restarts_all = rules.any(|rule| rule.action == "RestartAllContainers");
     restarts_all.then_some("RestartAllContainersOnContainerExits").into_iter().collect()
+}
+
+fn unsupported(spec: &PodSpec) -> Option<&'static str> {
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
+    let recursive = mounts.any(|mount| mount.recursive_read_only.as_deref() == Some("Enabled"));
+    let everywhere = unsupported_fields(&typed::to_value(spec)).first().map(|field| field.pattern);
+    everywhere.or(recursive.then_some(RECURSIVE_READ_ONLY))
 }
 
 /// The claims for devices, and one that has not been made yet.

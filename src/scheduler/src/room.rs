@@ -42,7 +42,7 @@ pub fn reject_by(plugin: Plugin, profile: &Profile, shape: &Shape, node: &NodeIn
             (!shape.selects(&node.name, &node.labels)).then_some(Rejection::NodeAffinity)
         }
         Plugin::NodeDeclaredFeatures => {
-            if let Some(field) = shape.unsupported.filter(|_| node.runs_docker()) {
+            if let Some(field) = shape.unsupported.filter(|field| node.lacks(field)) {
                 return Some(Rejection::Feature(field));
             }
             let missing =

@@ -20,7 +20,6 @@ const PATTERNS: &[&str] = &[
     "spec.resources.*.hugepages-*",
     "spec.containers[*].resources.*.hugepages-*",
     "spec.volumes[*].emptyDir.medium: HugePages*",
-    "spec.containers[*].volumeMounts[*].recursiveReadOnly: Enabled",
     "spec.volumes[*].projected.sources[*].clusterTrustBundle",
     "spec.volumes[*].projected.sources[*].podCertificate",
     "spec.volumes[*].gitRepo",

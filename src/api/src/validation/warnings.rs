@@ -72,11 +72,10 @@ fn is_changed(object: &Object, old: Option<&Object>) -> bool {
     old.is_none_or(|old| differ_beyond_status(object, old))
 }
 
-/// About a Pod. Changes are frequent: only new ephemeral containers are looked at.
+/// About a Pod; changes of Pods are too frequent to be looked at.
 pub(crate) fn pod(pod: &Object, old: Option<&Object>) -> Warnings {
-    if let Some(old) = old {
-        let count = |pod: &Object| pod.at("spec").list("ephemeralContainers").len();
-        return if count(pod) > count(old) { unsupported(pod.at("spec"), None) } else { Vec::new() };
+    if old.is_some() {
+        return Vec::new();
     }
     let mut found = pod_names(pod, old, "the Pod's hostname");
     found.extend(pod_spec(pod.at("spec"), pod.at("metadata"), None));
