@@ -7,6 +7,7 @@
 //! needs no cache of expectations: the snapshot of a pass contains everything
 //! that earlier passes wrote.
 
+mod backoff;
 mod rank;
 
 use std::sync::Arc;
@@ -172,6 +173,7 @@ struct Pass<'a> {
 #[derive(Default)]
 struct Claimed {
     active: Vec<Typed<Outline>>,
+    failed: Vec<Typed<Outline>>,
     terminating: usize,
     writes: Vec<Write>,
 }
@@ -187,10 +189,14 @@ impl Pass<'_> {
         if !claimed.writes.is_empty() {
             reconcile.batches.push(Batch::of(claimed.writes.iter().cloned()));
         }
+        let mut delay = None;
         if self.set.value.metadata.deletion_timestamp.is_none() {
             let have = claimed.active.len();
             if have < wanted {
-                self.create(&mut reconcile, (wanted - have).min(BURST), &status);
+                delay = backoff::remaining(&claimed.failed, wanted - have, self.context.now);
+                if delay.is_none() {
+                    self.create(&mut reconcile, (wanted - have).min(BURST), &status);
+                }
             } else if have > wanted {
                 self.delete(&mut reconcile, &claimed.active, (have - wanted).min(BURST), &status);
             }
@@ -205,7 +211,7 @@ impl Pass<'_> {
         if reconcile.batches.is_empty() || !is_last || serving(&shown) != serving(&status) {
             reconcile.writes.extend(patch::status(self.flavour.manager.resource, &self.set.record, &status));
         }
-        reconcile.requeue_after = next_check;
+        reconcile.requeue_after = next_check.into_iter().chain(delay).min();
         // A set that is on the way to its number goes on at once.
         let for_size = rest(claimed.active.len() + claimed.terminating).filter(|_| reconcile.batches.is_empty());
         reconcile.rest = namespace::rest(&self.context.snapshot, &self.set.record.key().object.namespace).max(for_size);
@@ -231,6 +237,9 @@ impl Pass<'_> {
             if !pods::is_active(&pod.value) {
                 let ours = selected && controller_of(theirs).is_some_and(|owner| owner.uid == uid);
                 claimed.terminating += usize::from(ours && pods::is_terminating(&pod.value));
+                if ours && pod.value.phase == "Failed" {
+                    claimed.failed.push(pod);
+                }
                 continue;
             }
             match owners::claim(metadata, theirs, selected) {

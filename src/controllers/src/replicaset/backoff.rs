@@ -1,0 +1,31 @@
+//! Back-off for replacing Pods that nodes reject. A rejection takes milliseconds,
+//! and the replacement usually meets the same one. The failed Pods are the only
+//! state, so the back-off survives a leader change.
+
+use std::time::Duration;
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_runtime::Outline;
+
+use crate::clock;
+use crate::indexes::Typed;
+
+/// How agents and kubelets begin the message of a Pod that they did not admit.
+const REJECTED: &str = "Pod was rejected";
+/// Older rejections do not count.
+const WINDOW: Duration = Duration::from_hours(1);
+const MAX_DELAY: Duration = Duration::from_mins(5);
+
+/// How long a set with these failed Pods still waits before it creates `missing` ones.
+pub(super) fn remaining(failed: &[Typed<Outline>], missing: usize, now: Timestamp) -> Option<Duration> {
+    let rejection = |pod: &Typed<Outline>| {
+        let created = pod.value.metadata.creation_timestamp.as_ref()?.0;
+        let is_recent = clock::since(now, created) < WINDOW;
+        (is_recent && pod.record.object().text(&["status", "message"]).starts_with(REJECTED)).then_some(created)
+    };
+    let rejected: Vec<Timestamp> = failed.iter().filter_map(rejection).collect();
+    // One rejection for each Pod may be a race with the scheduler.
+    let doublings = rejected.len().checked_div(missing)?.checked_sub(2)?;
+    let delay = Duration::from_secs(2_u64.saturating_pow(u32::try_from(doublings).unwrap_or(u32::MAX)));
+    Some(clock::until(now, rejected.into_iter().max()?, delay.min(MAX_DELAY))).filter(|left| !left.is_zero())
+}
