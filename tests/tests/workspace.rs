@@ -26,7 +26,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
     ("dns", &[]),
-    ("agent", &["api", "dns", "kubelet", "mounts", "network", "proto", "tls"]),
+    ("agent", &["api", "dns", "kubelet", "mounts", "network", "process", "proto", "tls"]),
     ("network", &["api"]),
     ("kubeconfig", &[]),
     ("kubelet", &[]),

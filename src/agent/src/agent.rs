@@ -105,7 +105,7 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let address = options.address.unwrap_or_else(|| node::own_address(&options.masters));
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
-    let state = StateFile::new(&options.data_dir, &options.node_name)?;
+    let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?;
     let held = state.load()?;
     let object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
@@ -132,6 +132,9 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let outbox = Arc::new(Outbox::default());
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
+    let masters = masters(options);
+    runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
+    runtime.encrypt_with(state.key());
     let network = runtime.network(options, address);
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");
@@ -141,8 +144,6 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     network.start(Arc::clone(&member)).await;
     tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
     tasks.spawn(watch_pressure(Arc::clone(&member), options.data_dir.clone(), client, world, shutdown.clone()));
-    let masters = masters(options);
-    runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
     let allowed = Arc::clone(&masters.allowed);
     let session = Session::new(member, masters, fence_after(options), false);

@@ -31,6 +31,7 @@ pub mod session;
 pub mod simulated;
 mod simulated_usage;
 pub mod state;
+mod state_key;
 #[cfg(test)]
 mod test_certificates;
 mod tls;

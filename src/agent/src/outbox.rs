@@ -180,10 +180,7 @@ impl Outbox {
         if inner.repeated.insert(uid.to_owned(), attempt) == Some(attempt) {
             return;
         }
-        let Some(mut update) = inner.confirmed.remove(uid) else { return };
-        // Anew, for the few that are repaired: a copy would have to be made of all.
-        let Ok(reported) = PodStatus::decode(&update.status) else { return };
-        update.status = with_foreign_conditions(reported, shown).encode().into();
+        let Some(update) = inner.confirmed.remove(uid) else { return };
         inner.replaced += 1;
         let version = inner.replaced;
         inner.pods.insert(uid.to_owned(), (version, update));
@@ -356,18 +353,6 @@ fn own_part(status: PodStatus, shown: &PodStatus) -> PodStatus {
         container.last_state.get_or_insert_default();
     }
     own
-}
-
-/// A report with the conditions of others as they are shown now: sent again, it
-/// must not undo what they wrote since.
-fn with_foreign_conditions(mut reported: PodStatus, shown: &PodStatus) -> PodStatus {
-    if let Some(conditions) = &mut reported.conditions {
-        conditions.retain(is_own);
-    }
-    for condition in shown.conditions.iter().flatten().filter(|condition| !is_own(condition)) {
-        reported.conditions.get_or_insert_default().push(condition.clone());
-    }
-    reported
 }
 
 #[cfg(test)]
@@ -548,7 +533,7 @@ mod tests {
             r#"{"phase":"Running","startTime":"2026-01-01T00:00:00Z","conditions":[
                 {"type":"Ready","status":"True","lastTransitionTime":"2026-01-01T00:00:00Z"},
                 {"type":"Initialized","status":"True"},
-                {"type":"PodScheduled","status":"True"},{"type":"example.com/gate","status":"False"}]}"#,
+                {"type":"PodScheduled","status":"True"}]}"#,
         );
         let later = "2026-01-01T00:00:01Z";
         let shown = json!({"phase": "Running", "startTime": later, "qosClass": "Burstable", "conditions": [
@@ -624,7 +609,7 @@ mod tests {
             outbox.compare("a", &shown("False"));
             let batch = outbox.next_batch().expect("repaired");
             let sent = PodStatus::decode(&batch.pods[0].status).expect("a status");
-            assert_eq!(sent, shown("True"));
+            assert_eq!(sent, status(json!({"conditions": [{"type": "Ready", "status": "True"}]})));
             outbox.receipt(&receipt(batch.sequence, vec![]));
             outbox.compare("a", &shown("True"));
         }

@@ -6,6 +6,9 @@ use serde_json::{Value, json};
 
 use crate::state::StateFile;
 
+/// Files of an agent that encrypts its state.
+pub const UNRELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/unreleased/agent");
+
 #[test]
 fn the_state_of_a_released_agent_loads_whole() {
     for release in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap() {
@@ -13,7 +16,12 @@ fn the_state_of_a_released_agent_loads_whole() {
         let dir = tempfile::tempdir().unwrap();
         let file = StateFile::new(dir.path(), "n").unwrap();
         fs::write(dir.path().join("agent/n.json"), &text).unwrap();
+        fs::write(dir.path().join("agent/n.damaged"), &text[1..]).unwrap();
         let state = file.load().unwrap();
+        for name in ["agent/n.json", "agent/n.damaged"] {
+            assert!(!fs::read_to_string(dir.path().join(name)).unwrap().contains("metadata"), "{name} is plain text");
+        }
+        assert_eq!(StateFile::new(dir.path(), "n").unwrap().load().unwrap(), state);
 
         let objects = state.objects.iter().map(|(key, held)| {
             json!({
@@ -32,4 +40,24 @@ fn the_state_of_a_released_agent_loads_whole() {
             assert!(state.objects.keys().any(|key| key.resource.starts_with(resource)), "no {resource}");
         }
     }
+}
+
+#[test]
+fn encrypted_state_loads_whole_and_keeps_its_term_without_the_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |extension: &str| dir.path().join("agent/n").with_extension(extension);
+    fs::create_dir(dir.path().join("agent")).unwrap();
+    for extension in ["json", "secret"] {
+        fs::copy(format!("{UNRELEASED}/state.{extension}"), path(extension)).unwrap();
+    }
+    let load = || StateFile::new(dir.path(), "n").unwrap().load().unwrap();
+    let mut state = load();
+    let (_, secret) = state.objects.iter().find(|(key, _)| key.resource == "secrets").unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&secret.json).unwrap()["data"]["password"], "Zml4dHVyZQ==");
+
+    let text = fs::read(path("json")).unwrap();
+    fs::remove_file(path("secret")).unwrap();
+    state.objects.clear();
+    assert_eq!((load(), load()), (state.clone(), state));
+    assert_eq!(fs::read(path("damaged")).unwrap(), text);
 }

@@ -1,11 +1,15 @@
 //! The assignments on disk, so that a node carries on without masters after a
 //! restart of its agent. A file is replaced whole: written aside, synced,
 //! renamed.
+//!
+//! Objects are encrypted, in a field that older agents ignore. After a downgrade
+//! they still know their cluster, term and fence, and get the rest from a master.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,6 +18,7 @@ use serde_json::value::RawValue;
 
 use crate::assignments::{Assignments, Held, Key};
 use crate::error::AgentError;
+use crate::state_key::StateKey;
 
 /// Version of the file's format.
 const FORMAT: u32 = 1;
@@ -27,8 +32,11 @@ struct Envelope<'a> {
     version: u64,
     #[serde(default)]
     fenced: bool,
+    /// In plain text; only older agents write any.
     #[serde(borrow)]
     objects: Vec<Entry<'a>>,
+    /// The same list, encrypted.
+    encrypted_objects: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -46,44 +54,83 @@ struct Entry<'a> {
 #[derive(Debug)]
 pub struct StateFile {
     path: PathBuf,
+    key: Arc<StateKey>,
     /// Number of the newest assignments in it.
     newest: Mutex<u64>,
 }
 
 impl StateFile {
     /// `DIR/agent/<node>.json`; makes the directory, readable by its owner only
-    /// (assignments hold Secrets).
+    /// (it holds the key, too).
     pub fn new(data_dir: &Path, node: &str) -> Result<Self, AgentError> {
+        Self::open(data_dir, node, None)
+    }
+
+    /// As [`Self::new`], with the key in `key_dir` if possible.
+    pub(crate) fn open(data_dir: &Path, node: &str, key_dir: Option<&Path>) -> Result<Self, AgentError> {
         let dir = data_dir.join("agent");
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         made.map_err(AgentError::file("make", &dir))?;
-        Ok(Self { path: dir.join(format!("{node}.json")), newest: Mutex::new(0) })
+        let name = format!("{node}.secret");
+        let key = Arc::new(StateKey::open(key_dir.map(|dir| dir.join(&name)).as_deref(), &dir.join(name))?);
+        Ok(Self { path: dir.join(format!("{node}.json")), key, newest: Mutex::new(0) })
+    }
+
+    pub(crate) fn key(&self) -> Arc<StateKey> {
+        Arc::clone(&self.key)
     }
 
     /// What was kept. A corrupt file is set aside: the next master sends everything
     /// anew, and nothing is stopped until it has. An intact one in an unknown format
-    /// is an error and stays as it is.
+    /// is an error and stays as it is. Plain text of an older agent is encrypted.
     pub fn load(&self) -> Result<Assignments, AgentError> {
+        let (assignments, is_current) = self.read()?;
+        let saved = if is_current { Ok(()) } else { self.save(0, &assignments) };
+        if let Err(error) = saved.and_then(|()| self.encrypt_damaged()) {
+            tracing::error!(error = &error as &dyn std::error::Error, "cannot encrypt the state file");
+        }
+        Ok(assignments)
+    }
+
+    /// A file of an older agent that was set aside holds Secrets as well.
+    fn encrypt_damaged(&self) -> Result<(), AgentError> {
+        let path = self.path.with_extension("damaged");
+        let is_plain = |text: &Vec<u8>| String::from_utf8_lossy(text).contains(r#""json":"#);
+        let Some(text) = fs::read(&path).ok().filter(is_plain) else { return Ok(()) };
+        self.key.save()?;
+        fs::write(&path, self.key.encrypt(text)).map_err(AgentError::file("write", &path))
+    }
+
+    /// The assignments, and whether the file can stay as it is.
+    fn read(&self) -> Result<(Assignments, bool), AgentError> {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Assignments::default()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok((Assignments::default(), true)),
             Err(error) => return Err(AgentError::file("read", &self.path)(error)),
         };
-        match decode(&text) {
-            Ok(assignments) => Ok(assignments),
+        match decode(&text, &self.key) {
+            Ok((assignments, Objects::Undecryptable)) => {
+                self.set_aside("the objects cannot be decrypted: the key is lost, or they are corrupt")?;
+                Ok((assignments, false))
+            }
+            Ok((assignments, objects)) => Ok((assignments, objects == Objects::Encrypted)),
             Err(problem) if serde_json::from_slice::<serde::de::IgnoredAny>(&text).is_ok() => {
                 let problem =
                     format!("{problem}; run the version that wrote it, or remove it to start from the masters' state");
                 Err(AgentError::file("decode", &self.path)(std::io::Error::other(problem)))
             }
             Err(problem) => {
-                let aside = self.path.with_extension("damaged");
-                tracing::error!(path = %self.path.display(), %problem, aside = %aside.display(),
-                    "kept assignments are damaged and were set aside");
-                fs::rename(&self.path, &aside).map_err(AgentError::file("set aside", &self.path))?;
-                Ok(Assignments::default())
+                self.set_aside(&problem)?;
+                Ok((Assignments::default(), true))
             }
         }
+    }
+
+    fn set_aside(&self, problem: &str) -> Result<(), AgentError> {
+        let aside = self.path.with_extension("damaged");
+        tracing::error!(path = %self.path.display(), problem, aside = %aside.display(),
+            "kept assignments are damaged and were set aside");
+        fs::rename(&self.path, &aside).map_err(AgentError::file("set aside", &self.path))
     }
 
     /// Replaces what is kept, unless that has a higher number: whoever took a
@@ -93,7 +140,8 @@ impl StateFile {
         if number < *newest {
             return Ok(());
         }
-        let text = encode(assignments);
+        self.key.save()?;
+        let text = encode(assignments, &self.key);
         let aside = self.path.with_extension("new");
         let write = || -> std::io::Result<()> {
             let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
@@ -108,7 +156,15 @@ impl StateFile {
     }
 }
 
-fn encode(assignments: &Assignments) -> Vec<u8> {
+/// How a file held its objects.
+#[derive(PartialEq)]
+enum Objects {
+    Plain,
+    Encrypted,
+    Undecryptable,
+}
+
+fn encode(assignments: &Assignments, key: &StateKey) -> Vec<u8> {
     let objects = assignments.objects.iter().filter_map(|(key, held)| {
         // What is no JSON was reported on arrival and is of no use later.
         let json = serde_json::from_slice::<&RawValue>(&held.json).ok()?;
@@ -121,18 +177,20 @@ fn encode(assignments: &Assignments) -> Vec<u8> {
             json,
         })
     });
+    let objects = serde_json::to_vec(&objects.collect::<Vec<_>>()).expect("maps with string keys encode");
     let envelope = Envelope {
         format: FORMAT,
         cluster_id: assignments.cluster_id.clone(),
         highest_term: assignments.highest_term,
         version: assignments.version,
         fenced: assignments.fenced,
-        objects: objects.collect(),
+        objects: Vec::new(),
+        encrypted_objects: Some(key.encrypt(objects)),
     };
     serde_json::to_vec(&envelope).expect("maps with string keys encode")
 }
 
-fn decode(text: &[u8]) -> Result<Assignments, String> {
+fn decode(text: &[u8], key: &StateKey) -> Result<(Assignments, Objects), String> {
     let envelope: Envelope<'_> = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if envelope.format != FORMAT {
         return Err(format!("format {} is not known", envelope.format));
@@ -142,13 +200,20 @@ fn decode(text: &[u8]) -> Result<Assignments, String> {
         let json = Bytes::copy_from_slice(entry.json.get().as_bytes());
         (key, Held { uid: entry.uid, revision: entry.revision, json })
     };
-    Ok(Assignments {
+    let decrypted = envelope.encrypted_objects.map(|text| key.decrypt(&text));
+    let (entries, objects) = match &decrypted {
+        None => (envelope.objects, Objects::Plain),
+        Some(Some(text)) => (serde_json::from_slice(text).map_err(|error| error.to_string())?, Objects::Encrypted),
+        Some(None) => (Vec::new(), Objects::Undecryptable),
+    };
+    let assignments = Assignments {
         cluster_id: envelope.cluster_id,
         highest_term: envelope.highest_term,
         version: envelope.version,
         fenced: envelope.fenced,
-        objects: envelope.objects.into_iter().map(object).collect(),
-    })
+        objects: entries.into_iter().map(object).collect(),
+    };
+    Ok((assignments, objects))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::pods::model::Desired;
 use crate::session::masters::Masters;
+use crate::state_key::StateKey;
 
 /// How long a master may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -19,6 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const MASTERS_ASKED: usize = 3;
 /// Pause before a failed renewal is tried again.
 const RETRY: Duration = Duration::from_secs(20);
+/// Tokens are renewed at this age at the latest, as by kubelets.
+const MAX_AGE: Duration = Duration::from_hours(24);
 /// Life of a token in seconds when the volume says nothing.
 const DEFAULT_SECONDS: i64 = 3_600;
 
@@ -76,11 +79,11 @@ impl TokenSource for FromMasters {
     }
 }
 
+#[derive(Clone)]
 struct Held {
     token: String,
     /// From when on a new one is asked for.
     renew: Instant,
-    ends: Instant,
 }
 
 /// The tokens of one Pod.
@@ -108,8 +111,8 @@ impl PodTokens {
         wishes(desired).iter().any(|wish| self.held.get(wish).is_none_or(|held| held.renew <= now))
     }
 
-    /// Asks for what is missing or nearly over. A token that still holds is
-    /// good enough if there is no new one.
+    /// Asks for what is missing or nearly over. If there is no new token the old
+    /// one stays, even expired: most containers can run without the API.
     ///
     /// # Errors
     /// Why a token is missing.
@@ -138,19 +141,54 @@ impl PodTokens {
                 Ok(answer) => {
                     let life = Duration::from_secs(answer.lives_seconds);
                     // As kubelets do: with a fifth of the life to spare.
-                    let held = Held { token: answer.token, renew: now + life * 4 / 5, ends: now + life };
+                    let held = Held { token: answer.token, renew: now + (life * 4 / 5).min(MAX_AGE) };
                     self.held.insert(wish, held);
                 }
                 Err(problem) => match self.held.get_mut(&wish) {
-                    Some(held) if held.ends > now => {
+                    Some(held) => {
                         tracing::warn!(pod = desired.full_name(), problem, "a token was not renewed, will retry");
                         held.renew = now + RETRY;
                     }
-                    _ => return Err(format!("failed to fetch token: {problem}")),
+                    None => return Err(format!("failed to fetch token: {problem}")),
                 },
             }
         }
         Ok(())
+    }
+
+    /// A copy to [`Self::refresh`] in the background, if a renewal is due. It is then
+    /// not due here for a while.
+    pub(crate) fn begin_renewal(&mut self, now: Instant) -> Option<Self> {
+        let copy = self.held.values().any(|held| held.renew <= now).then(|| Self { held: self.held.clone() })?;
+        self.postpone(now);
+        Some(copy)
+    }
+
+    /// Takes the copy back; returns whether a token has changed.
+    pub(crate) fn end_renewal(&mut self, copy: Self, now: Instant) -> bool {
+        let before = self.by_wish();
+        self.held.extend(copy.held);
+        self.postpone(now);
+        before != self.by_wish()
+    }
+
+    fn postpone(&mut self, now: Instant) {
+        for held in self.held.values_mut() {
+            held.renew = held.renew.max(now + RETRY);
+        }
+    }
+
+    /// The tokens for a checkpoint.
+    pub(crate) fn encrypt(&self, key: &StateKey) -> String {
+        let tokens: Vec<_> = self.by_wish().into_iter().collect();
+        key.encrypt(serde_json::to_vec(&tokens).expect("lists of strings and numbers encode"))
+    }
+
+    /// The tokens of a checkpoint, all due for renewal.
+    pub(crate) fn decrypt(key: &StateKey, text: &str) -> Option<Self> {
+        let tokens: Vec<(Wish, String)> = serde_json::from_slice(&key.decrypt(text)?).ok()?;
+        let renew = Instant::now();
+        Some(Self { held: tokens.into_iter().map(|(wish, token)| (wish, Held { token, renew })).collect() })
     }
 
     /// The tokens by what they were asked for.
@@ -212,5 +250,14 @@ mod tests {
         assert!(!tokens.is_due(&pod, later));
         tokens.refresh(&source, "n", &pod, later + RETRY).await.expect("given");
         assert_eq!(tokens.by_wish()[&(String::new(), 1_000)], "-3");
+
+        for (hours, masters_respond) in [(1, false), (2, true)] {
+            let expired = later + Duration::from_hours(hours);
+            let mut copy = tokens.begin_renewal(expired).expect("due");
+            assert!(!tokens.is_due(&pod, expired), "the worker does not wait for it");
+            source.0.lock().1 = masters_respond;
+            copy.refresh(&source, "n", &pod, expired).await.expect("an expired token is better than none");
+            assert_eq!(tokens.end_renewal(copy, expired), masters_respond);
+        }
     }
 }

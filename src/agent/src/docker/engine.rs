@@ -70,7 +70,12 @@ pub fn message(error: &Error) -> String {
 pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
     let failed = |source: Error| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
     let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed)?;
-    docker.negotiate_version().await.map_err(failed)
+    let docker = docker.negotiate_version().await.map_err(failed)?;
+    let version = super::api_version::ApiVersion::new(socket, &docker);
+    Ok(docker.with_request_modifier(move |mut request| {
+        version.apply(request.uri_mut());
+        request
+    }))
 }
 
 /// The host's own IPv4 address in a network of the engine: containers there
@@ -137,8 +142,8 @@ impl Engine {
         let mut seen = Observed::default();
         let mut sandboxes: Vec<SandboxRecord> = Vec::new();
         for found in self.find(&[(labels::UID, uid)]).await? {
-            let old = known.containers.iter().find(|record| record.id == found.id && record.exit().is_some());
-            if let Some(old) = old {
+            let old = known.containers.iter().find(|record| record.id == found.id);
+            if let Some(old) = old.filter(|old| old.exit().is_some_and(|exit| !exit.is_lost())) {
                 seen.containers.push(old.clone());
                 continue;
             }

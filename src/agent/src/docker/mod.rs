@@ -1,6 +1,8 @@
 //! Pods on a local Docker engine: one worker for each Pod, woken by the
 //! engine's events, and the removal of what is no longer wanted.
 
+mod api_version;
+mod checkpoint;
 mod claims;
 pub mod create;
 mod dial;
@@ -10,6 +12,7 @@ mod images;
 pub(crate) mod inventory;
 pub mod labels;
 mod logs;
+mod outage;
 pub mod pause;
 mod probe;
 mod read_ahead;
@@ -59,6 +62,8 @@ const WORKER_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a volume is looked at again that is in use or could not be
 /// deleted.
 const VOLUME_PAUSE: Duration = Duration::from_secs(2);
+/// Pause before containers without a Pod are looked for again.
+const ORPHAN_PAUSE: Duration = Duration::from_secs(10);
 /// Grace of containers whose Pod is unknown and that do not say.
 const ORPHAN_GRACE_SECONDS: u64 = 30;
 
@@ -69,6 +74,8 @@ pub struct DockerRuntime {
     /// Pods that nobody assigned and whose containers are being removed, by uid;
     /// cancelled when that has ended.
     orphans: Mutex<BTreeMap<String, CancellationToken>>,
+    /// The newest search for such Pods, which waits for the engine.
+    orphan_search: Mutex<Option<AbortOnDropHandle<()>>>,
     /// Volumes that are being emptied, by uid.
     emptying: Mutex<BTreeMap<String, AbortOnDropHandle<()>>>,
     meter: Meter,
@@ -101,6 +108,8 @@ impl DockerRuntime {
             ports: Mutex::default(),
             outbox,
             tokens: OnceLock::new(),
+            state_key: OnceLock::new(),
+            processes: outage::Processes::default(),
             services: watch::Sender::default(),
             network: OnceLock::new(),
         };
@@ -108,6 +117,7 @@ impl DockerRuntime {
             shared: Arc::new(shared),
             workers: Arc::default(),
             orphans: Mutex::default(),
+            orphan_search: Mutex::default(),
             emptying: Mutex::default(),
             meter: Meter::default(),
             tasks: TaskTracker::new(),
@@ -116,7 +126,8 @@ impl DockerRuntime {
         let events = Arc::clone(&runtime);
         runtime.tasks.spawn(async move {
             let shutdown = events.shutdown.clone();
-            tokio::select! { () = events.follow_events() => {}, () = shutdown.cancelled() => {} }
+            let pings = outage::watch(&events.shared.engine.docker, || events.wake_all());
+            tokio::select! { () = events.follow_events() => {}, () = pings => {}, () = shutdown.cancelled() => {} }
         });
         let meter = Arc::clone(&runtime);
         runtime.tasks.spawn(async move {
@@ -149,6 +160,11 @@ impl DockerRuntime {
     /// Says whom to ask for the tokens of Pods; only the first word counts.
     pub fn take_tokens_from(&self, source: Arc<dyn TokenSource>) {
         let _ = self.shared.tokens.set(source);
+    }
+
+    /// Sets the key for tokens in checkpoints; without one they are not saved.
+    pub(crate) fn encrypt_with(&self, key: Arc<crate::state_key::StateKey>) {
+        let _ = self.shared.state_key.set(key);
     }
 
     /// Waits until all workers have stopped after the shutdown.
@@ -247,12 +263,12 @@ impl DockerRuntime {
             let site = self.shared.site.read();
             (site.cluster.clone(), site.node.clone())
         };
-        let found = match self.shared.engine.find(&[(labels::CLUSTER, &cluster), (labels::NODE, &node)]).await {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::warn!(error = message(&error), "cannot look for containers without a Pod");
-                return;
+        let found = loop {
+            match self.shared.engine.find(&[(labels::CLUSTER, &cluster), (labels::NODE, &node)]).await {
+                Ok(found) => break found,
+                Err(error) => tracing::warn!(error = message(&error), "cannot look for containers without a Pod"),
             }
+            tokio::time::sleep(ORPHAN_PAUSE).await;
         };
         let mut pods: BTreeMap<String, u64> = BTreeMap::new();
         for container in found {
@@ -380,10 +396,11 @@ impl PodRuntime for DockerRuntime {
         }
         if let Some(assigned) = update.assigned {
             let runtime = Arc::clone(&self);
-            self.tasks.spawn(async move {
+            let search = self.tasks.spawn(async move {
                 let shutdown = runtime.shutdown.clone();
                 tokio::select! { () = runtime.remove_orphans(assigned) => {}, () = shutdown.cancelled() => {} }
             });
+            *self.orphan_search.lock() = Some(AbortOnDropHandle::new(search));
         }
     }
 

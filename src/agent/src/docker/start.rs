@@ -167,6 +167,22 @@ impl Worker {
             }
             return Ok(());
         }
+        // It has run, even if it is pruned before the next look.
+        let now = self.now();
+        self.seen.containers.retain(|record| record.name != name || record.restarts != restarts);
+        self.seen.containers.push(ContainerRecord {
+            id: id.clone(),
+            name: name.to_owned(),
+            sandbox: sandbox.id.clone(),
+            restarts,
+            backoff_seconds,
+            spec_hash: spec_hash(container),
+            image: container.image.clone().unwrap_or_default(),
+            image_id,
+            created_at: now,
+            state: RunState::Running { started_at: now },
+            limits: Limits::default(),
+        });
         self.memory.starts.remove(name);
         self.tell(desired, "Normal", "Started", "Container started", &path);
         let handler = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.clone());

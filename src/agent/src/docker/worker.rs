@@ -5,7 +5,10 @@ mod actions;
 mod admit;
 mod answers;
 mod mounting;
+mod observing;
+mod persisting;
 mod probing;
+mod renewing;
 mod resizing;
 mod sandboxing;
 
@@ -25,6 +28,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::create::{self, Site};
 use super::engine::{Engine, message};
 use super::{images, labels, pause, probe, storage, usage, volumes};
+use crate::docker::outage;
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::pods::backoff::{CRASH, SETUP};
@@ -35,6 +39,7 @@ use crate::pods::ports::HostPorts;
 use crate::pods::probes::{ProbeKind, Prober};
 use crate::pods::{admission, status, sysctls};
 use crate::services::Services;
+use crate::state_key::StateKey;
 use crate::tokens::{PodTokens, TokenSource};
 
 /// Look again after this time even if nothing happened.
@@ -60,6 +65,10 @@ pub struct Shared {
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.
     pub tokens: OnceLock<Arc<dyn TokenSource>>,
+    /// Encrypts tokens in checkpoints.
+    pub state_key: OnceLock<Arc<StateKey>>,
+    /// Which containers run, for when the engine cannot say.
+    pub processes: outage::Processes,
     /// The cluster's Services.
     pub services: watch::Sender<Arc<Services>>,
     /// The node's network; without one, Docker connects all Pods.
@@ -68,6 +77,7 @@ pub struct Shared {
 
 /// What comes back from a task of the worker.
 pub(super) enum Answer {
+    Renewed(PodTokens),
     Pulled {
         name: String,
         took: Duration,
@@ -94,6 +104,8 @@ pub struct Worker {
     wake: Arc<Notify>,
     pub(super) memory: Memory,
     tokens: PodTokens,
+    renewal: Option<AbortOnDropHandle<()>>,
+    saved: persisting::Saved,
     pub(super) seen: Observed,
     probers: BTreeMap<String, Prober>,
     pub(super) pulls: BTreeMap<String, AbortOnDropHandle<()>>,
@@ -116,6 +128,8 @@ impl Worker {
             wake,
             memory: Memory::default(),
             tokens: PodTokens::default(),
+            renewal: None,
+            saved: persisting::Saved::default(),
             seen: Observed::default(),
             probers: BTreeMap::new(),
             pulls: BTreeMap::new(),
@@ -135,30 +149,20 @@ impl Worker {
     /// says no when the Pod came back in the meantime.
     pub async fn run(mut self, may_end: impl Fn(&watch::Receiver<Arc<Desired>>) -> bool) {
         let (mut look, mut looked) = (true, Instant::now());
+        self.load_checkpoint().await;
+        let docker = self.shared.engine.docker.clone();
         loop {
-            let desired = Arc::clone(&self.desired.borrow_and_update());
             if look {
-                let seen = match self.shared.network.get() {
-                    Some(network) => network.observe(&desired, &self.seen).await,
-                    None => self.shared.engine.observe(desired.uid(), &self.seen).await,
-                };
-                match seen {
-                    Ok(seen) => (self.seen, looked) = (seen, Instant::now()),
-                    Err(error) => {
-                        tracing::warn!(pod = desired.full_name(), error = message(&error), "cannot look at containers");
-                        sleep(ENGINE_PAUSE).await;
-                        continue;
-                    }
-                }
+                Box::pin(self.observe()).await;
+                looked = Instant::now();
             }
+            let desired = Arc::clone(&self.desired.borrow_and_update());
             self.admit(&desired);
-            if self.resize(&desired).await {
+            if outage::unless_hung(&docker, self.resize(&desired)).await != Some(false) {
                 look = true;
                 continue;
             }
-            if matches!(self.memory.volumes, Volumes::Ready(_)) && self.tokens.is_due(&desired, Instant::now()) {
-                self.write_volumes(&desired).await;
-            }
+            self.renew_tokens(&desired);
             let probe_wake = self.probe(&desired);
             let now = self.now();
             let decision = decide(&desired, &self.seen, &self.memory, now);
@@ -170,13 +174,17 @@ impl Worker {
             }
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
             self.report(&desired, &decision, now);
+            // A Pod's first start does not wait for the disk.
+            if !self.seen.containers.is_empty() || decision.actions.is_empty() {
+                self.save_checkpoint(&desired).await;
+            }
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {
                         self.shared.outbox.forget(desired.uid());
                         return;
                     }
-                    Ok(()) => self.memory = Memory::default(),
+                    Ok(()) => self.load_checkpoint().await,
                     Err(error) => {
                         tracing::warn!(pod = desired.full_name(), error = message(&error), "cannot clean up yet");
                         sleep(ENGINE_PAUSE).await;
@@ -192,7 +200,10 @@ impl Worker {
                 continue;
             }
             for action in decision.actions {
-                if let Err(error) = self.act(&desired, action).await {
+                let Some(done) = outage::unless_hung(&docker, Box::pin(self.act(&desired, action))).await else {
+                    break;
+                };
+                if let Err(error) = done {
                     tracing::warn!(pod = desired.full_name(), error = message(&error), "action failed");
                     sleep(ENGINE_PAUSE).await;
                 }
@@ -217,7 +228,8 @@ impl Worker {
             () = sleep(pause) => return false,
         };
         if let Some(answer) = answer {
-            self.take(desired, answer).await;
+            let docker = self.shared.engine.docker.clone();
+            return outage::unless_hung(&docker, Box::pin(self.take(desired, answer))).await.is_none();
         }
         false
     }

@@ -16,6 +16,12 @@ pub fn logged<'a>(
 ) -> Result<&'a ContainerRecord, Status> {
     let LogsRequest { container, pod, .. } = request;
     let records = seen.of(container);
+    let statuses =
+        desired.and_then(|desired| desired.pod.status.as_ref()).into_iter().flat_map(super::history::containers);
+    let reported = statuses.filter(|status| status.name == *container).find_map(|status| status.container_id.as_ref());
+    if let Some(id) = reported.filter(|_| records.is_empty()) {
+        return Err(Status::failed_precondition(format!("unable to retrieve container logs for {id}: it was removed")));
+    }
     if !request.previous {
         let latest = records.into_iter().find(|record| record.state != RunState::Created);
         return latest.ok_or_else(|| {

@@ -9,6 +9,7 @@ pub mod env;
 pub mod env_file;
 pub mod expand;
 pub mod files;
+pub(crate) mod history;
 pub mod logged;
 pub mod model;
 pub mod ports;

@@ -377,6 +377,8 @@ impl Exit {
     pub fn reason(&self) -> &'static str {
         if self.start_error {
             "StartError"
+        } else if self.is_lost() {
+            "ContainerStatusUnknown"
         } else if self.oom_killed {
             "OOMKilled"
         } else if self.code == 0 {
@@ -524,6 +526,8 @@ pub struct Memory {
     pub start_time: Option<Timestamp>,
     /// The Pod was refused or ran out of time.
     pub verdict: Option<Verdict>,
+    /// Containers (by id) that, or whose sandbox, died while the engine could not say so.
+    pub dead: BTreeSet<String>,
     /// The status reported last.
     pub status: Option<PodStatus>,
     /// Containers (name and attempt) whose back-off was told as an event.

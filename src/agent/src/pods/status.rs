@@ -15,7 +15,7 @@ use super::model::*;
 use super::qos;
 
 /// Conditions that the node decides; all others belong to someone else and are
-/// kept as they are in the object.
+/// not reported, since the agent's copy of them may be stale.
 pub(crate) const OWN_CONDITIONS: [&str; 6] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", RESIZE_PENDING, "PodResizeInProgress"];
 
@@ -82,6 +82,7 @@ pub fn build(
         ..PodStatus::default()
     };
     status.conditions = Some(context.conditions(&status, phase, sandbox_ready, now));
+    super::history::keep_final_states(desired, &mut status, now);
     status
 }
 
@@ -156,7 +157,7 @@ impl Context<'_> {
                 let up = started(container, record, self.memory);
                 let ready = match kind {
                     Kind::Init | Kind::Ephemeral => false,
-                    _ if !up => false,
+                    _ if !up || self.memory.dead.contains(&record.id) => false,
                     _ if container.readiness_probe.is_none() => true,
                     _ => self.memory.probes.get(&record.id).is_some_and(|results| results.ready),
                 };
@@ -422,16 +423,10 @@ impl Context<'_> {
             });
         }
         let others = self.desired.pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-        for condition in others.into_iter().flatten() {
-            let is_own = OWN_CONDITIONS.contains(&condition.type_.as_str());
-            if !is_own && conditions.iter().all(|own| own.type_ != condition.type_) {
-                let mut condition = condition.clone();
-                // As the leader stores it: what comes back is then nothing new to report.
-                if condition.type_ == "PodScheduled" {
-                    condition.observed_generation = self.desired.pod.metadata.generation;
-                }
-                conditions.push(condition);
-            }
+        if let Some(scheduled) = others.into_iter().flatten().find(|condition| condition.type_ == "PodScheduled") {
+            // As the leader stores it: what comes back is then nothing new to report.
+            conditions
+                .push(PodCondition { observed_generation: self.desired.pod.metadata.generation, ..scheduled.clone() });
         }
         // A Pod that has named its node itself has no scheduler who says it.
         if conditions.iter().all(|condition| condition.type_ != "PodScheduled") {

@@ -186,6 +186,7 @@ fn transition_times_and_foreign_conditions_stay() {
     object.status = Some(
         typed::from_value(json!({"conditions": [
             {"type": "PodScheduled", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"},
+            {"type": "example.com/gate", "status": "False"},
             {"type": "Ready", "status": "True", "lastTransitionTime": "2020-01-02T00:00:00Z"}]}))
         .expect("a status"),
     );
@@ -194,6 +195,7 @@ fn transition_times_and_foreign_conditions_stay() {
         up["conditions"].as_array().expect("a list").iter().find(|c| c["type"] == kind).expect(kind)
             ["lastTransitionTime"].clone()
     };
+    assert!(!up.to_string().contains("example.com/gate"), "older masters would store the stale copy");
     assert_eq!(time("PodScheduled"), "2020-01-01T00:00:00Z");
     assert_eq!(time("Ready"), "2020-01-02T00:00:00Z");
     assert_eq!(time("ContainersReady"), "2023-11-14T22:13:25Z");

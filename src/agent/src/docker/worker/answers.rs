@@ -6,6 +6,7 @@ impl Worker {
     pub(super) async fn take(&mut self, desired: &Desired, answer: Answer) {
         let now = self.now();
         match answer {
+            Answer::Renewed(tokens) => self.renewed(desired, tokens).await,
             Answer::Pulled { name, took, result } => {
                 self.pulls.remove(&name);
                 let Some((kind, container)) = desired.container(&name) else { return };
