@@ -41,6 +41,12 @@ pub fn merge(stored: &Map<String, Value>, reported: Map<String, Value>) -> Map<S
             };
         }
     }
+    if phase(stored) == phase(&merged) && !merged.contains_key("reason") && !merged.contains_key("message") {
+        // As with kubelets, what somebody wrote about this phase stays.
+        for field in ["reason", "message"] {
+            merged.extend(stored.get(field).map(|value| (field.to_owned(), value.clone())));
+        }
+    }
     let mut conditions = conditions(stored.get("conditions"), merged.remove("conditions"));
     // What a node acts on has been scheduled.
     if let Some(generation) = merged.get("observedGeneration").filter(|value| !value.is_null()) {
@@ -74,6 +80,14 @@ fn kind(condition: &Value) -> &str {
     condition.get("type").and_then(Value::as_str).unwrap_or_default()
 }
 
+/// Older agents also send their copies of others' conditions, which may be stale.
+fn agent_may_write(condition: &Value) -> bool {
+    match kind(condition) {
+        "DisruptionTarget" => condition["reason"] == "TerminationByKubelet",
+        kind => kind == FOREIGN_CONDITION || AGENT_CONDITIONS.contains(&kind),
+    }
+}
+
 fn conditions(stored: Option<&Value>, reported: Option<Value>) -> Vec<Value> {
     let stored = list(stored);
     let reported = match reported {
@@ -81,7 +95,7 @@ fn conditions(stored: Option<&Value>, reported: Option<Value>) -> Vec<Value> {
         _ => Vec::new(),
     };
     let mut merged: Vec<Value> = Vec::new();
-    for mut condition in reported.into_iter().filter(Value::is_object) {
+    for mut condition in reported.into_iter().filter(agent_may_write) {
         let kind_of_this = kind(&condition);
         let before = stored.iter().find(|c| kind(c) == kind_of_this);
         if kind_of_this == FOREIGN_CONDITION
@@ -172,6 +186,21 @@ mod tests {
                 {"type": "Ready", "status": "False", "lastTransitionTime": "t5"},
             ]})
         );
+    }
+
+    #[test]
+    fn a_stale_copy_undoes_no_write_of_others() {
+        let stored = map(json!({"phase": "Running", "message": "noted", "conditions": [
+            {"type": "example.com/gate", "status": "True"}, {"type": "DisruptionTarget", "status": "False"},
+        ]}));
+        let mut report = json!({"phase": "Running", "conditions": [
+            {"type": "example.com/gate", "status": "False"},
+            {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"},
+            {"type": "example.com/removed", "status": "True"},
+        ]});
+        assert_eq!(merge(&stored, map(report.clone())), stored);
+        report["conditions"][1]["reason"] = json!("TerminationByKubelet");
+        assert_eq!(merge(&stored, map(report))["conditions"][1]["status"], "True");
     }
 
     #[test]
