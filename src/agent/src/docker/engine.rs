@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
@@ -11,7 +10,6 @@ use barque_api::world::World;
 use barque_network::attachments;
 use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
-use bollard::exec::{CreateExecOptions, StartExecResults};
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
     ImageInspect, VolumeCreateRequest,
@@ -33,13 +31,10 @@ use crate::pods::registry::Credentials;
 
 /// Longest wait for an answer of the engine, in seconds.
 const TIMEOUT_SECONDS: u64 = 120;
-/// Bytes of a termination message, and of one taken from a log.
-const MAX_MESSAGE: usize = 4096;
+/// Bytes of a termination message that is taken from a log.
 const MAX_LOG_MESSAGE: usize = 2048;
 /// Lines of a log that may become a termination message.
 const MAX_LOG_LINES: &str = "80";
-/// Bytes of output kept of a command run in a container.
-const MAX_EXEC_OUTPUT: usize = 10 * 1024;
 
 /// A connection to the engine; cheap to clone.
 #[derive(Clone)]
@@ -203,10 +198,10 @@ impl Engine {
             label(inspect, labels::CONTAINER),
             label(inspect, labels::RESTART),
         );
-        if let Ok(text) = tokio::fs::read(&file).await
+        if let Ok(text) = crate::pods::messages::read(&file).await
             && !text.is_empty()
         {
-            return String::from_utf8_lossy(&text[..text.len().min(MAX_MESSAGE)]).into_owned();
+            return text;
         }
         // Which Pods want their log instead is written beside the file.
         if code == 0 || !file.with_extension("fallback").exists() {
@@ -352,35 +347,6 @@ impl Engine {
         Ok(())
     }
 
-    /// Runs a command in a container: exit code and the beginning of its output.
-    pub async fn exec(&self, id: &str, command: &[String], limit: Duration) -> Result<(i64, String), ExecError> {
-        let run = async {
-            let options = CreateExecOptions {
-                attach_stdout: Some(true),
-                attach_stderr: Some(true),
-                cmd: Some(command.to_vec()),
-                ..CreateExecOptions::default()
-            };
-            let exec = self.docker.create_exec(id, options).await?;
-            let mut output = Vec::new();
-            if let StartExecResults::Attached { output: mut chunks, .. } =
-                self.docker.start_exec(&exec.id, None).await?
-            {
-                while let Some(chunk) = chunks.next().await {
-                    let chunk = chunk?;
-                    let room = MAX_EXEC_OUTPUT - output.len();
-                    output.extend(chunk.as_ref().iter().take(room));
-                }
-            }
-            let code = self.docker.inspect_exec(&exec.id).await?.exit_code.unwrap_or(-1);
-            Ok::<_, Error>((code, String::from_utf8_lossy(&output).into_owned()))
-        };
-        match tokio::time::timeout(limit, run).await {
-            Ok(done) => Ok(done?),
-            Err(_) => Err(ExecError::Timeout(limit)),
-        }
-    }
-
     /// Removes everything of a Pod: containers first, the sandbox last.
     pub async fn clean_up(&self, uid: &str) -> Result<(), Error> {
         let mut found = self.find(&[(labels::UID, uid)]).await?;
@@ -397,17 +363,6 @@ impl Engine {
             _ => Ok(()),
         }
     }
-}
-
-/// A command in a container that gave no answer.
-#[derive(Debug, thiserror::Error)]
-pub enum ExecError {
-    /// The engine refused it.
-    #[error("{}", message(.0))]
-    Engine(#[from] Error),
-    /// It took too long.
-    #[error("command timed out after {}s", .0.as_secs())]
-    Timeout(Duration),
 }
 
 fn sandbox(id: &str, inspect: &ContainerInspectResponse) -> SandboxRecord {
@@ -451,6 +406,7 @@ fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> 
             finished_at: created_at,
             code: 128,
             oom_killed: false,
+            unhealthy: false,
             start_error: true,
             message: error,
         }),
@@ -459,6 +415,7 @@ fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> 
             finished_at: time(state.finished_at.as_deref()).unwrap_or(created_at),
             code,
             oom_killed: state.oom_killed.unwrap_or(false),
+            unhealthy: false,
             start_error: false,
             message: String::new(),
         }),

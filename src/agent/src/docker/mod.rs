@@ -7,6 +7,7 @@ mod claims;
 pub mod create;
 mod dial;
 pub mod engine;
+mod exec;
 mod hosts;
 mod images;
 pub(crate) mod inventory;

@@ -8,13 +8,15 @@ use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use barque_proto::health::HealthCheckRequest;
 use barque_proto::health::health_check_response::ServingStatus;
 use barque_proto::health::health_client::HealthClient;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use reqwest::redirect::Policy;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
+use self::ProbeError::{Failed, Unknown};
 use super::engine::Engine;
+use super::exec::{self, ExecError};
 use crate::pods::probes;
 
 /// Bytes of an HTTP answer that are read.
@@ -22,28 +24,47 @@ const MAX_ANSWER: usize = 10 * 1024;
 /// Redirects that a probe follows.
 const MAX_REDIRECTS: usize = 10;
 
-/// How a probe went: well, perhaps with a warning, or the problem; both are
-/// texts of events.
-pub type Outcome = Result<Option<String>, String>;
+/// How a probe went: well, perhaps with a warning for an event, or not.
+pub type Outcome = Result<Option<String>, ProbeError>;
+
+/// Why a probe did not succeed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    /// The container failed it.
+    #[error("failed: {0}")]
+    Failed(String),
+    /// It could not be run, and counts towards no threshold.
+    #[error("errored and resulted in unknown state: {0}")]
+    Unknown(String),
+}
 
 /// Runs a probe.
 pub async fn probe(engine: &Engine, id: &str, container: &Container, probe: &Probe, ip: &str) -> Outcome {
     let limit = probes::timeout(probe);
-    if let Some(exec) = &probe.exec {
-        return exec_ok(engine, id, exec.command.as_deref().unwrap_or_default(), limit).await.map(|()| None);
+    if let Some(action) = &probe.exec {
+        let command = probes::command(container, action.command.as_deref().unwrap_or_default());
+        return match exec::run(engine, id, command, Some(limit)).await {
+            Ok((0, _)) => Ok(None),
+            Ok((_, output)) => Err(Failed(output.trim_end().to_owned())),
+            Err(error @ ExecError::Timeout(_)) => Err(Failed(error.to_string())),
+            Err(error @ ExecError::Engine(_)) => Err(Unknown(error.to_string())),
+        };
     }
     if let Some(get) = &probe.http_get {
         return http(get, container, ip, limit).await;
     }
     if let Some(socket) = &probe.tcp_socket {
-        let host = socket.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip);
-        return connect(host, port(&socket.port, container)?, limit).await.map(|_| None);
+        let (host, port) = target(socket.host.as_deref(), &socket.port, container, ip).map_err(Unknown)?;
+        return connect(host, port, limit).await.map(|_| None).map_err(Failed);
     }
     if let Some(grpc) = &probe.grpc {
-        let port = port(&IntOrString::Int(grpc.port), container)?;
-        return health(ip, port, grpc.service.clone().unwrap_or_default(), limit).await.map(|()| None);
+        let (host, port) = target(None, &IntOrString::Int(grpc.port), container, ip).map_err(Unknown)?;
+        return health(host, port, grpc.service.clone().unwrap_or_default(), limit)
+            .await
+            .map(|()| None)
+            .map_err(Failed);
     }
-    Err("this kind of probe is not supported on this node".to_owned())
+    Err(Unknown("this kind of probe is not supported on this node".to_owned()))
 }
 
 /// Asks a gRPC server whether it is well.
@@ -66,34 +87,62 @@ async fn health(ip: &str, port: u16, service: String, limit: Duration) -> Result
     timeout(limit, ask).await.unwrap_or(Err(late))
 }
 
-/// Runs a lifecycle hook.
+/// Runs a lifecycle hook, for as long as it takes.
 pub async fn hook(
     engine: &Engine,
     id: &str,
     container: &Container,
     handler: &LifecycleHandler,
     ip: &str,
-    limit: Duration,
 ) -> Result<(), String> {
-    if let Some(exec) = &handler.exec {
-        exec_ok(engine, id, exec.command.as_deref().unwrap_or_default(), limit).await
+    if let Some(action) = &handler.exec {
+        match exec::run(engine, id, action.command.clone().unwrap_or_default(), None).await {
+            Ok((0, _)) => Ok(()),
+            Ok((code, output)) => Err(format!("command exited with {code}: {}", output.trim_end())),
+            Err(error) => Err(error.to_string()),
+        }
     } else if let Some(get) = &handler.http_get {
-        http(get, container, ip, limit).await.map(|_| ())
+        http_hook(get, container, ip).await
     } else if let Some(sleep) = &handler.sleep {
-        let asked = Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0));
-        tokio::time::sleep(asked.min(limit)).await;
+        tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
         Ok(())
     } else {
         Err("this kind of hook is not supported on this node".to_owned())
     }
 }
 
-async fn exec_ok(engine: &Engine, id: &str, command: &[String], limit: Duration) -> Result<(), String> {
-    match engine.exec(id, command, limit).await {
-        Ok((0, _)) => Ok(()),
-        Ok((_, output)) => Err(output.trim_end().to_owned()),
-        Err(error) => Err(error.to_string()),
+/// As with the kubelet, any response will do, and a server without TLS is asked again in plain HTTP.
+async fn http_hook(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<(), String> {
+    let mut request = Request::new(get, container, ip)?;
+    request.headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("kube-lifecycle/1.36"));
+    let mut response = request.builder()?.send().await;
+    if response.as_ref().is_err_and(|error| is_not_tls(error)) {
+        request.scheme = "http";
+        request.headers.remove(AUTHORIZATION);
+        response = request.builder()?.send().await;
     }
+    // The handler may still be at work until its body ends; how it ends does not matter.
+    let _ = body(response.map_err(|error| request.failure(&error))?).await;
+    Ok(())
+}
+
+fn is_not_tls(error: &(dyn std::error::Error + 'static)) -> bool {
+    // The `source` of an I/O error skips the error that it wraps.
+    if let Some(inner) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        return is_not_tls(inner);
+    }
+    matches!(error.downcast_ref(), Some(rustls::Error::InvalidMessage(_))) || error.source().is_some_and(is_not_tls)
+}
+
+/// Where to connect: without a host of its own, to the Pod's address.
+fn target<'a>(
+    host: Option<&'a str>,
+    named: &IntOrString,
+    container: &Container,
+    ip: &'a str,
+) -> Result<(&'a str, u16), String> {
+    let host = host.into_iter().chain([ip]).find(|host| !host.is_empty()).ok_or("the pod has no IP address")?;
+    Ok((host, port(named, container)?))
 }
 
 fn port(port: &IntOrString, container: &Container) -> Result<u16, String> {
@@ -131,36 +180,71 @@ fn reason(error: &std::io::Error) -> String {
     }
 }
 
-async fn http(get: &HTTPGetAction, container: &Container, ip: &str, limit: Duration) -> Outcome {
-    let host = get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip);
-    let port = port(&get.port, container)?;
-    let path = get.path.as_deref().filter(|path| !path.is_empty()).unwrap_or("/");
-    let slash = if path.starts_with('/') { "" } else { "/" };
-    let scheme = if get.scheme.as_deref() == Some("HTTPS") { "https" } else { "http" };
-    let url = format!("{scheme}://{}{slash}{path}", host_port(host, port));
-    let mut headers = HeaderMap::new();
-    for header in get.http_headers.iter().flatten() {
-        let name = HeaderName::try_from(&header.name);
-        let (Ok(name), Ok(value)) = (name, HeaderValue::try_from(&header.value)) else {
-            return Err(format!("invalid header {:?}", header.name));
-        };
-        headers.append(name, value);
-    }
-    let answer = client()?.get(&url).headers(headers).timeout(limit).send().await;
-    let mut answer = answer.map_err(|error| format!("Get \"{url}\": {}", told(&error, host, port)))?;
-    let status = answer.status();
-    if status.is_redirection() {
-        let mut body = Vec::new();
-        while body.len() < MAX_ANSWER
-            && let Ok(Some(chunk)) = answer.chunk().await
-        {
-            body.extend_from_slice(&chunk);
+/// The HTTP request of a probe or hook.
+struct Request<'a> {
+    scheme: &'static str,
+    host: &'a str,
+    port: u16,
+    path: &'a str,
+    headers: HeaderMap,
+}
+
+impl<'a> Request<'a> {
+    fn new(get: &'a HTTPGetAction, container: &Container, ip: &'a str) -> Result<Self, String> {
+        let (host, port) = target(get.host.as_deref(), &get.port, container, ip)?;
+        let scheme = if get.scheme.as_deref() == Some("HTTPS") { "https" } else { "http" };
+        let mut headers = HeaderMap::new();
+        for header in get.http_headers.iter().flatten() {
+            let name = HeaderName::try_from(&header.name);
+            let (Ok(name), Ok(value)) = (name, HeaderValue::try_from(&header.value)) else {
+                return Err(format!("invalid header {:?}", header.name));
+            };
+            if name != HOST || !value.is_empty() {
+                headers.append(name, value);
+            }
         }
-        body.truncate(MAX_ANSWER);
-        let body = String::from_utf8_lossy(&body);
-        return Ok(Some(format!("Probe terminated redirects, Response body: {body}")));
+        headers.entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        Ok(Self { scheme, host, port, path: get.path.as_deref().unwrap_or_default(), headers })
     }
-    if status.is_success() { Ok(None) } else { Err(format!("HTTP probe failed with statuscode: {}", status.as_u16())) }
+
+    fn url(&self) -> String {
+        let path = self.path.strip_prefix('/').unwrap_or(self.path);
+        format!("{}://{}/{path}", self.scheme, host_port(self.host, self.port))
+    }
+
+    fn builder(&self) -> Result<reqwest::RequestBuilder, String> {
+        Ok(client()?.get(self.url()).headers(self.headers.clone()))
+    }
+
+    fn failure(&self, error: &reqwest::Error) -> String {
+        format!("Get \"{}\": {}", self.url(), told(error, self.host, self.port))
+    }
+}
+
+async fn http(get: &HTTPGetAction, container: &Container, ip: &str, limit: Duration) -> Outcome {
+    let request = Request::new(get, container, ip).map_err(Unknown)?;
+    let response = request.builder().map_err(Unknown)?.timeout(limit).send().await;
+    let response = response.map_err(|error| Failed(request.failure(&error)))?;
+    let status = response.status();
+    // Read, so that the server sees no broken pipe. Only the status decides.
+    let body = body(response).await.unwrap_or_default();
+    match status.as_u16() {
+        200..300 => Ok(None),
+        300..400 => Ok(Some(format!("Probe terminated redirects, Response body: {body}"))),
+        code => Err(Failed(format!("HTTP probe failed with statuscode: {code}"))),
+    }
+}
+
+/// The start of a response's body.
+async fn body(mut response: reqwest::Response) -> reqwest::Result<String> {
+    let mut body = Vec::new();
+    while body.len() < MAX_ANSWER
+        && let Some(chunk) = response.chunk().await?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    body.truncate(MAX_ANSWER);
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 /// A client that believes every certificate, as upstream's probes do, and
@@ -185,6 +269,7 @@ fn client() -> Result<&'static reqwest::Client, String> {
             .danger_accept_invalid_certs(true)
             .pool_max_idle_per_host(0)
             .no_proxy()
+            .http1_title_case_headers()
             .user_agent("kube-probe/1.36")
             .build()
             .map_err(|error| error.to_string())
@@ -234,7 +319,7 @@ mod tests {
                 } else {
                     Box::new(stream)
                 };
-                let mut request = [0; 1024];
+                let mut request = [0; 4096];
                 let _ = stream.read(&mut request).await.expect("a request");
                 stream.write_all(answer.as_bytes()).await.expect("answered");
             }
@@ -259,7 +344,7 @@ mod tests {
     async fn encrypted_answers_count_whoever_gives_them() {
         let port = server(vec![answer("200 OK", ""), answer("500 X", "")], true).await;
         assert_eq!(ask(port, "HTTPS").await, Ok(None));
-        assert_eq!(ask(port, "HTTPS").await, Err("HTTP probe failed with statuscode: 500".to_owned()));
+        assert_eq!(ask(port, "HTTPS").await, Err(Failed("HTTP probe failed with statuscode: 500".to_owned())));
     }
 
     #[tokio::test]
@@ -267,7 +352,7 @@ mod tests {
         let away = answer("302 Found", "Location: http://example.invalid/\r\n");
         let local = answer("302 Found", "Location: /elsewhere\r\n");
         let port = server(vec![local, answer("503 No", ""), away], false).await;
-        assert_eq!(ask(port, "HTTP").await, Err("HTTP probe failed with statuscode: 503".to_owned()));
+        assert_eq!(ask(port, "HTTP").await, Err(Failed("HTTP probe failed with statuscode: 503".to_owned())));
         assert_eq!(ask(port, "HTTP").await, Ok(Some("Probe terminated redirects, Response body: ".to_owned())));
     }
 
@@ -285,6 +370,17 @@ mod tests {
         let refused = connect("127.0.0.1", free, Duration::from_secs(1)).await.expect_err("nobody listens");
         let text = format!("dial tcp 127.0.0.1:{free}: connect: connection refused");
         assert_eq!(refused, text);
-        assert_eq!(ask(free, "HTTP").await, Err(format!("Get \"http://127.0.0.1:{free}/\": {text}")));
+        assert_eq!(ask(free, "HTTP").await, Err(Failed(format!("Get \"http://127.0.0.1:{free}/\": {text}"))));
+    }
+
+    #[tokio::test]
+    async fn a_hook_takes_any_response_and_falls_back_to_plain_http() {
+        let port = server(vec![answer("400 Bad Request", ""), answer("500 X", "")], false).await;
+        let get = HTTPGetAction {
+            port: IntOrString::Int(port.into()),
+            scheme: Some("HTTPS".into()),
+            ..HTTPGetAction::default()
+        };
+        assert_eq!(http_hook(&get, &Container::default(), "127.0.0.1").await, Ok(()));
     }
 }

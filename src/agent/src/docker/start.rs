@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
 use std::io::Read as _;
-use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Container, FileKeySelector, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
@@ -20,8 +19,6 @@ use crate::pods::model::*;
 use crate::pods::registry;
 use crate::services::variables;
 
-/// Time a postStart hook may take.
-const POST_START_LIMIT: Duration = Duration::from_mins(2);
 /// Bytes that are read of a file with variables.
 const MAX_VARIABLES: u64 = 1 << 20;
 
@@ -188,7 +185,7 @@ impl Worker {
         let handler = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.clone());
         if let Some(handler) = handler {
             self.memory.hooked.insert(id.clone());
-            self.hook(desired, &id, container, handler, POST_START_LIMIT, false);
+            self.hook(desired, &id, container, handler, false);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 mod actions;
 mod admit;
 mod answers;
+mod lifecycle;
 mod mounting;
 mod observing;
 mod persisting;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use barque_api::k8s_openapi::api::core::v1::{Container, Lifecycle};
+use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::kinds::unsupported_by_docker_agent;
 use barque_api::typed::Encode;

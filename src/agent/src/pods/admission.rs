@@ -30,12 +30,8 @@ fn foreign(spec: &PodSpec) -> Option<(&'static str, &'static str)> {
         let problem = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
         return Some(("PodOSSelectorNodeLabelDoesNotMatch", problem));
     }
-    if spec.os.as_ref().is_some_and(|os| is_other(&os.name)) {
-        return Some(("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"));
-    }
-    let groups = spec.security_context.as_ref().and_then(|context| context.supplemental_groups_policy.as_deref());
-    let problem = "SupplementalGroupsPolicy=Strict is not supported in this node";
-    (groups == Some("Strict")).then_some(("SupplementalGroupsPolicyNotSupported", problem))
+    let problem = "Failed to admit pod as the OS field doesn't match node OS";
+    spec.os.as_ref().is_some_and(|os| is_other(&os.name)).then_some(("PodOSNotSupported", problem))
 }
 
 #[cfg(test)]
@@ -59,11 +55,6 @@ mod tests {
             (json!({"os": {"name": "windows"}}), Some("PodOSNotSupported")),
             (json!({"os": {"name": "linux"}, "nodeSelector": {"kubernetes.io/os": "linux"}}), None),
             (json!({"nodeSelector": {"kubernetes.io/os": "windows"}}), Some("PodOSSelectorNodeLabelDoesNotMatch")),
-            (
-                json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}),
-                Some("SupplementalGroupsPolicyNotSupported"),
-            ),
-            (json!({"securityContext": {"supplementalGroupsPolicy": "Merge"}}), None),
         ] {
             assert_eq!(refused(more.clone()).as_deref(), reason, "{more}");
         }

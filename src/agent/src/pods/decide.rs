@@ -11,11 +11,8 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::backoff::{CRASH, FORGIVEN_AFTER, go_duration};
 use super::model::*;
+use super::termination::{kill, stop};
 
-/// A SIGKILL that shows no effect is repeated after this many seconds.
-const FORCE_AGAIN_SECONDS: u64 = 10;
-/// Every container gets at least this long between SIGTERM and SIGKILL.
-const MIN_GRACE_SECONDS: i64 = 2;
 /// Action of a rule after which all containers of the Pod start anew.
 const RESTART_ALL: &str = "RestartAllContainers";
 /// A failed pull shows its error this long, then that it is backed off.
@@ -42,7 +39,8 @@ pub enum Action {
         /// Seconds to wait when it ends.
         backoff_seconds: u32,
     },
-    /// Begin to stop a container: preStop hook, SIGTERM.
+    /// Begin a container's grace period with its preStop hook, or, if it has none
+    /// and is no sidecar, with its stop signal.
     Kill {
         /// Id of the container.
         id: String,
@@ -52,6 +50,13 @@ pub enum Action {
         grace_seconds: i64,
         /// Text of the event.
         message: String,
+    },
+    /// Send the stop signal that [`Action::Kill`] has held back.
+    Signal {
+        /// Id of the container.
+        id: String,
+        /// Its name.
+        name: String,
     },
     /// SIGKILL.
     ForceKill {
@@ -110,7 +115,7 @@ impl Decision {
 /// What to do about a Pod.
 pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp) -> Decision {
     let mut decision = Decision::default();
-    if memory.verdict.is_none() {
+    if memory.verdict.is_none() && !already_terminal(desired) && !finished(desired, seen) {
         decision.verdict = deadline(desired, memory, now, &mut decision);
     }
     let condemned = memory.verdict.is_some() || decision.verdict.is_some() || already_terminal(desired);
@@ -124,6 +129,11 @@ pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestam
     }
     if finished(desired, seen) {
         stop(desired, seen, memory, now, &mut decision);
+        return decision;
+    }
+    if let Some(waiting) = &memory.unsupported {
+        // Failing it would only bring a replacement with the same fields.
+        decision.waiting.extend(desired.containers().map(|(_, container)| (container.name.clone(), waiting.clone())));
         return decision;
     }
     if desired.unconfirmed && seen.live_sandbox().is_none() {
@@ -167,7 +177,7 @@ pub fn restarts(desired: &Desired, kind: Kind, container: &Container, exit: &Exi
         // An init container that has succeeded is done under every policy.
         "Always" if kind == Kind::Init => exit.code != 0,
         "Always" => true,
-        _ => exit.code != 0,
+        _ => exit.code != 0 || exit.unhealthy,
     }
 }
 
@@ -242,64 +252,6 @@ fn holds_back(container: &Container, record: Option<&ContainerRecord>, memory: &
         && (record.is_some_and(|record| memory.hooked.contains(&record.id))
             || memory.pulls.get(&container.name) == Some(&Pull::Running)
             || decision.actions.iter().any(starts))
-}
-
-fn stop(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp, decision: &mut Decision) {
-    let order: Vec<&str> =
-        desired.containers().filter(|(k, _)| *k == Kind::Sidecar).map(|(_, c)| c.name.as_str()).collect();
-    let is_sidecar = |record: &ContainerRecord| order.contains(&record.name.as_str());
-    let grace = desired.grace_seconds();
-    let plain_running = seen.containers.iter().any(|record| record.running() && !is_sidecar(record));
-    // Sidecars outlive what they serve, and end in the reverse order of start.
-    let last_sidecar =
-        order.iter().rev().find(|name| seen.containers.iter().any(|r| r.running() && r.name == **name)).copied();
-    for record in seen.containers.iter().filter(|record| record.running()) {
-        if is_sidecar(record) && (plain_running || last_sidecar != Some(record.name.as_str())) {
-            continue;
-        }
-        kill(record, memory, now, grace, format!("Stopping container {}", record.name), decision);
-    }
-    if seen.any_running() {
-        return;
-    }
-    match seen.live_sandbox() {
-        Some(sandbox) => decision.actions.push(Action::StopSandbox { id: sandbox.id.clone() }),
-        None => decision.stopped = true,
-    }
-}
-
-fn kill(
-    record: &ContainerRecord,
-    memory: &Memory,
-    now: Timestamp,
-    grace_seconds: i64,
-    message: String,
-    decision: &mut Decision,
-) {
-    let grace_seconds = grace_seconds.max(MIN_GRACE_SECONDS);
-    let Some(kill) = memory.kills.get(&record.id) else {
-        let (id, name) = (record.id.clone(), record.name.clone());
-        decision.actions.push(Action::Kill { id, name, grace_seconds, message });
-        return;
-    };
-    // A later, shorter grace counts from the first signal; a longer one does not.
-    let grace = kill.grace_seconds.min(grace_seconds);
-    let end = later(kill.since, grace.unsigned_abs());
-    // A preStop hook may take all of it, and the signal still gets a moment.
-    let end = end.max(later(kill.signalled.unwrap_or(end), MIN_GRACE_SECONDS.unsigned_abs()));
-    if now < end {
-        decision.wake(end);
-    } else if !kill.forced {
-        decision.actions.push(Action::ForceKill { id: record.id.clone() });
-    } else {
-        let again = later(end, FORCE_AGAIN_SECONDS);
-        if now < again {
-            decision.wake(again);
-        } else {
-            decision.actions.push(Action::ForceKill { id: record.id.clone() });
-            decision.wake(later(now, FORCE_AGAIN_SECONDS));
-        }
-    }
 }
 
 fn run(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp, decision: &mut Decision) {
@@ -456,6 +408,9 @@ fn check(
         let message = format!("Container {} failed {} probe, will be restarted", container.name, failure.probe);
         let grace = failure.grace_seconds.unwrap_or_else(|| desired.grace_seconds());
         kill(record, memory, now, grace, message, decision);
+    } else if let Some(begun) = memory.kills.get(&record.id) {
+        // The reason is gone, but a half-stopped container cannot be trusted to serve.
+        kill(record, memory, now, begun.grace_seconds, String::new(), decision);
     }
 }
 

@@ -16,7 +16,7 @@ fn with_policy(policy: &str) -> Value {
 }
 
 fn signalled(second: i64, grace_seconds: i64) -> Kill {
-    Kill { since: at(second), grace_seconds, signalled: Some(at(second)), forced: false }
+    Kill { since: at(second), grace_seconds, signalled: Some(at(second)), forced: None }
 }
 
 fn start_of(name: &str, restarts: u32, backoff_seconds: u32) -> Action {
@@ -139,7 +139,7 @@ fn sidecars_start_before_and_end_after_the_containers() {
         grace_seconds: 30,
         message: format!("Stopping container {name}"),
     };
-    assert_eq!(next(vec![s1.clone(), s2, ended.clone()]), [kill("s2")]);
+    assert_eq!(next(vec![s1.clone(), s2, ended.clone()]), [kill("s2"), kill("s1")]);
     assert_eq!(next(vec![s1, record("s2", 0, exited(0, 6)), ended.clone()]), [kill("s1")]);
     let all = vec![record("s1", 0, exited(0, 7)), record("s2", 0, exited(0, 6)), ended];
     assert_eq!(next(all), [Action::StopSandbox { id: "sb".to_owned() }]);
@@ -204,12 +204,14 @@ fn a_rule_may_want_all_containers_to_start_anew() {
 #[test]
 fn a_long_pre_stop_hook_leaves_a_moment_for_the_signal() {
     let mut pod = desired(one());
-    pod.removed = true;
+    pod.fenced = true;
     let view = seen(vec![record("a", 0, running())]);
     let mut memory = ready();
     let hooked = Kill { signalled: None, ..signalled(10, 30) };
     memory.kills.insert("a-0".to_owned(), hooked.clone());
-    assert_eq!(decide(&pod, &view, &memory, at(40)).wake_at, Some(at(42)));
+    memory.pre_stop.insert("a-0".to_owned());
+    assert_eq!(decide(&pod, &view, &memory, at(39)).wake_at, Some(at(40)));
+    assert!(matches!(decide(&pod, &view, &memory, at(40)).actions[..], [Action::Signal { .. }]));
     memory.kills.insert("a-0".to_owned(), Kill { signalled: Some(at(41)), ..hooked });
     assert_eq!(decide(&pod, &view, &memory, at(41)).wake_at, Some(at(43)));
 }
@@ -357,7 +359,7 @@ fn any_number_of_seconds_may_be_asked_for() {
     let view = seen(vec![record("a", 0, running())]);
     let mut memory = ready();
     assert_eq!(decide(&pod, &view, &memory, at(0)).wake_at, Some(Timestamp::MAX));
-    pod.removed = true;
+    pod.fenced = true;
     memory.kills.insert("a-0".to_owned(), signalled(0, i64::MAX));
     let decision = decide(&pod, &view, &memory, at(1));
     assert_eq!((decision.actions, decision.wake_at), (vec![], Some(Timestamp::MAX)));
@@ -379,4 +381,19 @@ fn ephemeral_containers_run_once_and_decide_nothing_else() {
     pod.removed = true;
     let view = seen(vec![record("e", 0, running())]);
     assert!(matches!(&decide(&pod, &view, &ready(), at(3)).actions[..], [Action::Kill { name, .. }] if name == "e"));
+}
+
+#[test]
+fn a_deadline_does_not_touch_a_pod_that_has_finished() {
+    let mut spec = with_policy("Never");
+    spec["activeDeadlineSeconds"] = json!(5);
+    assert_eq!(decide(&desired(spec), &seen(vec![record("a", 0, exited(0, 2))]), &ready(), at(9)).verdict, None);
+}
+
+#[test]
+fn a_stop_that_has_begun_is_completed() {
+    let mut memory = ready();
+    memory.kills.insert("a-0".to_owned(), signalled(0, 5));
+    let decision = decide(&desired(one()), &seen(vec![record("a", 0, running())]), &memory, at(5));
+    assert_eq!(decision.actions, [Action::ForceKill { id: "a-0".to_owned() }]);
 }

@@ -11,6 +11,7 @@ pub mod expand;
 pub mod files;
 pub(crate) mod history;
 pub mod logged;
+pub mod messages;
 pub mod model;
 pub mod ports;
 pub mod probes;
@@ -18,5 +19,6 @@ pub mod qos;
 pub mod registry;
 pub mod status;
 pub mod sysctls;
+mod termination;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -368,6 +368,8 @@ pub struct Exit {
     pub oom_killed: bool,
     /// It could not be started at all.
     pub start_error: bool,
+    /// Stopped for a failed probe or hook, which is a failure whatever the code.
+    pub unhealthy: bool,
     /// Its termination message.
     pub message: String,
 }
@@ -435,10 +437,10 @@ pub struct Kill {
     pub since: Timestamp,
     /// Seconds it was given.
     pub grace_seconds: i64,
-    /// When it got its signal; `None` while its preStop hook runs.
+    /// When it got its signal; `None` while it waits for its preStop hook or its turn.
     pub signalled: Option<Timestamp>,
-    /// SIGKILL was sent.
-    pub forced: bool,
+    /// When SIGKILL was last sent.
+    pub forced: Option<Timestamp>,
 }
 
 /// `reason` of a Pod that took more of its node than it may.
@@ -513,9 +515,15 @@ pub struct Memory {
     pub pulls: BTreeMap<String, Pull>,
     /// Containers (by id) being stopped.
     pub kills: BTreeMap<String, Kill>,
+    /// Containers (by id) whose preStop hook runs.
+    pub pre_stop: BTreeSet<String>,
+    /// Upper limit of the Pod's grace period in seconds, for eviction and shutdown.
+    pub grace_override: Option<i64>,
+    /// Why the Pod stays pending: it has fields that the node cannot run.
+    pub unsupported: Option<Waiting>,
     /// Probes, by container id.
     pub probes: BTreeMap<String, ProbeResults>,
-    /// Containers (by id) whose postStart hook runs: until it has ended nobody
+    /// Containers (by id) whose postStart hook has not succeeded: until then nobody
     /// else sees them.
     pub hooked: BTreeSet<String>,
     /// Containers (by id) that get other limits by being replaced.

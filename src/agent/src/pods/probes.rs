@@ -6,6 +6,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Container, ContainerStatus, Probe};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
+use super::expand::expand;
 use super::model::{ProbeFailure, ProbeResults, later};
 
 /// Which probe of a container.
@@ -65,6 +66,16 @@ pub fn timeout(probe: &Probe) -> Duration {
     Duration::from_secs(u64::try_from(threshold(probe.timeout_seconds, 1)).unwrap_or(1))
 }
 
+/// The command of an exec probe. As with the kubelet, `$(NAME)` stands only for
+/// a variable's literal `value`.
+pub fn command(container: &Container, words: &[String]) -> Vec<String> {
+    let value = |name: &str| {
+        let variable = container.env.iter().flatten().rfind(|variable| variable.name == name)?;
+        Some(variable.value.as_deref().unwrap_or_default())
+    };
+    words.iter().map(|word| expand(word, value)).collect()
+}
+
 impl Prober {
     /// Probes of a container that runs since `started_at`; `None` when it has
     /// none.
@@ -117,6 +128,8 @@ impl Prober {
             let at = track.next_at.unwrap_or_else(|| later(self.started_at, delay));
             if now >= at {
                 track.in_flight = true;
+                // From start to start, so that timeouts do not stretch the period.
+                track.next_at = Some(later(now, threshold(probe.period_seconds, 10).unsigned_abs().into()));
                 due.push((*kind, probe.clone()));
             } else {
                 wake = Some(wake.map_or(at, |earlier| earlier.min(at)));
@@ -125,13 +138,18 @@ impl Prober {
         (due, wake)
     }
 
-    /// Takes the answer of a probe; `Err` is its failure.
-    pub fn answer(&mut self, container: &Container, kind: ProbeKind, success: bool, now: Timestamp) {
+    /// Ends a probe that could not be run.
+    pub fn discard(&mut self, kind: ProbeKind) {
+        if let Some((_, track)) = self.tracks.iter_mut().find(|(k, _)| *k == kind) {
+            track.in_flight = false;
+        }
+    }
+
+    /// Takes the result of a probe.
+    pub fn answer(&mut self, container: &Container, kind: ProbeKind, success: bool) {
         let Some(probe) = kind.of(container) else { return };
         let Some((_, track)) = self.tracks.iter_mut().find(|(k, _)| *k == kind) else { return };
-        let period = u64::try_from(threshold(probe.period_seconds, 10)).unwrap_or(10);
         track.in_flight = false;
-        track.next_at = Some(later(now, period));
         if success {
             track.successes = track.successes.saturating_add(1);
             track.failures = 0;
@@ -147,7 +165,7 @@ impl Prober {
             ProbeKind::Readiness if lost => self.results.ready = false,
             _ => {}
         }
-        if lost && kind != ProbeKind::Readiness {
+        if lost && !self.ending && kind != ProbeKind::Readiness {
             let name = if kind == ProbeKind::Startup { "startup" } else { "liveness" };
             self.results.failed =
                 Some(ProbeFailure { probe: name, grace_seconds: probe.termination_grace_period_seconds });
@@ -180,15 +198,15 @@ mod tests {
         let mut prober = Prober::new(&container, at(0)).expect("has probes");
         assert_eq!(kinds(&prober.due(&container, at(0)).0), [ProbeKind::Startup]);
         assert_eq!(prober.due(&container, at(0)), (vec![], None), "one at a time");
-        prober.answer(&container, ProbeKind::Startup, false, at(0));
+        prober.answer(&container, ProbeKind::Startup, false);
         assert_eq!(prober.due(&container, at(0)).1, Some(at(1)));
         assert_eq!(kinds(&prober.due(&container, at(1)).0), [ProbeKind::Startup]);
-        prober.answer(&container, ProbeKind::Startup, true, at(1));
+        prober.answer(&container, ProbeKind::Startup, true);
         let (due, wake) = prober.due(&container, at(1));
         assert_eq!((kinds(&due), wake), (vec![ProbeKind::Liveness], Some(at(7))));
         assert_eq!(prober.results(), &ProbeResults { started: true, ready: false, failed: None });
         prober.due(&container, at(7));
-        prober.answer(&container, ProbeKind::Readiness, true, at(7));
+        prober.answer(&container, ProbeKind::Readiness, true);
         assert!(prober.results().ready);
     }
 
@@ -200,8 +218,8 @@ mod tests {
         prober.resume(&before);
         assert_eq!(prober.results(), &ProbeResults { started: true, ready: true, failed: None });
         assert_eq!(kinds(&prober.due(&container, at(7)).0), [ProbeKind::Liveness, ProbeKind::Readiness]);
-        for second in 7..10 {
-            prober.answer(&container, ProbeKind::Readiness, false, at(second));
+        for _ in 0..3 {
+            prober.answer(&container, ProbeKind::Readiness, false);
         }
         assert!(!prober.results().ready);
     }
@@ -213,22 +231,33 @@ mod tests {
         prober.resume(&ContainerStatus { started: Some(true), ready: true, ..ContainerStatus::default() });
         prober.end();
         assert_eq!(kinds(&prober.due(&container, at(7)).0), [ProbeKind::Readiness]);
-        for second in 7..10 {
-            prober.answer(&container, ProbeKind::Readiness, false, at(second));
+        for _ in 0..3 {
+            prober.answer(&container, ProbeKind::Readiness, false);
         }
         assert!(!prober.results().ready);
+    }
+
+    #[test]
+    fn probes_that_could_not_run_count_for_nothing() {
+        let container = container();
+        let mut prober = Prober::new(&container, at(0)).expect("has probes");
+        for second in 0..5 {
+            assert_eq!(kinds(&prober.due(&container, at(second)).0), [ProbeKind::Startup]);
+            prober.discard(ProbeKind::Startup);
+        }
+        assert_eq!(prober.results(), &ProbeResults::default());
     }
 
     #[test]
     fn failures_in_a_row_condemn() {
         let container = container();
         let mut prober = Prober::new(&container, at(0)).expect("has probes");
-        prober.answer(&container, ProbeKind::Startup, true, at(0));
-        prober.answer(&container, ProbeKind::Liveness, false, at(1));
-        prober.answer(&container, ProbeKind::Liveness, true, at(2));
-        prober.answer(&container, ProbeKind::Liveness, false, at(3));
+        prober.answer(&container, ProbeKind::Startup, true);
+        prober.answer(&container, ProbeKind::Liveness, false);
+        prober.answer(&container, ProbeKind::Liveness, true);
+        prober.answer(&container, ProbeKind::Liveness, false);
         assert_eq!(prober.results().failed, None);
-        prober.answer(&container, ProbeKind::Liveness, false, at(4));
+        prober.answer(&container, ProbeKind::Liveness, false);
         assert_eq!(prober.results().failed.as_ref().map(|f| f.probe), Some("liveness"));
         assert!(prober.due(&container, at(99)).0.is_empty());
     }

@@ -40,7 +40,13 @@ pub fn build(
     main.shrink_to_fit();
     let ephemeral: Vec<_> = desired.ephemeral.iter().map(|c| context.container(Kind::Ephemeral, c)).collect();
     let verdict = memory.verdict.as_ref().or(decision.verdict.as_ref());
-    let phase = context.phase(&init, &main, verdict.is_some());
+    let phase = match context.phase(&init, &main, verdict.is_some()) {
+        // A terminal phase frees the Pod's resources, so it waits for the sidecars.
+        "Succeeded" | "Failed" if seen.any_running() && !already_terminal(desired) => {
+            if main.iter().any(|status| status.container_id.is_some()) { "Running" } else { "Pending" }
+        }
+        phase => phase,
+    };
     let sandbox_ips = seen.live_sandbox().map(|sandbox| sandbox.ips.clone());
     let ips = match &sandbox_ips {
         Some(_) if desired.host_network() => vec![host_ip.to_owned()],
@@ -82,6 +88,12 @@ pub fn build(
         ..PodStatus::default()
     };
     status.conditions = Some(context.conditions(&status, phase, sandbox_ready, now));
+    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    if phase == "Failed" && status.reason.is_some() && containers.all(|container| container.container_id.is_none()) {
+        // Clients would show a waiting container's reason instead of the Pod's.
+        (status.init_container_statuses, status.container_statuses) = (None, None);
+    }
+    super::messages::limit(&mut status);
     super::history::keep_final_states(desired, &mut status, now);
     status
 }

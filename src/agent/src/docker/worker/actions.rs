@@ -1,4 +1,4 @@
-//! Carries out decisions, lifecycle hooks among them.
+//! Carries out decisions.
 
 use super::*;
 
@@ -18,28 +18,13 @@ impl Worker {
                 self.start(desired, &name, restarts, backoff_seconds).await
             }
             Action::Kill { id, name, grace_seconds, message } => {
-                let now = self.now();
-                let Some((kind, container)) = desired.container(&name) else {
-                    let kill = Kill { since: now, grace_seconds, signalled: Some(now), forced: false };
-                    self.memory.kills.insert(id.clone(), kill);
-                    return engine.kill(&id, "SIGTERM").await;
-                };
-                self.tell(desired, "Normal", "Killing", &message, &kind.field_path(&name));
-                let handler = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
-                let signalled = handler.is_none().then_some(now);
-                self.memory.kills.insert(id.clone(), Kill { since: now, grace_seconds, signalled, forced: false });
-                self.memory.hooked.remove(&id);
-                if let Some(handler) = handler {
-                    let limit = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0).max(1));
-                    self.hook(desired, &id, container, handler.clone(), limit, true);
-                    return Ok(());
-                }
-                let signal = self.stop_signal(&id, container).await;
-                engine.kill(&id, &signal).await
+                self.begin_stop(desired, &id, &name, grace_seconds, &message).await
             }
+            Action::Signal { id, name } => self.signal(desired, &id, &name).await,
             Action::ForceKill { id } => {
+                let now = self.now();
                 if let Some(kill) = self.memory.kills.get_mut(&id) {
-                    kill.forced = true;
+                    kill.forced = Some(now);
                 }
                 engine.kill(&id, "SIGKILL").await
             }
@@ -71,32 +56,5 @@ impl Worker {
             }
             Action::CleanUp => Ok(()),
         }
-    }
-
-    pub(in crate::docker) async fn stop_signal(&self, id: &str, container: &Container) -> String {
-        let named = container.lifecycle.as_ref().and_then(|lifecycle: &Lifecycle| lifecycle.stop_signal.clone());
-        match named {
-            Some(signal) => signal,
-            None => self.shared.engine.stop_signal(id).await,
-        }
-    }
-
-    pub(in crate::docker) fn hook(
-        &mut self,
-        desired: &Desired,
-        id: &str,
-        container: &Container,
-        handler: barque_api::k8s_openapi::api::core::v1::LifecycleHandler,
-        limit: Duration,
-        pre_stop: bool,
-    ) {
-        let (engine, container, ip) = (self.shared.engine.clone(), container.clone(), self.pod_ip(desired));
-        let (answers, id) = (self.answers.0.clone(), id.to_owned());
-        let key = id.clone();
-        let task = tokio::spawn(async move {
-            let result = probe::hook(&engine, &id, &container, &handler, &ip, limit).await;
-            let _ = answers.send(Answer::Hooked { id, result, pre_stop }).await;
-        });
-        self.hooks.insert(key, AbortOnDropHandle::new(task));
     }
 }

@@ -3,6 +3,19 @@
 use super::*;
 
 impl Worker {
+    /// Keeps a Pod pending that has fields which the node cannot run. One that has begun goes on.
+    fn hold_unsupported(&mut self, desired: &Desired) {
+        if self.seen.sandbox.is_some() || self.memory.unsupported.is_some() || already_terminal(desired) {
+            return;
+        }
+        let fields = unsupported_by_docker_agent(&desired.pod);
+        if !fields.is_empty() {
+            let message = format!("the node does not support {}", fields.join(", "));
+            self.tell(desired, "Warning", "Unsupported", &message, "");
+            self.memory.unsupported = Some(Waiting { reason: "Unsupported".to_owned(), message });
+        }
+    }
+
     /// Bookkeeping before a decision.
     pub(super) fn admit(&mut self, desired: &Desired) {
         let now = self.now();
@@ -12,7 +25,7 @@ impl Worker {
             self.memory.start_time = known.or(object).or(Some(now));
             if !already_terminal(desired) && !desired.removed {
                 let forbidden = sysctls::refuse(desired, &self.shared.site.read().docker.allowed_unsafe_sysctls);
-                let refusal = admission::refuse(desired).or(unsupported(desired)).or(forbidden);
+                let refusal = admission::refuse(desired).or(forbidden);
                 let refusal = refusal.or_else(|| self.shared.ports.lock().take(desired));
                 // What has a sandbox was accepted, though its object may not say so yet.
                 if let Some(verdict) = refusal.filter(|_| known.is_none()) {
@@ -24,15 +37,18 @@ impl Worker {
         self.measure(desired);
         if self.key != desired.key {
             self.key = desired.key;
+            self.hold_unsupported(desired);
             // Something it waits for may have come.
             self.memory.starts.retain(|_, failure| failure.waiting.reason != "CreateContainerConfigError");
         }
+        self.mark_unhealthy_exits();
         let running = |id: &String| self.seen.containers.iter().any(|record| record.running() && record.id == *id);
         self.memory.kills.retain(|id, _| running(id));
         self.hooks.retain(|id, _| running(id));
         self.probers.retain(|id, _| running(id));
         self.memory.probes.retain(|id, _| running(id));
         self.memory.hooked.retain(running);
+        self.memory.pre_stop.retain(running);
         self.resizes.retain(|id, _| running(id));
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
@@ -61,11 +77,4 @@ impl Worker {
         self.tell(desired, "Warning", EVICTED, &message, "");
         self.memory.verdict = Some(Verdict { reason: EVICTED.to_owned(), message });
     }
-}
-
-/// Why a Pod is refused for what the engine cannot do.
-fn unsupported(desired: &Desired) -> Option<Verdict> {
-    let features = unsupported_by_docker_agent(&desired.pod);
-    let message = format!("Pod was rejected: the node does not support {}", features.join(", "));
-    (!features.is_empty()).then(|| Verdict { reason: "Unsupported".to_owned(), message })
 }

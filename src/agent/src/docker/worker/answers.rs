@@ -31,43 +31,20 @@ impl Worker {
                 let Some(record) = self.seen.containers.iter().find(|record| record.id == id) else { return };
                 let Some((place, container)) = desired.container(&record.name) else { return };
                 let Some(prober) = self.probers.get_mut(&id) else { return };
-                prober.answer(container, kind, result.is_ok(), now);
+                match result {
+                    Err(probe::ProbeError::Unknown(_)) => prober.discard(kind),
+                    _ => prober.answer(container, kind, result.is_ok()),
+                }
                 self.memory.probes.insert(id, prober.results().clone());
                 let (reason, text) = match result {
                     Ok(None) => return,
                     Ok(Some(warning)) => ("ProbeWarning", format!("{} probe warning: {warning}", kind.title())),
-                    Err(problem) => ("Unhealthy", format!("{} probe failed: {problem}", kind.title())),
+                    Err(problem) => ("Unhealthy", format!("{} probe {problem}", kind.title())),
                 };
                 self.tell(desired, "Warning", reason, &text, &place.field_path(&container.name));
             }
             Answer::Exceeded(problem) => self.evict(desired, problem),
-            Answer::Hooked { id, result, pre_stop } => {
-                self.hooks.remove(&id);
-                self.memory.hooked.remove(&id);
-                let record = self.seen.containers.iter().find(|record| record.id == id);
-                let Some((kind, container)) = record.and_then(|record| desired.container(&record.name)) else { return };
-                let path = kind.field_path(&container.name);
-                if let Err(problem) = &result {
-                    let (reason, hook) = if pre_stop {
-                        ("FailedPreStopHook", "PreStopHook failed")
-                    } else {
-                        ("FailedPostStartHook", "PostStartHook failed")
-                    };
-                    self.tell(desired, "Warning", reason, &format!("{hook}: {problem}"), &path);
-                }
-                if pre_stop {
-                    if let Some(kill) = self.memory.kills.get_mut(&id) {
-                        kill.signalled = Some(now);
-                    }
-                    let signal = self.stop_signal(&id, container).await;
-                    if let Err(error) = self.shared.engine.kill(&id, &signal).await {
-                        tracing::warn!(container = id, error = message(&error), "cannot signal container");
-                    }
-                } else if result.is_err() {
-                    let failed = Some(ProbeFailure { probe: "postStart hook", grace_seconds: None });
-                    self.memory.probes.entry(id).or_default().failed = failed;
-                }
-            }
+            Answer::Hooked { id, result, pre_stop } => self.hook_ended(desired, id, result, pre_stop),
         }
     }
 

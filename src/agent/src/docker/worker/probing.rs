@@ -45,7 +45,7 @@ impl Worker {
 
     pub(super) fn pod_ip(&self, desired: &Desired) -> String {
         if desired.host_network() {
-            return "127.0.0.1".to_owned();
+            return self.shared.facts.host_ip.clone();
         }
         self.seen.live_sandbox().and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
     }
