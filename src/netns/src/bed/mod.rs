@@ -192,6 +192,11 @@ impl Bed {
         Ok(())
     }
 
+    /// Starts a host's Docker engine again after it was stopped, and waits for it.
+    pub fn start_docker(&self, name: &str) -> Result<(), BedError> {
+        docker::start(&self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup))
+    }
+
     /// Cuts a host's power: its processes and kernel state are lost, its disk stays.
     pub fn power_off(&self, name: &str) -> Result<(), BedError> {
         let slot = self.slot(name)?;
