@@ -70,3 +70,4 @@ from_conda argocd argocd-cli=3.4.3 || failed "Argo CD with micromamba"
 unpack nginx usr/sbin/nginx -v nginx libnginx-mod-stream || failed nginx
 promtool || failed promtool
 [ -x "$clients/promtool/usr/bin/prometheus" ] || unpack prometheus usr/bin/prometheus --version prometheus || failed Prometheus
+unpack registry usr/bin/docker-registry --version docker-registry || failed docker-registry

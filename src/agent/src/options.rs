@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use barque_api::sysctls::namespace;
+pub use barque_images::ImageOptions;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AgentError;
@@ -150,6 +151,9 @@ pub struct DockerOptions {
     /// Filter the system calls of containers that do not say how
     /// (`seccompProfile`), as Docker does by itself and Kubernetes does not.
     pub seccomp_default: bool,
+    /// How images are pulled.
+    #[serde(skip_serializing_if = "ImageOptions::is_default")]
+    pub images: ImageOptions,
 }
 
 impl Default for DockerOptions {
@@ -161,6 +165,7 @@ impl Default for DockerOptions {
             log_max_files: 5,
             allowed_unsafe_sysctls: Vec::new(),
             seccomp_default: false,
+            images: ImageOptions::default(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The agent on a host of its own, compared with what a kubelet does.
 
 mod checkpoint;
+mod images;
 
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::{Hosts, Plan, Role};

@@ -8,16 +8,14 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
 use barque_network::attachments;
-use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
     ImageInspect, VolumeCreateRequest,
 };
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, CreateImageOptionsBuilder, InspectContainerOptions, InspectNetworkOptions,
-    KillContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
-    RemoveVolumeOptions,
+    CreateContainerOptionsBuilder, InspectContainerOptions, InspectNetworkOptions, KillContainerOptionsBuilder,
+    ListContainersOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
@@ -69,6 +67,7 @@ pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
     let version = super::api_version::ApiVersion::new(socket, &docker);
     Ok(docker.with_request_modifier(move |mut request| {
         version.apply(request.uri_mut());
+        super::registry::make_auth_url_safe(request.headers_mut());
         request
     }))
 }
@@ -223,7 +222,7 @@ impl Engine {
 
     /// An image, if it is there.
     pub async fn image(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.docker.inspect_image(name).await {
+        match self.docker.inspect_image(&super::registry::parse(name)?.local_name()).await {
             Ok(image) => Ok(Some(image)),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(error),
@@ -245,18 +244,7 @@ impl Engine {
     }
 
     async fn pull_as(&self, name: &str, credentials: Option<Credentials>) -> Result<(), Error> {
-        let given = |text: String| Some(text).filter(|text| !text.is_empty());
-        let credentials = credentials.map(|credentials| DockerCredentials {
-            username: given(credentials.username),
-            password: given(credentials.password),
-            identitytoken: given(credentials.identity_token),
-            serveraddress: given(credentials.server),
-            ..DockerCredentials::default()
-        });
-        let has_tag = name.contains('@') || name.rsplit('/').next().is_some_and(|last| last.contains(':'));
-        let options = CreateImageOptionsBuilder::new().from_image(name);
-        let options = if has_tag { options } else { options.tag("latest") };
-        let mut progress = Box::pin(self.docker.create_image(Some(options.build()), None, credentials));
+        let mut progress = super::registry::pull(&self.docker, &super::registry::parse(name)?, credentials.as_ref());
         while let Some(step) = progress.next().await {
             step?;
         }

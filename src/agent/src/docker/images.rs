@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::ImageVolumeSource;
+use barque_images::Lookup;
 use bollard::body_try_stream;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, HostConfig, Mount};
@@ -18,6 +19,7 @@ use tokio::sync::watch;
 use super::create::bind_file;
 use super::engine::{Engine, message};
 use super::labels;
+use super::registry::Images;
 use super::volumes::{VolumeError, pod_dir};
 use crate::pods::model::Desired;
 use crate::pods::registry;
@@ -31,6 +33,7 @@ const COPY_LIMIT: Duration = Duration::from_mins(10);
 /// while the Pod lives. A Pod that has to go, as `newest` says, waits for none.
 pub async fn prepare(
     engine: &Engine,
+    images: &Images,
     desired: &Desired,
     mut newest: watch::Receiver<Arc<Desired>>,
 ) -> Result<(), VolumeError> {
@@ -38,7 +41,7 @@ pub async fn prepare(
         for volume in desired.spec().volumes.iter().flatten() {
             let Some(source) = &volume.image else { continue };
             let failed = |problem| VolumeError { volume: volume.name.clone(), problem };
-            make(engine, desired, &volume.name, source).await.map_err(failed)?;
+            make(engine, images, desired, &volume.name, source).await.map_err(failed)?;
         }
         Ok::<_, VolumeError>(())
     };
@@ -48,13 +51,18 @@ pub async fn prepare(
     tokio::select! { done = made => done, () = gone => Ok(()) }
 }
 
-async fn make(engine: &Engine, desired: &Desired, volume: &str, source: &ImageVolumeSource) -> Result<(), String> {
+async fn make(
+    engine: &Engine,
+    images: &Images,
+    desired: &Desired,
+    volume: &str,
+    source: &ImageVolumeSource,
+) -> Result<(), String> {
     let path = pod_dir(&engine.data_dir, desired.uid()).join("volumes").join(volume);
     if path.exists() {
         return Ok(());
     }
-    let image = source.reference.as_deref().unwrap_or_default();
-    fetch(engine, desired, image, source.pull_policy.as_deref().unwrap_or("IfNotPresent")).await?;
+    let image = fetch(images, desired, source).await?;
     // No volume can have this name.
     let part = path.with_file_name(format!("{volume}.part"));
     let text = |error: io::Error| error.to_string();
@@ -63,24 +71,22 @@ async fn make(engine: &Engine, desired: &Desired, volume: &str, source: &ImageVo
         _ => {}
     }
     tokio::fs::create_dir_all(&part).await.map_err(text)?;
-    copy(engine, desired.uid(), volume, image, &part).await.map_err(|error| message(&error))?;
+    copy(engine, desired.uid(), volume, &image, &part).await.map_err(|error| message(&error))?;
     tokio::fs::rename(&part, &path).await.map_err(text)
 }
 
-/// Sees to it that an image is there, as its policy wants it.
-async fn fetch(engine: &Engine, desired: &Desired, image: &str, policy: &str) -> Result<(), String> {
-    let present = engine.image(image).await.map_err(|error| message(&error))?.is_some();
-    match policy {
-        "Never" if !present => Err(format!("image \"{image}\" is not present with pull policy of Never")),
-        "Always" => pull(engine, desired, image).await,
-        _ if present => Ok(()),
-        _ => pull(engine, desired, image).await,
+/// The id of a volume's image, which is pulled by the same rules as a container's.
+async fn fetch(images: &Images, desired: &Desired, source: &ImageVolumeSource) -> Result<String, String> {
+    let name = source.reference.as_deref().unwrap_or_default();
+    let request = registry::request(desired, name, source.pull_policy.as_deref())
+        .map_err(|error| format!("couldn't parse image name {name:?}: {error}"))?;
+    let failed = |error| format!("failed to pull image {name:?}: {error}");
+    match images.lookup(&request).await.map_err(failed)? {
+        Lookup::Present(image) => Ok(image.id),
+        Lookup::Pull => Ok(images.pull(&request).await.map_err(failed)?.image.id),
+        Lookup::NeverPull => Err(format!("image {name:?} is not present with pull policy of Never")),
+        Lookup::Importing => Err(registry::IMPORTING.to_owned()),
     }
-}
-
-async fn pull(engine: &Engine, desired: &Desired, image: &str) -> Result<(), String> {
-    let pulled = engine.pull(image, registry::credentials(desired, image)).await;
-    pulled.map_err(|error| format!("failed to pull image \"{image}\": {}", message(&error)))
 }
 
 /// Copies what is in an image to a directory.

@@ -17,6 +17,7 @@ mod outage;
 pub mod pause;
 mod probe;
 mod read_ahead;
+mod registry;
 mod resolv;
 mod start;
 mod storage;
@@ -100,8 +101,10 @@ impl DockerRuntime {
         outbox: Arc<Outbox>,
         shutdown: CancellationToken,
     ) -> Arc<Self> {
+        let images = Arc::new(registry::Images::new(Arc::new(engine.clone()), &engine.data_dir, &site.docker.images));
         let site = Arc::new(RwLock::new(site));
         let shared = Shared {
+            images: Arc::clone(&images),
             engine,
             site,
             facts,
@@ -124,6 +127,7 @@ impl DockerRuntime {
             tasks: TaskTracker::new(),
             shutdown,
         });
+        runtime.tasks.spawn(runtime.shutdown.clone().run_until_cancelled_owned(async move { images.run().await }));
         let events = Arc::clone(&runtime);
         runtime.tasks.spawn(async move {
             let shutdown = events.shutdown.clone();

@@ -7,16 +7,14 @@ use std::io::Read as _;
 
 use barque_api::k8s_openapi::api::core::v1::{Container, FileKeySelector, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::create::{self, Parts, Source};
-use super::engine::{Engine, is_status, message};
-use super::worker::{Answer, Worker};
+use super::engine::{Engine, message};
+use super::worker::Worker;
 use super::{hosts, labels, resolv, volumes};
 use crate::pods::backoff::CONFIG;
 use crate::pods::env::environment;
 use crate::pods::model::*;
-use crate::pods::registry;
 use crate::services::variables;
 
 /// Bytes that are read of a file with variables.
@@ -36,38 +34,8 @@ impl Worker {
         let Some(sandbox) = self.seen.live_sandbox().cloned() else { return Ok(()) };
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
-        let image_name = container.image.clone().unwrap_or_default();
-        let policy = container.image_pull_policy.as_deref().unwrap_or("IfNotPresent");
-        let image = match engine.image(&image_name).await {
-            Ok(image) => image,
-            Err(error) if is_status(&error, 400) => {
-                let problem = format!("Failed to apply default image tag \"{image_name}\": {}", message(&error));
-                self.tell(desired, "Warning", "InspectFailed", &problem, &path);
-                self.start_failed(desired, &path, name, "InvalidImageName", problem);
-                return Ok(());
-            }
-            Err(error) => return Err(error),
-        };
-        let fetched = self.memory.pulls.get(name) == Some(&Pull::Done);
-        let present = match image {
-            Some(image) if fetched || policy != "Always" => image,
-            None if policy == "Never" => {
-                let problem = format!("Container image \"{image_name}\" is not present with pull policy of Never");
-                self.tell(desired, "Warning", "ErrImageNeverPull", &problem, &path);
-                self.start_failed(desired, &path, name, "ErrImageNeverPull", problem);
-                return Ok(());
-            }
-            _ => {
-                self.pull(desired, name, &image_name, &path);
-                return Ok(());
-            }
-        };
-        if !fetched {
-            let text = format!("Container image \"{image_name}\" already present on machine");
-            self.tell(desired, "Normal", "Pulled", &text, &path);
-        }
-        self.memory.pulls.remove(name);
-        let image_id = image_id(&present);
+        let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
+        let image_id = super::registry::status_id(&present, container.image.as_deref());
         let mut facts = self.shared.facts.clone();
         facts.pod_ips.clone_from(&sandbox.ips);
         let links = desired.spec().enable_service_links != Some(false);
@@ -120,7 +88,7 @@ impl Worker {
             termination_log: &termination_log,
             hosts: hosts.as_deref(),
             image_id: &image_id,
-            image_user: present.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default(),
+            image_user: &present.user,
         };
         let site = self.shared.site.read().clone();
         let mut body = match create::container(&site, desired, container, &parts) {
@@ -190,28 +158,8 @@ impl Worker {
         Ok(())
     }
 
-    fn pull(&mut self, desired: &Desired, name: &str, image: &str, path: &str) {
-        if let Some(Pull::Failed(failure)) = self.memory.pulls.get(name).cloned() {
-            // Told at the end of the wait, as the kubelet does during it.
-            self.memory.starts.insert(name.to_owned(), failure);
-        }
-        self.tell(desired, "Normal", "Pulling", &format!("Pulling image \"{image}\""), path);
-        self.memory.pulls.insert(name.to_owned(), Pull::Running);
-        let (engine, answers) = (self.shared.engine.clone(), self.answers.0.clone());
-        let credentials = registry::credentials(desired, image);
-        let (name, image) = (name.to_owned(), image.to_owned());
-        let key = name.clone();
-        let task = tokio::spawn(async move {
-            let begun = tokio::time::Instant::now();
-            let result = engine.pull(&image, credentials).await.map_err(|error| message(&error));
-            let _ = answers.send(Answer::Pulled { name, took: begun.elapsed(), result }).await;
-        });
-        self.pulls.insert(key, AbortOnDropHandle::new(task));
-    }
-
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {
-        let text = if reason == "ErrImageNeverPull" { reason } else { problem.as_str() };
-        self.tell(desired, "Warning", "Failed", &format!("Error: {text}"), path);
+        self.tell(desired, "Warning", "Failed", &format!("Error: {problem}"), path);
         let waiting = Waiting { reason: reason.to_owned(), message: problem };
         let failure = Failure::after(self.memory.starts.get(name), waiting, self.now(), CONFIG);
         self.memory.starts.insert(name.to_owned(), failure);
@@ -261,16 +209,7 @@ async fn sources(
     Ok(sources)
 }
 
-/// `imageID` of a status: a digest others can pull by, if there is one.
-fn image_id(image: &bollard::models::ImageInspect) -> String {
-    let digest = image.repo_digests.iter().flatten().next();
-    match digest {
-        Some(digest) => format!("docker-pullable://{digest}"),
-        None => format!("docker://{}", image.id.clone().unwrap_or_default()),
-    }
-}
-
-fn check_user(desired: &Desired, container: &Container, image: &bollard::models::ImageInspect) -> Result<(), String> {
+fn check_user(desired: &Desired, container: &Container, image: &barque_images::Image) -> Result<(), String> {
     let pod = desired.spec().security_context.as_ref();
     let own = container.security_context.as_ref();
     let wanted = own.and_then(|c| c.run_as_non_root).or(pod.and_then(|c| c.run_as_non_root));
@@ -284,7 +223,7 @@ fn check_user(desired: &Desired, container: &Container, image: &bollard::models:
         Some(_) => return Ok(()),
         None => {}
     }
-    let of_image = image.config.as_ref().and_then(|config| config.user.clone()).unwrap_or_default();
+    let of_image = &image.user;
     let name = of_image.split(':').next().unwrap_or_default();
     match name.parse::<u64>() {
         Ok(0) => Err(format!("container has runAsNonRoot and image will run as root {place}")),

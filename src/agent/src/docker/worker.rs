@@ -9,6 +9,7 @@ mod mounting;
 mod observing;
 mod persisting;
 mod probing;
+mod pulling;
 mod renewing;
 mod resizing;
 mod sandboxing;
@@ -32,7 +33,7 @@ use super::{images, labels, pause, probe, storage, usage, volumes};
 use crate::docker::outage;
 use crate::network::Network;
 use crate::outbox::Outbox;
-use crate::pods::backoff::{CRASH, SETUP};
+use crate::pods::backoff::SETUP;
 use crate::pods::decide::{Action, Decision, already_terminal, decide};
 use crate::pods::env::Runtime;
 use crate::pods::model::*;
@@ -54,6 +55,8 @@ const ANSWERS: usize = 64;
 pub struct Shared {
     /// Docker.
     pub engine: Engine,
+    /// The node's images.
+    pub images: Arc<super::registry::Images>,
     /// The node's side of container definitions.
     pub site: Arc<parking_lot::RwLock<Site>>,
     /// What `fieldRef` can say about the node; Pod addresses are filled in.
@@ -81,8 +84,9 @@ pub(super) enum Answer {
     Renewed(PodTokens),
     Pulled {
         name: String,
+        image: String,
         took: Duration,
-        result: Result<(), String>,
+        result: Result<barque_images::Pulled, barque_images::Error>,
     },
     Probed {
         id: String,
@@ -109,7 +113,9 @@ pub struct Worker {
     saved: persisting::Saved,
     pub(super) seen: Observed,
     probers: BTreeMap<String, Prober>,
-    pub(super) pulls: BTreeMap<String, AbortOnDropHandle<()>>,
+    /// The image that each container's pull and back-off are about.
+    images: BTreeMap<String, String>,
+    pulls: BTreeMap<String, AbortOnDropHandle<()>>,
     hooks: BTreeMap<String, AbortOnDropHandle<()>>,
     /// Looks at what the Pod keeps on the disk, if that is limited.
     measuring: Option<AbortOnDropHandle<()>>,
@@ -133,6 +139,7 @@ impl Worker {
             saved: persisting::Saved::default(),
             seen: Observed::default(),
             probers: BTreeMap::new(),
+            images: BTreeMap::new(),
             pulls: BTreeMap::new(),
             hooks: BTreeMap::new(),
             measuring: None,

@@ -1,123 +1,67 @@
-//! With whose name an image is fetched: what the Pod's `imagePullSecrets` know
-//! about its registry.
-//!
-//! Rules: `pkg/credentialprovider`.
+//! What a Pod asks of the node's images, with the logins in its `imagePullSecrets`.
 
-use barque_api::k8s_openapi::ByteString;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+pub use barque_images::keyring::Credentials;
+use barque_images::keyring::{self, PullSecret};
+use barque_images::{InvalidReference, PullPolicy, Reference, Request};
 use serde_json::Value;
 
 use super::model::Desired;
 
-/// Where images without a registry come from.
-const DEFAULT_REGISTRY: &str = "docker.io";
-/// Another name that configurations have for it.
-const DEFAULT_INDEX: &str = "index.docker.io";
+/// Why a Pod waits for an image that may be in an archive.
+pub(crate) const IMPORTING: &str = "the node is importing its image archives";
 
-/// A name and what proves it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Credentials {
-    /// User.
-    pub username: String,
-    /// Password.
-    pub password: String,
-    /// A token in place of both; "" if there is none.
-    pub identity_token: String,
-    /// The registry.
-    pub server: String,
-}
-
-/// Registry and path of an image, without tag and digest.
-fn place(image: &str) -> (String, String) {
-    let name = image.split('@').next().unwrap_or(image);
-    let (first, rest) = name.split_once('/').unwrap_or(("", name));
-    let is_host = first.contains(['.', ':']) || first == "localhost";
-    let (host, path) = if is_host { (first, rest) } else { (DEFAULT_REGISTRY, name) };
-    let path = path.split(':').next().unwrap_or(path);
-    (host.to_owned(), path.to_owned())
-}
-
-/// Whether an entry of a configuration (`https://registry.example.com:5000/team`,
-/// `*.example.com`) is about a registry and path.
-fn covers(entry: &str, host: &str, path: &str) -> bool {
-    let entry = entry.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
-    let (wanted, prefix) = entry.split_once('/').unwrap_or((entry, ""));
-    if wanted == DEFAULT_INDEX || wanted == DEFAULT_REGISTRY {
-        // Its path (`v1`) is that of the interface, not of images.
-        return host == DEFAULT_REGISTRY || host == DEFAULT_INDEX;
-    }
-    let port = |host: &str| host.split_once(':').map(|(_, port)| port.to_owned());
-    let labels = |host: &str| -> Vec<String> {
-        host.split(':').next().unwrap_or_default().split('.').map(str::to_owned).collect()
+/// The request for the image of a container or volume.
+pub(crate) fn request(desired: &Desired, image: &str, policy: Option<&str>) -> Result<Request, InvalidReference> {
+    let image = image.parse()?;
+    let policy = match policy {
+        Some("Always") => PullPolicy::Always,
+        Some("Never") => PullPolicy::Never,
+        _ => PullPolicy::IfNotPresent,
     };
-    let (wanted_labels, own) = (labels(wanted), labels(host));
-    let same = wanted_labels.len() == own.len() && wanted_labels.iter().zip(&own).all(|(a, b)| a == "*" || a == b);
-    same && port(wanted) == port(host)
-        && (prefix.is_empty() || path == prefix || path.starts_with(&format!("{prefix}/")))
+    Ok(Request { secrets: pull_secrets(desired, &image), image, policy })
 }
 
-fn read(entry: &Value, server: &str) -> Credentials {
-    let text = |field: &str| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let mut found = Credentials {
-        username: text("username"),
-        password: text("password"),
-        identity_token: text("identitytoken"),
-        server: server.to_owned(),
-    };
-    let both = STANDARD.decode(text("auth")).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    if let Some((username, password)) = both.as_deref().and_then(|both| both.split_once(':')) {
-        (found.username, found.password) = (username.to_owned(), password.trim_end_matches('\0').to_owned());
-    }
-    found
-}
-
-/// What there is to try, the most specific first. Secrets that cannot be read
-/// are passed over.
+/// The Pod's logins for an image, the most specific first. Unreadable Secrets are skipped.
 pub fn credentials(desired: &Desired, image: &str) -> Vec<Credentials> {
-    let (host, path) = place(image);
-    let mut found: Vec<(usize, Credentials)> = Vec::new();
-    for reference in desired.spec().image_pull_secrets.iter().flatten() {
-        let data = desired.secrets.get(&reference.name).and_then(|secret| secret.data.as_ref());
-        let Some(data) = data else { continue };
-        let parsed =
-            |key: &str| data.get(key).and_then(|ByteString(bytes)| serde_json::from_slice::<Value>(bytes).ok());
-        let new = parsed(".dockerconfigjson").and_then(|config| config.get("auths").cloned());
-        let entries = new.or_else(|| parsed(".dockercfg"));
-        for (entry, value) in entries.as_ref().and_then(Value::as_object).into_iter().flatten() {
-            if covers(entry, &host, &path) {
-                found.push((entry.len(), read(value, entry)));
-            }
-        }
-    }
-    found.sort_by_key(|(length, _)| std::cmp::Reverse(*length));
-    found.into_iter().map(|(_, credentials)| credentials).collect()
+    let secrets = image.parse().map(|image| pull_secrets(desired, &image)).unwrap_or_default();
+    secrets.into_iter().map(|secret| secret.credentials).collect()
+}
+
+/// A warning about the Pod's pull Secrets that are absent or hold no Docker configuration.
+pub(crate) fn missing_secrets(desired: &Desired) -> Option<String> {
+    let names = secret_names(desired).filter(|name| auths(desired, name).is_none()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed.")
+    })
+}
+
+fn secret_names(desired: &Desired) -> impl Iterator<Item = &str> {
+    let names = desired.spec().image_pull_secrets.iter().flatten().map(|secret| secret.name.as_str());
+    names.filter(|name| !name.is_empty())
+}
+
+fn pull_secrets(desired: &Desired, image: &Reference) -> Vec<PullSecret> {
+    let found = keyring::lookup(secret_names(desired).filter_map(|name| auths(desired, name)), image);
+    found.into_iter().map(|(uid, credentials)| PullSecret { uid, credentials }).collect()
+}
+
+/// A Secret's UID and entries. Credential helpers that it names are never run.
+fn auths(desired: &Desired, name: &str) -> Option<(String, Value)> {
+    let secret = desired.secrets.get(name)?;
+    let parsed = |key: &str| serde_json::from_slice::<Value>(&secret.data.as_ref()?.get(key)?.0).ok();
+    let current = parsed(".dockerconfigjson").map(|config| keyring::field(&config, "auths").clone());
+    let entries = current.filter(Value::is_object).or_else(|| parsed(".dockercfg"))?;
+    Some((secret.metadata.uid.clone().unwrap_or_default(), entries))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::pods::testing::{desired, with_secret};
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
-    #[test]
-    fn registries_are_recognized() {
-        for (entry, image, expected) in [
-            ("https://index.docker.io/v1/", "nginx:1", true),
-            ("docker.io", "library/nginx", true),
-            ("registry.example.com", "nginx", false),
-            ("registry.example.com", "registry.example.com/a/b:1", true),
-            ("registry.example.com/a", "registry.example.com/a/b@sha256:0", true),
-            ("registry.example.com/a", "registry.example.com/ab", false),
-            ("*.example.com", "registry.example.com/a", true),
-            ("example.com", "registry.example.com/a", false),
-            ("localhost:5000", "localhost:5000/a", true),
-            ("localhost", "localhost:5000/a", false),
-        ] {
-            let (host, path) = place(image);
-            assert_eq!(covers(entry, &host, &path), expected, "{entry} {image}");
-        }
-    }
+    use super::*;
+    use crate::pods::testing::{desired, with_secret};
 
     #[test]
     fn the_most_specific_entry_comes_first() {

@@ -53,10 +53,7 @@ impl Worker {
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
         self.memory.not_resized.retain(|id, _| running(id));
-        if desired.deleting() || desired.removed {
-            self.pulls.clear();
-            self.memory.pulls.retain(|_, pull| *pull != Pull::Running);
-        }
+        self.cancel_stale_pulls(desired);
     }
 
     /// Looks after what a limited Pod keeps on the disk while it runs.

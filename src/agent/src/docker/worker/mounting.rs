@@ -31,7 +31,9 @@ impl Worker {
                 problem = Some(format!("MountVolume.SetUp failed for volume {:?} : {}", volume.name, message(&error)));
             }
         }
-        if let Err(error) = images::prepare(&self.shared.engine, desired, self.desired.clone()).await {
+        if let Err(error) =
+            images::prepare(&self.shared.engine, &self.shared.images, desired, self.desired.clone()).await
+        {
             problem = Some(error.to_string());
         }
         let previous = std::mem::take(&mut self.memory.volumes);

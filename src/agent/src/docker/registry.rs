@@ -1,0 +1,124 @@
+//! Docker's image store, as the engine of [`barque_images`].
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+pub use barque_images::Manager as Images;
+use barque_images::keyring::Credentials;
+use barque_images::{Error, Image, Progress, Reference};
+use bollard::auth::DockerCredentials;
+use bollard::models::CreateImageInfo;
+use bollard::query_parameters::{CreateImageOptionsBuilder, ImportImageOptionsBuilder};
+use bollard::{Docker, body_try_stream};
+use bytes::BytesMut;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use reqwest::header::HeaderMap;
+use tokio::io::AsyncReadExt as _;
+
+use super::engine::{Engine, message};
+
+/// Longest time that the import of one archive may take.
+const LOAD_TIMEOUT: Duration = Duration::from_hours(1);
+const LOAD_CHUNK_BYTES: usize = 256 * 1024;
+
+#[async_trait]
+impl barque_images::Engine for Engine {
+    async fn inspect(&self, name: &str) -> Result<Option<Image>, Error> {
+        Ok(self.image(name).await.map_err(failed)?.map(|image| {
+            let names = image.repo_digests.iter().chain(&image.repo_tags).flatten();
+            Image {
+                names: names.filter_map(|name| name.parse().ok()).collect(),
+                id: image.id.unwrap_or_default(),
+                size: image.size.unwrap_or_default(),
+                user: image.config.and_then(|config| config.user).unwrap_or_default(),
+            }
+        }))
+    }
+
+    fn pull(&self, image: &Reference, credentials: Option<&Credentials>) -> BoxStream<'_, Result<Progress, Error>> {
+        let progress = |step: CreateImageInfo| Progress {
+            layer: step.id.unwrap_or_default(),
+            status: step.status.unwrap_or_default(),
+            current: step.progress_detail.and_then(|detail| detail.current).unwrap_or_default(),
+        };
+        pull(&self.docker, image, credentials).map_ok(progress).map_err(failed).boxed()
+    }
+
+    async fn load(&self, archive: &Path) -> Result<Vec<String>, Error> {
+        let file = tokio::fs::File::open(archive).await.map_err(|error| failed(error.into()))?;
+        let chunks = stream::try_unfold(file, |mut file| async move {
+            let mut chunk = BytesMut::with_capacity(LOAD_CHUNK_BYTES);
+            file.read_buf(&mut chunk).await.map(|read| (read > 0).then_some((chunk.freeze(), file)))
+        });
+        let options = ImportImageOptionsBuilder::new().quiet(true).build();
+        let docker = self.docker.clone().with_timeout(LOAD_TIMEOUT);
+        let lines = docker.import_image(options, body_try_stream(chunks), None);
+        let output = lines.map_ok(|line| line.stream.unwrap_or_default()).boxed().try_collect::<String>();
+        let output = tokio::time::timeout(LOAD_TIMEOUT, output).await.map_err(|_| Error::Stalled(LOAD_TIMEOUT))?;
+        loaded_names(&output.map_err(failed)?)
+    }
+}
+
+fn failed(error: bollard::errors::Error) -> Error {
+    Error::Engine(message(&error))
+}
+
+/// The containerd image store reports a failure to unpack as ordinary output.
+fn loaded_names(output: &str) -> Result<Vec<String>, Error> {
+    if let Some(line) = output.lines().find(|line| line.starts_with("Error ")) {
+        return Err(Error::Engine(line.to_owned()));
+    }
+    let lines = output.lines().filter_map(|line| line.strip_prefix("Loaded image")?.split_once(": "));
+    let names: Vec<String> = lines.map(|(_, name)| name.trim().to_owned()).collect();
+    if names.is_empty() { Err(Error::Engine("the archive holds no image".to_owned())) } else { Ok(names) }
+}
+
+/// Parses a name, or refuses it with the status that the engine would use.
+pub fn parse(name: &str) -> Result<Reference, bollard::errors::Error> {
+    let refusal = |message| bollard::errors::Error::DockerResponseServerError { status_code: 400, message };
+    name.parse::<Reference>().map_err(|error| refusal(error.to_string()))
+}
+
+/// One attempt to pull, as the engine's progress messages.
+pub fn pull<'a>(
+    docker: &'a Docker,
+    image: &Reference,
+    credentials: Option<&Credentials>,
+) -> BoxStream<'a, Result<CreateImageInfo, bollard::errors::Error>> {
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let credentials = credentials.map(|credentials| DockerCredentials {
+        username: given(&credentials.username),
+        password: given(&credentials.password),
+        identitytoken: given(&credentials.identity_token),
+        // Not the entry's key, which may be a pattern: the containerd image store compares it with the host.
+        serveraddress: given(image.server()),
+        ..DockerCredentials::default()
+    });
+    let options = CreateImageOptionsBuilder::new().from_image(&image.to_string()).build();
+    docker.create_image(Some(options), None, credentials).boxed()
+}
+
+/// bollard writes credentials in standard base64. The engine wants the URL-safe alphabet,
+/// and otherwise pulls anonymously.
+pub fn make_auth_url_safe(headers: &mut HeaderMap) {
+    if let Some(value) = headers.get_mut("x-registry-auth")
+        && let Ok(safe) = value.to_str().unwrap_or_default().replace('+', "-").replace('/', "_").parse()
+    {
+        *value = safe;
+        value.set_sensitive(true);
+    }
+}
+
+/// `imageID` of a container's status: a digest to pull by, preferably in the repository that the Pod names.
+pub fn status_id(image: &Image, name: Option<&str>) -> String {
+    let wanted = name.and_then(|name| name.parse::<Reference>().ok());
+    let distance = |digest: &&Reference| {
+        wanted.as_ref().map(|it| (it.repository() != digest.repository(), it.to_string() != digest.to_string()))
+    };
+    match image.names.iter().filter(|name| name.has_digest()).min_by_key(distance) {
+        Some(digest) => format!("docker-pullable://{}", digest.as_written()),
+        None => format!("docker://{}", image.id),
+    }
+}
