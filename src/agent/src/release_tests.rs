@@ -12,8 +12,13 @@ pub const UNRELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/d
 #[test]
 fn the_state_of_a_released_agent_loads_whole() {
     for release in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap() {
-        let text = fs::read(release.unwrap().path().join("agent-state.json")).unwrap();
+        let release = release.unwrap().path();
+        let text = fs::read(release.join("agent-state.json")).unwrap();
         let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("agent")).unwrap();
+        if let Ok(key) = fs::read(release.join("agent-state.secret")) {
+            fs::write(dir.path().join("agent/n.secret"), key).unwrap();
+        }
         let file = StateFile::new(dir.path(), "n").unwrap();
         fs::write(dir.path().join("agent/n.json"), &text).unwrap();
         fs::write(dir.path().join("agent/n.damaged"), &text[1..]).unwrap();
@@ -35,6 +40,9 @@ fn the_state_of_a_released_agent_loads_whole() {
         });
         let mut expected: Value = serde_json::from_slice(&text).unwrap();
         expected.as_object_mut().unwrap().remove("format");
+        if let Some(Value::String(text)) = expected.as_object_mut().unwrap().remove("encryptedObjects") {
+            expected["objects"] = serde_json::from_slice(&file.key().decrypt(&text).unwrap()).unwrap();
+        }
         assert_eq!(loaded, expected);
         for resource in ["pods", "secrets", "services", "endpointslices"] {
             assert!(state.objects.keys().any(|key| key.resource.starts_with(resource)), "no {resource}");
