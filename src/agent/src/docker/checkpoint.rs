@@ -57,6 +57,7 @@ enum State {
         code: i32,
         oom_killed: bool,
         start_error: bool,
+        unhealthy: bool,
         message: String,
     },
 }
@@ -130,9 +131,9 @@ impl Attempt {
         let state = match record.state {
             RunState::Created => State::Created,
             RunState::Running { started_at } => State::Running { started_at: Time(started_at) },
-            RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, message }) => {
+            RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, unhealthy, message }) => {
                 let (started_at, finished_at) = (started_at.map(Time), Time(finished_at));
-                State::Exited { started_at, finished_at, code, oom_killed, start_error, message }
+                State::Exited { started_at, finished_at, code, oom_killed, start_error, unhealthy, message }
             }
         };
         let created_at = Time(record.created_at);
@@ -145,9 +146,9 @@ impl Attempt {
         let state = match state {
             State::Created => RunState::Created,
             State::Running { started_at } => RunState::Running { started_at: started_at.0 },
-            State::Exited { started_at, finished_at, code, oom_killed, start_error, message } => {
+            State::Exited { started_at, finished_at, code, oom_killed, start_error, unhealthy, message } => {
                 let (started_at, finished_at) = (started_at.map(|time| time.0), finished_at.0);
-                RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, message })
+                RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, unhealthy, message })
             }
         };
         let (created_at, limits) = (created_at.0, Limits::default());

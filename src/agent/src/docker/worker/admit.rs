@@ -34,10 +34,12 @@ impl Worker {
                 }
             }
         }
+        if self.memory.status.is_none() || self.key != desired.key {
+            self.hold_unsupported(desired);
+        }
         self.measure(desired);
         if self.key != desired.key {
             self.key = desired.key;
-            self.hold_unsupported(desired);
             // Something it waits for may have come.
             self.memory.starts.retain(|_, failure| failure.waiting.reason != "CreateContainerConfigError");
         }
