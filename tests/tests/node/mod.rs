@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod images;
+mod lifecycle;
 
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::{Hosts, Plan, Role};
