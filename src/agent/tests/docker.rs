@@ -57,6 +57,9 @@ async fn bench() -> Option<Bench> {
         return None;
     }
     let docker = engine::connect(DEFAULT_DOCKER_SOCKET).await.expect("connects");
+    // Concurrent imports of one name fail in the containerd image store.
+    let lock = std::fs::File::open(BUSYBOX).expect("opens");
+    lock.lock().expect("locks");
     if docker.inspect_image(IMAGE).await.is_err() {
         let tar = std::process::Command::new("tar").args(["-c", "-C", "/", "bin/busybox"]).output().expect("tar runs");
         assert!(tar.status.success(), "{tar:?}");
@@ -67,6 +70,7 @@ async fn bench() -> Option<Bench> {
             answer.expect("imports");
         }
     }
+    drop(lock);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let cluster = format!("barque-test-{}-{number}", std::process::id());
     let dir = tempfile::tempdir().expect("a directory");

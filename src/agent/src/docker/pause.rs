@@ -83,6 +83,12 @@ fn tar(name: &str, data: &[u8]) -> Vec<u8> {
 
 /// Makes sure that the engine has the image.
 pub async fn ensure(docker: &Docker, architecture: &str) -> Result<(), PauseError> {
+    // Concurrent imports fail in the containerd image store, and leave untagged copies in both stores.
+    static IMPORT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    if docker.inspect_image(IMAGE).await.is_ok() {
+        return Ok(());
+    }
+    let _alone = IMPORT.lock().await;
     match docker.inspect_image(IMAGE).await {
         Ok(_) => return Ok(()),
         Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => {}
@@ -99,7 +105,12 @@ pub async fn ensure(docker: &Docker, architecture: &str) -> Result<(), PauseErro
     let mut answers =
         Box::pin(docker.clone().with_timeout(Duration::from_mins(1)).create_image(Some(options), Some(body), None));
     while let Some(answer) = answers.next().await {
-        answer?;
+        // Another agent on the same engine may have been faster.
+        if let Err(error) = answer
+            && docker.inspect_image(IMAGE).await.is_err()
+        {
+            return Err(error.into());
+        }
     }
     Ok(())
 }
