@@ -195,7 +195,12 @@ impl Layout {
                 let name = format!("node-{index}");
                 let (zone, on) = (zone_of(index), host_of(index));
                 let host = on.map_or(host, |on| on.address);
-                let config = agent_config(&dir, &name, &addresses, host, RuntimeOptions::default(), zone);
+                let mut config = agent_config(&dir, &name, &addresses, host, RuntimeOptions::default(), zone);
+                if let RuntimeOptions::Docker(docker) = &mut config.runtime {
+                    // The first agent on each engine keeps the pull records for all of them.
+                    let first = (index - 1) % args.hosts.unwrap_or(1) + 1;
+                    docker.images.records_dir = (first != index).then(|| dir.join(format!("node-{first}")));
+                }
                 members.push(prepare_agent(config, &authority, &overlay, on, vec![name], now)?);
             }
         }
