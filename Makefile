@@ -45,6 +45,7 @@ ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/
 ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
+DOCKER_CURRENT := $(HOME)/.cache/barque/docker-current
 DRILL := $(HOME)/.cache/barque/drill
 PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
@@ -52,7 +53,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install clients dev test lint check fix bench bench-network bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install clients dev test test-docker-current lint check fix bench bench-network bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -100,6 +101,14 @@ test: clients build ## Run every test, and list what could not run (ARGS="failov
 	@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
 	$(if $(ARGS),,cargo test $(WORKSPACE) --doc -q)
 	BARQUE_BIN=$(BARQUE) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(ARGS)
+
+# The agent's own tests use the default socket, so they run inside a test host.
+test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
+test-docker-current: ## Run the node and agent tests on Debian sid's Docker with the containerd image store, as root
+	sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
+	$(MAKE) test ARGS="-E 'package(barque-tests) & test(/^node::/)'"
+	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --base-port 25443 --run \
+	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 
 lint: packages ## Check formatting, and lint Rust, Python and shell
 	cargo fmt --all --check
