@@ -1,6 +1,6 @@
 //! Logs of containers, cut and stamped as the kubelet's log endpoint does.
 
-use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
 use barque_proto::v1::LogsRequest;
 use bollard::container::LogOutput;
 use bollard::query_parameters::{InspectContainerOptions, LogsOptionsBuilder};
@@ -10,10 +10,13 @@ use futures::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::engine::{Engine, message};
-use super::labels;
+use super::{labels, log_tail};
 use crate::pods::logged::logged;
 use crate::pods::model::{Desired, Observed};
 use crate::runtime::LogStream;
+
+/// Docker stamps stdout and stderr separately, so a log is only roughly in order.
+const MAX_DISORDER: SignedDuration = SignedDuration::from_secs(1);
 
 /// Opens the log that a request with the Pod's uid asks for; the Pod is `None` if
 /// nobody wants it any more.
@@ -36,15 +39,22 @@ pub async fn open(engine: &Engine, desired: Option<&Desired>, request: LogsReque
         .and_then(|config| config.tty)
         .unwrap_or(false);
     let stamped = request.timestamps || since.is_some();
-    let options = LogsOptionsBuilder::new()
-        .stdout(true)
-        .stderr(true)
-        .follow(request.follow)
+    let (docker, id, follow) = (engine.docker.clone(), record.id.clone(), request.follow);
+    let open = move |tail: &str| {
         // Times are needed to compare with; they are cut off again.
-        .timestamps(stamped)
-        .tail(&tail)
-        .build();
-    let chunks = engine.docker.logs(&record.id, Some(options)).map(move |chunk| chunk.map_err(unavailable));
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).follow(follow).timestamps(stamped);
+        docker.logs(&id, Some(options.tail(tail).build())).map(move |chunk| chunk.map_err(unavailable)).boxed()
+    };
+    let chunks = match since.filter(|_| request.tail_lines.is_none()) {
+        Some(since) => {
+            let old_enough = move |chunk: &Result<LogOutput, Status>| match chunk {
+                Ok(chunk) => time_of(chunk.as_ref()).is_some_and(|time| since.duration_since(time) > MAX_DISORDER),
+                Err(_) => true,
+            };
+            log_tail::reaching_back(open, old_enough).boxed()
+        }
+        None => open(&tail),
+    };
     let filter = || Filter { since, keep_times: request.timestamps, tty, within_line: false };
     // A line of one may come between the parts of a line of the other.
     let (mut stdout, mut stderr) = (filter(), filter());
@@ -89,6 +99,10 @@ fn since(request: &LogsRequest, now: Timestamp) -> Result<Option<Timestamp>, Sta
     }
 }
 
+fn time_of(line: &[u8]) -> Option<Timestamp> {
+    std::str::from_utf8(line.split(|byte| *byte == b' ').next()?).ok()?.parse().ok()
+}
+
 struct Filter {
     since: Option<Timestamp>,
     keep_times: bool,
@@ -106,7 +120,7 @@ impl Filter {
         for line in lines {
             let goes_on = std::mem::replace(&mut self.within_line, !line.ends_with(b"\n"));
             let space = line.iter().position(|byte| *byte == b' ');
-            let time = space.and_then(|at| std::str::from_utf8(&line[..at]).ok()?.parse::<Timestamp>().ok());
+            let time = time_of(line);
             if time.is_some() && time < self.since {
                 continue;
             }

@@ -12,6 +12,7 @@ mod hosts;
 mod images;
 pub(crate) mod inventory;
 pub mod labels;
+mod log_tail;
 mod logs;
 mod outage;
 pub mod pause;
