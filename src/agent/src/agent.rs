@@ -145,11 +145,10 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
     tasks.spawn(watch_pressure(Arc::clone(&member), options.data_dir.clone(), client, world, shutdown.clone()));
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
-    let allowed = Arc::clone(&masters.allowed);
-    let session = Session::new(member, masters, fence_after(options), false);
+    let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
     let served =
-        logs::serve(listener, &options.tls, allowed, as_runtime, vec![options.node_name.clone()], shutdown.clone())
+        logs::serve(listener, &options.tls, masters, as_runtime, vec![options.node_name.clone()], shutdown.clone())
             .await;
     shutdown.cancel();
     tasks.close();
@@ -279,8 +278,7 @@ async fn run_simulated(
     };
     tasks.spawn(opener);
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
-    let served =
-        logs::serve(listener, &options.tls, Arc::clone(&masters.allowed), as_runtime, names, shutdown.clone()).await;
+    let served = logs::serve(listener, &options.tls, masters, as_runtime, names, shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;

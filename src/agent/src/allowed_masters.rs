@@ -88,7 +88,8 @@ impl AllowedMasters {
     }
 }
 
-fn master_id(der: &[u8]) -> Option<u64> {
+/// The id in a certificate with a master's subject.
+pub(crate) fn master_id(der: &[u8]) -> Option<u64> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let subject = certificate.subject();
     let id = subject.iter_common_name().next()?.as_str().ok()?.strip_prefix("barque:master:")?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Connections to the log server: the certificates are read for each, so that
+//! Connections to the agent's port: the certificates are read for each, so that
 //! new ones are shown and trusted at once.
 
 use std::io;
@@ -29,8 +29,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept (out of file descriptors, say).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The agent's side of TLS, from the files as they are now: clients must show
-/// a certificate of the cluster.
+/// The agent's side of TLS, from the files as they are now: a client's certificate
+/// must be of the cluster. Those with a bearer token show none.
 ///
 /// # Errors
 /// When the files cannot be used.
@@ -47,6 +47,7 @@ pub(crate) fn config(tls: &Tls) -> Result<ServerConfig, AgentError> {
         roots.add(authority).map_err(|error| wrong("authority")(error.to_string()))?;
     }
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
+        .allow_unauthenticated()
         .build()
         .map_err(|error| wrong("authority")(error.to_string()))?;
     let key = PrivateKeyDer::from_pem_slice(&read(&tls.key)?).map_err(|error| wrong("key")(error.to_string()))?;
@@ -56,13 +57,13 @@ pub(crate) fn config(tls: &Tls) -> Result<ServerConfig, AgentError> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(parse(read(&tls.cert)?, "certificate")?, key)
         .map_err(|error| wrong("certificate")(error.to_string()))?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }
 
-/// A stream of authenticated connections; it ends accepting when it is
+/// A stream of TLS connections; it ends accepting when it is
 /// dropped.
-pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<io::Result<TlsStream<TcpStream>>> {
+pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<TlsStream<TcpStream>> {
     let (ready, stream) = mpsc::channel(16);
     let slots = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     tokio::spawn(async move {
@@ -78,7 +79,7 @@ pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<io::Re
             let tcp = match accepted {
                 Ok((tcp, _)) => tcp,
                 Err(error) => {
-                    warn!(%error, "accepting a master's connection failed");
+                    warn!(%error, "accepting a connection failed");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -102,7 +103,7 @@ pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<io::Re
                 };
                 match timeout(HANDSHAKE_TIMEOUT, greeting).await {
                     Ok(Ok(stream)) => {
-                        let _ = ready.send(Ok(stream)).await;
+                        let _ = ready.send(stream).await;
                     }
                     Ok(Err(error)) => debug!(%error, "a TLS handshake on the log port failed"),
                     Err(_) => debug!("a client of the log port did not greet in time"),

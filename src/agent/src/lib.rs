@@ -12,6 +12,7 @@ mod allowed_masters;
 pub mod assignments;
 pub mod containers;
 pub mod docker;
+mod endpoints;
 pub mod error;
 mod incoming;
 mod logs;

@@ -10,19 +10,21 @@ use barque_proto::v1::{ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput,
 use futures::{Stream, StreamExt as _};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::allowed_masters::AllowedMasters;
+use crate::endpoints::Endpoints;
+use crate::endpoints::access::Access;
+use crate::endpoints::server::Server;
 use crate::error::AgentError;
 use crate::incoming;
 use crate::options::Tls;
 use crate::runtime::{ExecOutputs, PodRuntime};
+use crate::session::masters::Masters;
 
 /// Bytes of one message.
 const MAX_CHUNK: usize = 64 << 10;
-/// Log streams of one connection at the same time.
-const MAX_STREAMS: u32 = 1000;
 
 /// The service; `nodes` are those this process speaks for.
 struct Streams {
@@ -33,11 +35,11 @@ struct Streams {
     shutdown: CancellationToken,
 }
 
-/// Serves until `shutdown`.
+/// Serves the streams and the kubelet endpoints until `shutdown`.
 pub async fn serve(
     listener: TcpListener,
     tls: &Tls,
-    allowed: Arc<AllowedMasters>,
+    masters: Arc<Masters>,
     runtime: Arc<dyn PodRuntime>,
     nodes: Vec<String>,
     shutdown: CancellationToken,
@@ -45,14 +47,13 @@ pub async fn serve(
     // What is wrong from the beginning is said at the beginning.
     incoming::config(tls)?;
     let single = nodes.len() == 1;
+    let allowed = Arc::clone(&masters.allowed);
+    let access = Access::new(masters, nodes.first().cloned().unwrap_or_default());
+    let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
     let service = Streams { allowed, runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
-    Server::builder()
-        .max_concurrent_streams(MAX_STREAMS)
-        .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))
-        .add_service(AgentStreamsServer::new(service))
-        .serve_with_incoming_shutdown(incoming::incoming(listener, tls.clone()), shutdown.cancelled_owned())
-        .await
-        .map_err(AgentError::Tls)
+    let grpc = Routes::new(AgentStreamsServer::new(service)).prepare();
+    Server { grpc, endpoints, shutdown }.run(incoming::incoming(listener, tls.clone())).await;
+    Ok(())
 }
 
 impl Streams {
@@ -195,9 +196,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("bound").port();
         let shutdown = CancellationToken::new();
-        let allowed = Arc::new(AllowedMasters::default());
+        let shared = Arc::new(Masters::new(all.tls(), Vec::new(), 1));
+        let allowed = Arc::clone(&shared.allowed);
         allowed.set(vec![1, 2]).await;
-        let shared = Arc::clone(&allowed);
         let (tls, token) = (all.tls(), shutdown.clone());
         let server =
             tokio::spawn(

@@ -35,6 +35,28 @@ pub type ExecOutputs = Pin<Box<dyn Stream<Item = Result<ExecOutput, tonic::Statu
 /// What a master sends to a port, after the start.
 pub type PortInputs = Pin<Box<dyn Stream<Item = Result<PortInput, tonic::Status>> + Send>>;
 
+/// A kubelet endpoint whose content depends on the runtime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Page {
+    /// `/metrics`.
+    Metrics,
+    /// `/metrics/cadvisor`.
+    Cadvisor,
+    /// `/metrics/probes`.
+    Probes,
+    /// `/metrics/resource`.
+    Resource,
+    /// `/metrics/slis`.
+    Slis,
+    /// `/stats/summary`.
+    Summary,
+    /// `/stats/summary?only_cpu_and_memory=true`.
+    CpuAndMemory,
+    /// `/pods`.
+    Pods,
+}
+
 /// Runs Pods and reports about them to their node's outbox.
 #[async_trait]
 pub trait PodRuntime: Send + Sync + 'static {
@@ -71,6 +93,12 @@ pub trait PodRuntime: Send + Sync + 'static {
     /// the node's outbox; those of all others stay, whatever was asked before.
     /// Returns at once; may be asked again.
     fn empty_volumes(self: Arc<Self>, node: &str, volumes: Vec<Arc<PersistentVolume>>);
+
+    /// The body of a kubelet endpoint; `None` if this runtime has none.
+    async fn page(self: Arc<Self>, page: Page) -> Option<String> {
+        let _ = page;
+        None
+    }
 
     /// Opens the log of a container.
     async fn logs(self: Arc<Self>, request: LogsRequest) -> Result<LogStream, tonic::Status>;

@@ -106,9 +106,9 @@ fn subjects(node: &Node) -> Vec<Subject<'_>> {
     all
 }
 
-/// The response body. Samples have no timestamps, so Prometheus ends a series as soon as its container is gone.
+/// The response body.
 pub fn render(node: &Node) -> String {
-    let (mut page, subjects) = (Page::default(), subjects(node));
+    let (mut page, subjects) = (Page::at(node.time), subjects(node));
     let device = |number: &String| labels(&[("device", node.devices.get(number).unwrap_or(number))]);
     for &(stat, name, more, help) in SERIES {
         for subject in &subjects {

@@ -109,11 +109,11 @@ fn series_have_the_kubelets_names_units_and_labels() {
         &cadvisor::render(&node),
         &[
             ("# TYPE container_cpu_usage_seconds_total", "counter"),
-            (r#"container_cpu_cfs_throttled_seconds_total{container="c",id="",image="a\"\\\n""#, " 0.25"),
-            ("container_fs_writes_bytes_total", r#"device="/dev/sda"} 20"#),
-            (r#"container_fs_usage_bytes{container="",id="/""#, " 50"),
-            ("container_network_transmit_bytes_total", r#"pod="p",interface="eth0"} 55"#),
-            ("machine_cpu_cores", " 1"),
+            (r#"container_cpu_cfs_throttled_seconds_total{container="c",id="",image="a\"\\\n""#, " 0.25 5001"),
+            ("container_fs_writes_bytes_total", r#"device="/dev/sda"} 20 5001"#),
+            (r#"container_fs_usage_bytes{container="",id="/""#, " 50 5001"),
+            ("container_network_transmit_bytes_total", r#"pod="p",interface="eth0"} 55 5001"#),
+            ("machine_cpu_cores", " 1 5001"),
         ],
     );
     let own = metrics::render(&node, &metrics::Agent::default(), &Recorder::default());
