@@ -12,9 +12,10 @@ enum Call {
     Post(&'static str, &'static str),
     ClusterPort(&'static str, &'static [u8]),
     AgentPort(&'static str),
+    Kubelet(&'static str),
 }
 
-use Call::{AgentPort, ClusterPort, Get, Post};
+use Call::{AgentPort, ClusterPort, Get, Kubelet, Post};
 
 // Membership commands that change nothing, because there is no member 99. The bytes are
 // the protobuf tag and length, the format version, a timeout, the variant and its fields.
@@ -85,6 +86,8 @@ const ROWS: &[(&str, &[Call])] = &[
     ),
     ("node liveness and usage", &[ClusterPort("Peers/Gossip", &[]), ClusterPort("Sessions/Usage", &[])]),
     ("agent session", &[ClusterPort("Sessions/Open", &[])]),
+    ("review access to its own node", &[ClusterPort("NodeAccess/Review", b"\n\x05sim-0")]),
+    ("kubelet endpoints", &[Kubelet("/healthz")]),
     ("renew its own certificate", &[ClusterPort("Sessions/Renew", &[])]),
     (
         "logs, exec, port-forward",
@@ -114,6 +117,7 @@ impl Ports {
             Get(path) => client.get(path).await,
             Post(path, body) => client.request(http::Method::POST, path).body("application/json", body).send().await,
             ClusterPort(method, message) => return grpc_admits(access, self.cluster, method, message).await,
+            Kubelet(path) => Client::at(access, &format!("https://localhost:{}", self.agent)).get(path).await,
             AgentPort(method) => return grpc_admits(access, self.agent, method, &[]).await,
         };
         let response = response.unwrap();

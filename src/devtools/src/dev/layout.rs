@@ -196,6 +196,10 @@ impl Layout {
                 let (zone, on) = (zone_of(index), host_of(index));
                 let host = on.map_or(host, |on| on.address);
                 let mut config = agent_config(&dir, &name, &addresses, host, RuntimeOptions::default(), zone);
+                // Only the first agent of a host can have it.
+                if usize::from(index) <= hosts.len() {
+                    config.logs_listen.set_port(KUBELET_PORT);
+                }
                 if let RuntimeOptions::Docker(docker) = &mut config.runtime {
                     // The first agent on each engine keeps the pull records for all of them.
                     let first = (index - 1) % args.hosts.unwrap_or(1) + 1;
@@ -374,6 +378,9 @@ fn agent_config(
         ..Options::default()
     }
 }
+
+/// Where monitoring stacks expect a node's metrics.
+const KUBELET_PORT: u16 = 10_250;
 
 /// Each process has addresses of its own for Pods.
 fn simulated(count: u32, process: u8) -> RuntimeOptions {
