@@ -3,19 +3,17 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, PodSecurityContext, Volume};
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
 
-use super::volumes::host_path;
+use super::volumes::{host_path, make_private};
 use crate::pods::model::{Desired, claim};
 
 /// Below the agent's own directory: volumes that live and die with claims.
 const VOLUMES: &str = "volumes";
-/// Set-group-id, and everything for owner and group.
-const GROUP_MODE: u32 = 0o2770;
 
 /// Where the agent keeps the volumes that it makes.
 pub fn directory(data_dir: &Path) -> PathBuf {
@@ -57,7 +55,7 @@ pub fn is_device(desired: &Desired, volume: &Volume) -> bool {
 }
 
 /// Makes the volume behind a claim ready to be mounted.
-pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str, read_only: bool) -> Result<(), String> {
+pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), String> {
     let Some(volume) = desired.volumes.get(claim) else {
         let namespace = desired.namespace();
         return Err(format!(
@@ -68,6 +66,7 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str, read_only: bool)
     let told = |error: io::Error| error.to_string();
     if let Some(own) = own(data_dir, volume) {
         let path = own?;
+        make_private(&directory(data_dir)).map_err(told)?;
         if !path.exists() {
             fs::create_dir_all(&path).map_err(told)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).map_err(told)?;
@@ -89,42 +88,6 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str, read_only: bool)
     } else {
         return Err(format!("PersistentVolume {:?} is of a type that is not supported on this node", name(volume)));
     }
-    let context = desired.spec().security_context.as_ref();
-    match (context, &spec.local) {
-        (Some(context), Some(local)) if !read_only => give_to_group(Path::new(&local.path), context).map_err(told),
-        _ => Ok(()),
-    }
-}
-
-/// Lets the Pod's `fsGroup` have the files of a volume.
-fn give_to_group(root: &Path, context: &PodSecurityContext) -> io::Result<()> {
-    let Some(group) = context.fs_group.and_then(|group| u32::try_from(group).ok()) else { return Ok(()) };
-    // The volume may be behind a link; those within it are not followed.
-    let root = fs::canonicalize(root)?;
-    let metadata = fs::metadata(&root)?;
-    let is_given = metadata.gid() == group && metadata.mode() & GROUP_MODE == GROUP_MODE;
-    if is_given && context.fs_group_change_policy.as_deref() == Some("OnRootMismatch") {
-        return Ok(());
-    }
-    // The root last: it says that everything below is done.
-    let mut left = vec![(root, false)];
-    while let Some((path, entered)) = left.pop() {
-        let metadata = fs::symlink_metadata(&path)?;
-        if metadata.is_dir() && !entered {
-            left.push((path.clone(), true));
-            for entry in fs::read_dir(&path)? {
-                left.push((entry?.path(), false));
-            }
-            continue;
-        }
-        if metadata.gid() != group {
-            std::os::unix::fs::lchown(&path, None, Some(group))?;
-        }
-        let wanted = if metadata.is_dir() { GROUP_MODE } else { 0o660 };
-        if !metadata.is_symlink() && metadata.mode() & wanted != wanted {
-            fs::set_permissions(&path, fs::Permissions::from_mode(metadata.mode() & 0o7777 | wanted))?;
-        }
-    }
     Ok(())
 }
 
@@ -132,10 +95,7 @@ fn give_to_group(root: &Path, context: &PodSecurityContext) -> io::Result<()> {
 /// is fine.
 pub fn empty(data_dir: &Path, volume: &PersistentVolume) -> Result<(), String> {
     let path = own(data_dir, volume).unwrap_or_else(|| Err("the volume is not one that agents make".to_owned()))?;
-    match fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
-        _ => Ok(()),
-    }
+    barque_mounts::remove_tree(&path).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -166,10 +126,10 @@ mod tests {
         let path = directory(dir.path()).join("pvc-1");
         let ours = volume("pvc-1", json!({"local": {"path": path}}), true);
         let pod = pod(Arc::clone(&ours));
-        prepare(dir.path(), &pod, "c", false).expect("made");
+        prepare(dir.path(), &pod, "c").expect("made");
         assert_eq!(place(&pod, &pod.spec().volumes.as_ref().expect("some")[0]), Some(path.clone()));
         fs::write(path.join("file"), "data").expect("written");
-        prepare(dir.path(), &pod, "c", false).expect("is there");
+        prepare(dir.path(), &pod, "c").expect("is there");
         assert!(path.join("file").exists());
         empty(dir.path(), &ours).expect("deleted");
         assert!(!path.exists());
@@ -205,29 +165,10 @@ mod tests {
             (json!({"volumeMode": "Block", "local": {"path": dir.path()}}), "is not a block device"),
             (json!({"csi": {"driver": "d", "volumeHandle": "h"}}), "of a type that is not supported"),
         ] {
-            let error = prepare(dir.path(), &pod(volume("v", spec, false)), "c", false).expect_err(why);
+            let error = prepare(dir.path(), &pod(volume("v", spec, false)), "c").expect_err(why);
             assert!(error.contains(why), "{error}");
         }
-        let unbound = prepare(dir.path(), &desired(json!({"containers": []})), "c", false).expect_err("not bound");
+        let unbound = prepare(dir.path(), &desired(json!({"containers": []})), "c").expect_err("not bound");
         assert!(unbound.starts_with("error processing PVC ns/c: PVC is not bound"), "{unbound}");
-    }
-
-    #[test]
-    fn files_are_given_to_the_group() {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::create_dir(dir.path().join("sub")).expect("made");
-        fs::write(dir.path().join("sub/file"), "x").expect("written");
-        // Nobody but root may give files away; our own group is always allowed.
-        let own = fs::metadata(dir.path()).expect("there").gid();
-        let context = PodSecurityContext { fs_group: Some(own.into()), ..PodSecurityContext::default() };
-        let links = tempfile::tempdir().expect("a directory");
-        let link = links.path().join("link");
-        std::os::unix::fs::symlink(dir.path(), &link).expect("linked");
-        give_to_group(&link, &context).expect("given");
-        let mode = |path: &str| fs::metadata(dir.path().join(path)).expect("there").mode() & 0o7777;
-        assert_eq!(
-            (mode("") & GROUP_MODE, mode("sub") & GROUP_MODE, mode("sub/file") & 0o660),
-            (0o2770, 0o2770, 0o660)
-        );
     }
 }

@@ -346,10 +346,7 @@ impl Engine {
         }
         self.remove_volumes(uid).await?;
         let dir = super::volumes::pod_dir(&self.data_dir, uid);
-        match tokio::fs::remove_dir_all(&dir).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
-            _ => Ok(()),
-        }
+        Ok(super::volumes::remove(dir).await?)
     }
 }
 

@@ -66,10 +66,7 @@ async fn make(
     // No volume can have this name.
     let part = path.with_file_name(format!("{volume}.part"));
     let text = |error: io::Error| error.to_string();
-    match tokio::fs::remove_dir_all(&part).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(text(error)),
-        _ => {}
-    }
+    super::volumes::remove(part.clone()).await.map_err(text)?;
     tokio::fs::create_dir_all(&part).await.map_err(text)?;
     copy(engine, desired.uid(), volume, &image, &part).await.map_err(|error| message(&error))?;
     tokio::fs::rename(&part, &path).await.map_err(text)

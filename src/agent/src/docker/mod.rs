@@ -111,6 +111,7 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            mount_support: tokio::sync::OnceCell::new(),
             outbox,
             tokens: OnceLock::new(),
             state_key: OnceLock::new(),

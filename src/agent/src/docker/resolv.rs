@@ -48,9 +48,7 @@ pub async fn prepare(
     }
     let mut conf = compose(site, desired, host);
     let warnings = enforce_limits(&mut conf);
-    if tokio::fs::try_exists(&directory).await? {
-        tokio::fs::remove_dir_all(&directory).await?;
-    }
+    super::volumes::remove(directory.clone()).await?;
     tokio::fs::create_dir_all(&directory).await?;
     let staged = directory.join("new");
     tokio::fs::write(&staged, conf.to_string()).await?;

@@ -1,11 +1,9 @@
 //! The start of a container: image, user, variables, files, and the engine.
 //! What goes wrong is remembered as the reason the container waits for.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fs::{File, Metadata};
-use std::io::Read as _;
+use std::collections::HashMap;
 
-use barque_api::k8s_openapi::api::core::v1::{Container, FileKeySelector, VolumeMount};
+use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::create::{self, Parts, Source};
@@ -13,12 +11,8 @@ use super::engine::{Engine, message};
 use super::worker::Worker;
 use super::{hosts, labels, resolv, volumes};
 use crate::pods::backoff::CONFIG;
-use crate::pods::env::environment;
 use crate::pods::model::*;
 use crate::services::variables;
-
-/// Bytes that are read of a file with variables.
-const MAX_VARIABLES: u64 = 1 << 20;
 
 impl Worker {
     /// Starts (the next attempt of) a container, as far as it gets: an image
@@ -45,9 +39,10 @@ impl Worker {
             return Ok(());
         }
         let volumes = sources(&engine, desired, container).await?;
-        facts.files = files_of_variables(container, &volumes);
-        let environment = match environment(desired, container, &facts) {
-            Ok(environment) => environment,
+        let support = self.mount_support().await?;
+        let (volumes, environment) = match volumes::resolve(&engine, support, desired, container, volumes, facts).await
+        {
+            Ok(resolved) => resolved,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
                 return Ok(());
@@ -114,6 +109,10 @@ impl Worker {
                 }
             }
         }
+        if let Err(error) = volumes::adapt(&mut body, support, desired, container) {
+            self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
+            return Ok(());
+        }
         let id = match engine.create(&labels::container_name(desired, name, restarts), body).await {
             Ok(id) => id,
             Err(error) => {
@@ -166,27 +165,6 @@ impl Worker {
     }
 }
 
-/// The files in which earlier containers left variables for this one, as far as
-/// they are there and stay in their volumes.
-fn files_of_variables(container: &Container, volumes: &HashMap<String, Source>) -> BTreeMap<(String, String), String> {
-    let read = |selector: &FileKeySelector| {
-        let Some(Source::Path(volume)) = volumes.get(&selector.volume_name) else { return None };
-        let volume = volume.canonicalize().ok()?;
-        let path = volume.join(&selector.path).canonicalize().ok().filter(|path| path.starts_with(&volume))?;
-        // Anything else could keep its reader waiting.
-        path.metadata().ok().filter(Metadata::is_file)?;
-        let mut text = Vec::new();
-        File::open(path).ok()?.take(MAX_VARIABLES).read_to_end(&mut text).ok()?;
-        Some(((selector.volume_name.clone(), selector.path.clone()), String::from_utf8_lossy(&text).into_owned()))
-    };
-    files_named_by(container).filter_map(read).collect()
-}
-
-fn files_named_by(container: &Container) -> impl Iterator<Item = &FileKeySelector> {
-    let variables = container.env.iter().flatten();
-    variables.filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref())
-}
-
 /// Where a container's volumes are. Of one in memory the engine mounts no part;
 /// but its directory is there, as long as the sandbox has it mounted.
 async fn sources(
@@ -199,7 +177,7 @@ async fn sources(
         [&mount.sub_path, &mount.sub_path_expr].into_iter().flatten().any(|path| !path.is_empty())
     };
     let parts = container.volume_mounts.iter().flatten().filter(has_sub_path).map(|mount| &mount.name);
-    let needed: Vec<&String> = parts.chain(files_named_by(container).map(|file| &file.volume_name)).collect();
+    let needed: Vec<&String> = parts.chain(volumes::files_named_by(container).map(|file| &file.volume_name)).collect();
     for volume in needed {
         if let Some(Source::Named(name)) = sources.get(volume) {
             let directory = engine.docker.inspect_volume(name).await?.mountpoint;

@@ -65,6 +65,8 @@ pub struct Shared {
     pub architecture: String,
     /// Ports of the node that Pods hold.
     pub ports: parking_lot::Mutex<HostPorts>,
+    /// What the agent and the engine can do with mounts.
+    pub mount_support: tokio::sync::OnceCell<volumes::Support>,
     /// Where to report.
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.
@@ -185,6 +187,9 @@ impl Worker {
             // A Pod's first start does not wait for the disk.
             if !self.seen.containers.is_empty() || decision.actions.is_empty() {
                 self.save_checkpoint(&desired).await;
+            }
+            if decision.stopped {
+                self.release_volumes(&desired).await;
             }
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {

@@ -507,6 +507,10 @@ impl Volumes {
 pub struct Memory {
     /// Volumes.
     pub volumes: Volumes,
+    /// The Pod has ended, and its volumes are freed.
+    pub volumes_released: bool,
+    /// The node supports `recursiveReadOnly`.
+    pub recursive_read_only: bool,
     /// The last attempt to make a sandbox failed.
     pub sandbox: Option<Failure>,
     /// Containers (by name) whose last start failed.

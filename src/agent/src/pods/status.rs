@@ -137,7 +137,7 @@ impl Context<'_> {
             name: name.to_owned(),
             image: container.image.clone().unwrap_or_default(),
             started: (kind != Kind::Ephemeral).then_some(false),
-            volume_mounts: mounts(container),
+            volume_mounts: mounts(container, self.memory, self.before(name)),
             ..ContainerStatus::default()
         };
         let Some(record) = records.first() else {
@@ -502,13 +502,23 @@ fn terminated(id: &str, exit: &Exit) -> ContainerState {
     }
 }
 
-fn mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
+fn mounts(container: &Container, memory: &Memory, before: Option<&ContainerStatus>) -> Option<Vec<VolumeMountStatus>> {
+    // A restarted agent reports before it has asked the engine.
+    let mut reported = before.into_iter().flat_map(|status| status.volume_mounts.iter().flatten());
+    let supported =
+        memory.recursive_read_only || reported.any(|mount| mount.recursive_read_only.as_deref() == Some("Enabled"));
+    let recursive = |mode: Option<&str>| {
+        if supported && matches!(mode, Some("Enabled" | "IfPossible")) { "Enabled" } else { "Disabled" }
+    };
     let mounts = container.volume_mounts.as_ref().filter(|mounts| !mounts.is_empty())?;
     let status = |mount: &barque_api::k8s_openapi::api::core::v1::VolumeMount| VolumeMountStatus {
         name: mount.name.clone(),
         mount_path: mount.mount_path.clone(),
         read_only: mount.read_only.filter(|read_only| *read_only),
-        recursive_read_only: mount.read_only.filter(|r| *r).map(|_| "Disabled".to_owned()),
+        recursive_read_only: mount
+            .read_only
+            .filter(|r| *r)
+            .map(|_| recursive(mount.recursive_read_only.as_deref()).to_owned()),
         ..VolumeMountStatus::default()
     };
     Some(mounts.iter().map(status).collect())

@@ -1,6 +1,5 @@
 //! A container's mounts and devices.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
@@ -10,8 +9,7 @@ use bollard::models::{
 
 use super::Parts;
 use crate::docker::{claims, hosts, volumes};
-use crate::pods::env::{ConfigError, Environment};
-use crate::pods::expand::expand;
+use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;
 
 /// Where containers of the Pod leave a message when they end, by default.
@@ -43,11 +41,8 @@ pub(super) fn apply(
         if volume.is_some_and(|volume| claims::is_device(desired, volume)) {
             return Err(ConfigError(format!("volume {:?} is a device and cannot be mounted", mount.name)));
         }
-        let mut bound = bind(mount, parts)?;
-        if volume.is_some_and(volumes::is_read_only) {
-            bound.read_only = Some(true);
-        }
-        mounts.push(bound);
+        let read_only = mount.read_only == Some(true) || volume.is_some_and(volumes::is_read_only);
+        add(&mut mounts, bind(mount, read_only, parts)?);
     }
     let mut devices = Vec::new();
     for device in container.volume_devices.iter().flatten() {
@@ -57,7 +52,7 @@ pub(super) fn apply(
         };
         devices.push(DeviceMapping {
             path_on_host: Some(path.display().to_string()),
-            path_in_container: Some(device.device_path.clone()),
+            path_in_container: Some(volumes::target(&device.device_path)),
             cgroup_permissions: Some(if volumes::is_read_only(volume) { "r" } else { "mrw" }.to_owned()),
         });
     }
@@ -66,7 +61,7 @@ pub(super) fn apply(
         mounts.push(bind_file(hosts, hosts::PATH));
     }
     let message_path = container.termination_message_path.as_deref().unwrap_or(TERMINATION_LOG);
-    mounts.push(bind_file(parts.termination_log, message_path));
+    add(&mut mounts, bind_file(parts.termination_log, &volumes::target(message_path)));
     host.mounts = Some(mounts);
     host.devices = (!devices.is_empty()).then_some(devices);
     let groups: Vec<String> = volume_groups(desired).collect();
@@ -74,6 +69,12 @@ pub(super) fn apply(
         host.group_add.get_or_insert_default().extend(groups);
     }
     Ok(())
+}
+
+/// Of two mounts at one path the later is visible; the engine would refuse both.
+fn add(mounts: &mut Vec<Mount>, mount: Mount) {
+    mounts.retain(|earlier| earlier.target != mount.target);
+    mounts.push(mount);
 }
 
 /// The groups that may use the files of a Pod's PersistentVolumes.
@@ -93,14 +94,14 @@ pub fn bind_file(source: &Path, target: &str) -> Mount {
     }
 }
 
-fn bind(mount: &VolumeMount, parts: &Parts<'_>) -> Result<Mount, ConfigError> {
+fn bind(mount: &VolumeMount, read_only: bool, parts: &Parts<'_>) -> Result<Mount, ConfigError> {
     let Some(source) = parts.volumes.get(&mount.name) else {
         return Err(ConfigError(format!("cannot find volume {:?} to mount into container", mount.name)));
     };
-    let sub_path = match (&mount.sub_path_expr, &mount.sub_path) {
-        (Some(text), _) if !text.is_empty() => part_of_volume(text, parts.environment)?,
-        (_, Some(path)) => path.clone(),
-        _ => String::new(),
+    let sub_path = volumes::sub_path_of(mount, parts.environment)?;
+    let (source, sub_path) = match parts.volumes.get(&volumes::sub_path_key(&mount.name, &sub_path)) {
+        Some(bound) => (bound, String::new()),
+        None => (source, sub_path),
     };
     let propagation = match mount.mount_propagation.as_deref() {
         Some("HostToContainer") => Some(MountBindOptionsPropagationEnum::RSLAVE),
@@ -122,32 +123,17 @@ fn bind(mount: &VolumeMount, parts: &Parts<'_>) -> Result<Mount, ConfigError> {
     Ok(Mount {
         typ: Some(typ),
         source: Some(source),
-        target: Some(mount.mount_path.clone()),
-        read_only: mount.read_only,
-        bind_options: propagation
-            .filter(|_| is_bind)
-            .map(|propagation| MountBindOptions { propagation: Some(propagation), ..MountBindOptions::default() }),
+        target: Some(volumes::target(&mount.mount_path)),
+        read_only: read_only.then_some(true),
+        bind_options: is_bind.then(|| MountBindOptions {
+            propagation,
+            // From version 25, Docker would make submounts read-only too.
+            read_only_non_recursive: read_only.then_some(true),
+            ..MountBindOptions::default()
+        }),
         volume_options: (!is_bind).then_some(as_it_is),
         ..Mount::default()
     })
-}
-
-/// The part of a volume that an expression names. Every variable in it must
-/// have a value: without one a container would get more than its part.
-fn part_of_volume(text: &str, environment: &Environment) -> Result<String, ConfigError> {
-    let mut missing = BTreeSet::new();
-    let path = expand(text, |name| {
-        let value = environment.get(name).filter(|value| !value.is_empty());
-        if value.is_none() {
-            missing.insert(name.to_owned());
-        }
-        value
-    });
-    if missing.is_empty() {
-        return Ok(path);
-    }
-    let missing: Vec<String> = missing.into_iter().collect();
-    Err(ConfigError(format!("missing value for {}", missing.join(", "))))
 }
 
 #[cfg(test)]
@@ -155,7 +141,7 @@ mod tests {
     use super::*;
     use crate::docker::create::container;
     use crate::docker::create::tests::{body, site};
-    use crate::pods::env::{Runtime, environment};
+    use crate::pods::env::Environment;
     use crate::pods::testing::{desired, sandbox as a_sandbox};
     use barque_api::typed;
     use serde_json::{Value, json};
@@ -172,6 +158,7 @@ mod tests {
             [("/tmp/d", "/d"), ("barque_u_m", "/m"), ("/tmp/h", "/etc/hosts"), ("/tmp/t", "/dev/termination-log")]
         );
         assert_eq!(mounts[0].read_only, Some(true));
+        assert_eq!(mounts[0].bind_options.as_ref().and_then(|options| options.read_only_non_recursive), Some(true));
         assert_eq!(mounts[1].volume_options.as_ref().and_then(|options| options.no_copy), Some(true));
     }
 
@@ -219,15 +206,5 @@ mod tests {
         assert_eq!(body.host_config.and_then(|host| host.devices), Some(vec![device]));
         let refused = made(json!({"volumeMounts": [{"name": "d", "mountPath": "/x"}]})).expect_err("no directory");
         assert_eq!(refused.0, "volume \"d\" is a device and cannot be mounted");
-    }
-
-    #[test]
-    fn parts_of_volumes_need_values() {
-        let pod = desired(json!({"containers": [{"name": "a", "image": "i",
-            "env": [{"name": "X", "value": "x"}, {"name": "E", "value": ""}]}]}));
-        let environment = environment(&pod, &pod.spec().containers[0], &Runtime::default()).expect("resolves");
-        let part = |text: &str| part_of_volume(text, &environment).map_err(|error| error.0);
-        assert_eq!(part("a/$(X)"), Ok("a/x".to_owned()));
-        assert_eq!(part("$(E)/$(X)$(B)"), Err("missing value for B, E".to_owned()));
     }
 }

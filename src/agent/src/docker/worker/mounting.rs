@@ -12,20 +12,59 @@ impl Worker {
         self.tokens.refresh(source.as_ref(), &node, desired, Instant::now()).await
     }
 
+    /// Detected once for the node.
+    pub(in crate::docker) async fn mount_support(&self) -> Result<volumes::Support, bollard::errors::Error> {
+        self.shared
+            .mount_support
+            .get_or_try_init(|| Box::pin(volumes::Support::detect(&self.shared.engine)))
+            .await
+            .copied()
+    }
+
+    /// Fails if a volume is missing. If one only keeps older content, returns why.
+    async fn set_up_volumes(&mut self, desired: &Desired, facts: Runtime) -> Result<Option<String>, String> {
+        let support =
+            self.mount_support().await.map_err(|error| format!("cannot check mounts: {}", message(&error)))?;
+        self.memory.recursive_read_only = support.recursive_read_only;
+        self.memory.volumes_released = false;
+        let (data_dir, pod) = (self.shared.engine.data_dir.clone(), desired.clone());
+        let work = move || {
+            volumes::SetUp { data_dir: &data_dir, desired: &pod, runtime: &facts, can_mount: support.mounts }.run()
+        };
+        let outcome = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+        for warning in &outcome.warnings {
+            self.tell(desired, "Warning", "AlreadyMountedVolume", warning, "");
+        }
+        match outcome.error.map(|error| error.to_string()) {
+            Some(problem) if outcome.incomplete => Err(problem),
+            outdated => Ok(outdated),
+        }
+    }
+
+    /// Frees the volumes and tokens of a Pod that has ended. A failure is retried in the next round.
+    pub(super) async fn release_volumes(&mut self, desired: &Desired) {
+        if self.memory.volumes_released {
+            return;
+        }
+        (self.memory.volumes, self.tokens, self.renewal) = (Volumes::Missing, PodTokens::default(), None);
+        let (data_dir, uid) = (self.shared.engine.data_dir.clone(), desired.uid().to_owned());
+        let released = tokio::task::spawn_blocking(move || volumes::release(&data_dir, &uid)).await;
+        match released.unwrap_or_else(|error| Err(error.into())) {
+            Ok(()) => self.memory.volumes_released = true,
+            Err(error) => tracing::warn!(pod = desired.full_name(), %error, "cannot free volumes yet"),
+        }
+    }
+
     pub(super) async fn write_volumes(&mut self, desired: &Desired) {
         let mut facts = self.shared.facts.clone();
         facts.pod_ips = self.seen.live_sandbox().map(|sandbox| sandbox.ips.clone()).unwrap_or_default();
         let tokens = self.refresh_tokens(desired).await;
         facts.tokens = self.tokens.by_wish();
-        let (data_dir, pod) = (self.shared.engine.data_dir.clone(), desired.clone());
-        let written = tokio::task::spawn_blocking(move || volumes::write(&data_dir, &pod, &facts)).await;
-        let mut problem = match (tokens, written) {
-            (Err(problem), _) => Some(problem),
-            (Ok(()), Ok(Ok(()))) => None,
-            (Ok(()), Ok(Err(error))) => Some(error.to_string()),
-            (Ok(()), Err(error)) => Some(error.to_string()),
+        let (outdated, mut problem) = match self.set_up_volumes(desired, facts).await {
+            Ok(outdated) => (tokens.err().or(outdated), None),
+            Err(problem) => (None, Some(tokens.err().unwrap_or(problem))),
         };
-        for (volume, options) in volumes::mounted_by_engine(desired) {
+        for (volume, options) in volumes::left_to_engine(&self.shared.engine.data_dir, desired) {
             let name = volumes::name_at_engine(desired.uid(), &volume.name);
             if let Err(error) = self.shared.engine.create_volume(&name, desired.uid(), options).await {
                 problem = Some(format!("MountVolume.SetUp failed for volume {:?} : {}", volume.name, message(&error)));
@@ -37,11 +76,11 @@ impl Worker {
             problem = Some(error.to_string());
         }
         let previous = std::mem::take(&mut self.memory.volumes);
-        self.memory.volumes = match problem {
+        let usable = previous.usable() || problem.is_none();
+        self.memory.volumes = match problem.or(outdated) {
             None => Volumes::Ready(desired.key),
             Some(text) => {
                 self.tell(desired, "Warning", "FailedMount", &text, "");
-                let usable = previous.usable();
                 let before = match &previous {
                     Volumes::Failed { failure, .. } => Some(failure),
                     _ => None,

@@ -28,7 +28,7 @@ impl Worker {
             pause::PauseError::Engine(source) => format!("{error}: {}", message(source)),
             pause::PauseError::Architecture(_) => error.to_string(),
         })?;
-        let mounted: Vec<(String, String)> = volumes::mounted_by_engine(desired)
+        let mounted: Vec<(String, String)> = volumes::left_to_engine(&engine.data_dir, desired)
             .into_iter()
             .map(|(v, _)| (volumes::name_at_engine(desired.uid(), &v.name), format!("/volumes/{}", v.name)))
             .collect();
