@@ -509,6 +509,12 @@ impl Drop for Cluster {
         for pid in members.iter().filter_map(|member| member.pid).filter(|pid| is_ours(*pid, &marker)) {
             let _ = process::signal(pid, Signal::SIGKILL);
         }
+        // Killed agents leave mounts, which `TempDir` would empty.
+        if let Some(path) = self.temporary.take().map(TempDir::keep)
+            && let Err(error) = barque_mounts::unmount_and_remove(&path)
+        {
+            eprintln!("cannot remove {}: {error}", path.display());
+        }
     }
 }
 

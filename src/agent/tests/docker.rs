@@ -256,6 +256,11 @@ impl Drop for Bench {
         if !matches!(removal.join(), Ok(Ok(()))) {
             eprintln!("containers of cluster {} may be left", self.cluster);
         }
+        // `TempDir` would empty what is still mounted.
+        self.dir.disable_cleanup(true);
+        if let Err(error) = barque_mounts::unmount_and_remove(self.dir.path()) {
+            eprintln!("cannot remove {}: {error}", self.dir.path().display());
+        }
     }
 }
 

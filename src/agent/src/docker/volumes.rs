@@ -33,6 +33,8 @@ use crate::pods::model::{Desired, claim};
 
 /// In the data directory: a directory for each Pod, by uid.
 const PODS: &str = "pods";
+/// In the data directory: a short-lived mount, see [`Support`].
+const PROBE: &str = "mount-probe";
 /// In a Pod's directory: its own volumes, by name.
 const VOLUMES: &str = "volumes";
 /// In a Pod's directory: bind mounts, by container and index of the mount.
@@ -209,6 +211,13 @@ pub(crate) fn release(data_dir: &Path, uid: &str) -> io::Result<()> {
         result = result.and(barque_mounts::unmount_and_remove(&path));
     }
     result
+}
+
+/// Detaches what a stopped agent has mounted in its data directory. For a node whose
+/// containers are removed: volumes in memory lose their content.
+pub fn unmount_all(data_dir: &Path) -> io::Result<()> {
+    barque_mounts::unmount(&data_dir.join(PROBE))?;
+    barque_mounts::unmount_beneath(&data_dir.join(PODS))
 }
 
 /// Removes a Pod's directory or a part of it. What is mounted there is detached, never emptied.

@@ -285,7 +285,18 @@ fn clear(dir: &Path) -> Result<(), DevError> {
     if !dir.join("pki").join("ca.crt").exists() {
         return Err(DevError::Foreign { path: dir.to_owned() });
     }
-    std::fs::remove_dir_all(dir).map_err(failed)
+    let entries = std::fs::read_dir(dir).map_err(failed)?.map(|entry| Ok(entry?.path()));
+    let entries = entries.collect::<std::io::Result<Vec<_>>>().map_err(failed)?;
+    for agent in entries.iter().filter(|path| path.join("agent.yaml").exists() && !path.is_symlink()) {
+        barque_agent::docker::volumes::unmount_all(agent).map_err(failed)?;
+    }
+    if let Some(path) = barque_mounts::mount_points(dir).map_err(failed)?.first() {
+        return Err(failed(std::io::Error::other(format!("{} is a mount point; unmount it first", path.display()))));
+    }
+    // The CA goes last: after a failure the directory is still recognized as a cluster's.
+    let pki = dir.join("pki");
+    let mut all = entries.iter().filter(|path| **path != pki).chain([&pki]);
+    all.try_for_each(|path| barque_mounts::remove_tree(path)).map_err(failed)
 }
 
 #[allow(clippy::too_many_arguments, reason = "all of them describe one master")]

@@ -333,5 +333,10 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
             eprintln!("the cluster's containers could not be removed: {error}");
         }
     }
+    for agent in of(Program::Agent) {
+        if let Err(error) = barque_agent::docker::volumes::unmount_all(&agent.data_dir) {
+            eprintln!("the volumes of {} could not be unmounted: {error}", agent.name);
+        }
+    }
     processes.stop(&of(Program::Server)).await;
 }

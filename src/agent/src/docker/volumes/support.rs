@@ -31,7 +31,7 @@ impl Support {
     /// Asks the engine, and warns if the agent has to do without mounts.
     pub async fn detect(engine: &Engine) -> Result<Self, Error> {
         let info = engine.docker.info().await?;
-        let probe = engine.data_dir.join("mount-probe");
+        let probe = engine.data_dir.join(super::PROBE);
         let obstacle = obstacle(engine, &probe).await;
         barque_mounts::unmount_and_remove(&probe)?;
         let obstacle = obstacle?;
