@@ -53,7 +53,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install clients dev test test-docker-current lint check fix bench bench-network bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install clients dev test test-docker-current lint check fix bench bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -217,6 +217,10 @@ bench-network: packages ## Measure the Pod network against a hand-made VXLAN lin
 	@$(call need,iperf3)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)
+
+bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
+	$(call compile,--bin barque --bin barque-bench)
+	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the record (ARGS="--accept" renews it)
 	@$(call need,valgrind)

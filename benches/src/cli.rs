@@ -56,6 +56,8 @@ pub struct LoadArgs {
 enum Command {
     /// Pod network throughput and the latency of endpoint changes, on test hosts (needs root).
     Network(crate::network::Arguments),
+    /// One agent: Pod start time, the cost of quiet Pods, and leaks, on a test host (needs root).
+    Node(crate::agent::Arguments),
     /// Creates ConfigMaps.
     Create(LoadArgs),
     /// Reads single ConfigMaps, linearizably.
@@ -372,6 +374,7 @@ pub async fn run(cli: Cli) -> Result<(), String> {
             let plan = if full { all::Plan::full() } else { all::Plan::quick() };
             all::run(&plan, directory.as_deref(), &mut report).await?;
         }
+        Command::Node(arguments) => crate::agent::run(&arguments, &mut report).await?,
         // What could be measured is written down all the same.
         Command::Network(arguments) => crate::network::run(&arguments, &mut report).await?,
         Command::Targets(plan) => outcome = crate::targets::run(&plan, &mut report).await,

@@ -7,6 +7,7 @@
 
 mod account;
 mod admission;
+mod agent;
 mod all;
 mod bulk;
 mod cli;

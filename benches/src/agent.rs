@@ -1,0 +1,250 @@
+//! One agent on a test host: a Pod's start beside the bare Docker calls, the cost of
+//! quiet Pods, and what remains after many Pods have come and gone.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
+use barque_tests::wait::{DEADLINE, eventually};
+use barque_tests::{Client, docker, process};
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep};
+
+use crate::measure::median;
+use crate::report::Report;
+
+const HOST: &str = "h1";
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const COMMAND: [&str; 3] = ["sh", "-c", "trap exit TERM; sleep 86400 & wait"];
+/// All signals are measured as on a real node, but the machine's disk evicts nothing.
+const CONFIG: &str = "eviction: {hard: {nodefs.available: 1, imagefs.available: 1}}";
+/// Rest before a start is timed.
+const REST: Duration = Duration::from_millis(500);
+/// Time for periodic clean-ups to run, and for idle threads and connections to end.
+const SETTLE: Duration = Duration::from_secs(15);
+/// What Pods may leave behind, and commands on the host that count it.
+const COUNTS: [(&str, &str); 8] = [
+    ("mounts", "wc -l < /proc/self/mountinfo"),
+    ("links", "ip -o link | wc -l"),
+    ("containers", "docker ps -aq | wc -l"),
+    ("volumes", "docker volume ls -q | wc -l"),
+    ("logFiles", "find /var/log/pods /var/log/containers | wc -l"),
+    ("agentFiles", "find /var/lib/barque-agent /var/lib/kubelet | wc -l"),
+    ("agentDiskKib", "du -skx /var/lib/barque-agent | cut -f1"),
+    ("dockerDiskKib", "du -skx /var/lib/docker | cut -f1"),
+];
+
+/// What to measure; 0 leaves a part out.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Pod starts to time, in turns with the bare Docker calls; medians are reported.
+    #[arg(long, default_value_t = 21)]
+    starts: usize,
+    /// Quiet Pods.
+    #[arg(long, default_value_t = 110)]
+    pods: usize,
+    /// How long they are measured.
+    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// Pods that come and go.
+    #[arg(long, default_value_t = 2_000)]
+    churn: usize,
+    /// Pods that start or stop at the same time.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+    parallel: u8,
+}
+
+pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), String> {
+    let parallel = usize::from(arguments.parallel);
+    let agent_config = Some(format!("{CONFIG}\nmaxPods: {}", arguments.pods.max(parallel)));
+    let plan = Plan { agent_config, ..Plan::new(&[Role::MasterAndNode]) };
+    let hosts = Hosts::launch(plan).await.ok_or("test hosts cannot run here")?;
+    eventually("the namespace takes Pods", || hosts.get("/api/v1/namespaces/default/serviceaccounts/default")).await;
+    let node = Node {
+        client: hosts.client(HOST),
+        pid: hosts.pid(HOST, Daemon::Agent).ok_or("the agent has exited")?,
+        socket: hosts.bed().host(HOST).map_err(|error| error.to_string())?.docker_socket(),
+        parallel,
+        hosts,
+    };
+    // Creates the sandbox image and the directories that stay.
+    node.cycle("warm-up", 2 * parallel).await;
+    if arguments.starts > 0 {
+        node.starts(arguments.starts, report).await;
+    }
+    // Before the quiet Pods, whose freed memory would hide a leak.
+    if arguments.churn > 0 {
+        node.churn(arguments.churn, report).await;
+    }
+    if arguments.pods > 0 {
+        node.quiet(arguments.pods, arguments.seconds, report).await;
+    }
+    Ok(())
+}
+
+struct Node {
+    hosts: Hosts,
+    client: Client,
+    pid: u32,
+    socket: PathBuf,
+    parallel: usize,
+}
+
+impl Node {
+    async fn starts(&self, count: usize, report: &mut Report) {
+        let image = self.hosts.sh(HOST, "docker images -q barque/pause").await.ok();
+        let (mut ours, mut bare) = (Vec::new(), Vec::new());
+        for number in 0..count {
+            let name = format!("start-{number}");
+            sleep(REST).await;
+            ours.push(self.start(&name).await);
+            self.delete(&name).await;
+            self.emptied().await;
+            sleep(REST).await;
+            bare.push(self.start_bare(image.trim()).await);
+        }
+        let [ours, bare] = [ours, bare].map(|times| median(times.iter().map(|time| time.as_secs_f64() * 1e3)));
+        report.line(&format!("Pod start {ours:.0} ms: {:.2} x the bare Docker calls ({bare:.0} ms)", ours / bare));
+        report.add("node-start", json!({"starts": count, "podMs": ours, "dockerMs": bare}));
+    }
+
+    async fn churn(&self, count: usize, report: &mut Report) {
+        let before = self.footprint().await;
+        self.cycle("first", count / 2).await;
+        let halfway = self.footprint().await;
+        self.cycle("second", count - count / 2).await;
+        let after = self.footprint().await;
+        report.line(&format!("{count} Pods came and went (before, halfway, after):"));
+        for (name, value) in &before {
+            report.line(&format!("  {name:<14} {value:>8} {:>8} {:>8}", halfway[name], after[name]));
+        }
+        report.add("node-churn", json!({"pods": count, "before": before, "halfway": halfway, "after": after}));
+    }
+
+    async fn quiet(&self, count: usize, seconds: u64, report: &mut Report) {
+        let start = |number| async move {
+            self.start(&format!("quiet-{number}")).await;
+        };
+        futures::stream::iter(0..count).for_each_concurrent(self.parallel, start).await;
+        sleep(SETTLE).await;
+        let before = self.cpu_ticks();
+        sleep(Duration::from_secs(seconds)).await;
+        // A tick is a hundredth of a second.
+        let percent = (self.cpu_ticks() - before) as f64 / seconds as f64;
+        let [resident, anonymous] = ["VmRSS:", "RssAnon:"].map(|key| self.status(key) as f64 * 1024.0 / 1e6);
+        report.line(&format!(
+            "{count} quiet Pods: {resident:.1} MB resident ({anonymous:.1} MB anonymous), {percent:.2} % of a core"
+        ));
+        let figures = json!({"pods": count, "residentMb": resident, "anonymousMb": anonymous, "cpuPercent": percent});
+        report.add("node-quiet", figures);
+    }
+
+    /// Returns the time from the request until a watch shows the Pod running.
+    async fn start(&self, name: &str) -> Duration {
+        let containers = json!([{"name": "main", "image": docker::IMAGE, "command": COMMAND}]);
+        let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": HOST, "containers": containers}});
+        let mut watch = self.client.watch(&watch_path(name)).await.expect("a watch");
+        let start = Instant::now();
+        let _ = self.client.post(PODS, &pod).await.expect("a response").expect(201);
+        watch.until(DEADLINE, |event| event.object["status"]["phase"] == "Running").await;
+        start.elapsed()
+    }
+
+    async fn delete(&self, name: &str) {
+        let mut watch = self.client.watch(&watch_path(name)).await.expect("a watch");
+        watch.expect(DEADLINE).await;
+        let _ = self.client.delete(&format!("{PODS}/{name}")).await.expect("a response").expect(200);
+        watch.until(DEADLINE, |event| event.kind == "DELETED").await;
+    }
+
+    async fn cycle(&self, prefix: &str, count: usize) {
+        let one = |number| async move {
+            let name = format!("{prefix}-{number}");
+            self.start(&name).await;
+            self.delete(&name).await;
+        };
+        futures::stream::iter(0..count).for_each_concurrent(self.parallel, one).await;
+    }
+
+    async fn emptied(&self) {
+        eventually("the engine has no containers", || async {
+            let all = self.docker("GET /containers/json?all=1", None).await;
+            if all == json!([]) { Ok(()) } else { Err(all) }
+        })
+        .await;
+    }
+
+    /// Creates and starts a sandbox without network, and a container in it.
+    async fn start_bare(&self, sandbox_image: &str) -> Duration {
+        let run = |body: Value| async move {
+            let created = self.docker("POST /containers/create", Some(body)).await;
+            let id = created["Id"].as_str().expect("an id").to_owned();
+            self.docker(&format!("POST /containers/{id}/start"), None).await;
+            id
+        };
+        let start = Instant::now();
+        let host = json!({"NetworkMode": "none", "IpcMode": "shareable"});
+        let sandbox = run(json!({"Image": sandbox_image, "Entrypoint": ["/pause"], "HostConfig": host})).await;
+        let shared = format!("container:{sandbox}");
+        // As a Pod's by default; loading a seccomp filter takes time.
+        let host = json!({"NetworkMode": shared, "IpcMode": shared, "SecurityOpt": ["seccomp=unconfined"]});
+        let container = run(json!({"Image": docker::IMAGE, "Entrypoint": COMMAND, "HostConfig": host})).await;
+        let elapsed = start.elapsed();
+        for id in [container, sandbox] {
+            self.docker(&format!("DELETE /containers/{id}?force=1"), None).await;
+        }
+        elapsed
+    }
+
+    /// One request to the engine, without the start-up time of its command-line client.
+    async fn docker(&self, call: &str, body: Option<Value>) -> Value {
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
+        let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
+        let mut stream = UnixStream::connect(&self.socket).await.expect("the engine listens");
+        stream.write_all(format!("{call} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).await.expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.expect("a response");
+        assert!(response.starts_with("HTTP/1.0 2"), "{call}: {response}");
+        response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default()
+    }
+
+    async fn footprint(&self) -> BTreeMap<&'static str, u64> {
+        sleep(SETTLE).await;
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid)).expect("the agent runs").count();
+        let mut all = BTreeMap::from([
+            ("residentKib", self.status("VmRSS:")),
+            ("anonymousKib", self.status("RssAnon:")),
+            ("threads", self.status("Threads:")),
+            ("descriptors", descriptors as u64),
+        ]);
+        for (name, script) in COUNTS {
+            all.insert(name, self.hosts.sh(HOST, script).await.ok().trim().parse().expect("a number"));
+        }
+        all
+    }
+
+    fn proc(&self, file: &str) -> String {
+        assert!(process::alive(self.pid), "the agent has exited");
+        std::fs::read_to_string(format!("/proc/{}/{file}", self.pid)).expect("the agent runs")
+    }
+
+    fn status(&self, key: &str) -> u64 {
+        let status = self.proc("status");
+        status.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next()?.parse().ok()).expect(key)
+    }
+
+    /// User and system time of the agent, and of the programs that it has run.
+    fn cpu_ticks(&self) -> u64 {
+        let stat = self.proc("stat");
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        fields.skip(11).take(4).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
+    }
+}
+
+fn watch_path(name: &str) -> String {
+    format!("{PODS}?watch=true&fieldSelector=metadata.name={name}")
+}
