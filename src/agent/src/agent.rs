@@ -107,8 +107,9 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let (listener, port) = listen(options).await?;
     let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?;
     let held = state.load()?;
-    let object =
+    let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
+    object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));
     let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));
     let site = Site {
         cluster: held.cluster_id.clone(),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use barque_api::k8s_openapi::api::core::v1::{NodeRuntimeHandler, NodeRuntimeHandlerFeatures};
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, HostConfig, SystemInfo};
 use bollard::query_parameters::CreateContainerOptions;
@@ -42,6 +43,15 @@ impl Support {
             );
         }
         Ok(Self { mounts: obstacle.is_none(), ..Self::of_engine(&info) })
+    }
+
+    /// `status.runtimeHandlers` of the Node. The empty name stands for the default runtime.
+    pub fn runtime_handlers(info: &SystemInfo) -> Vec<NodeRuntimeHandler> {
+        let features = NodeRuntimeHandlerFeatures {
+            recursive_read_only_mounts: Some(Self::of_engine(info).recursive_read_only),
+            user_namespaces: Some(false),
+        };
+        vec![NodeRuntimeHandler { name: Some(String::new()), features: Some(features) }]
     }
 
     fn of_engine(info: &SystemInfo) -> Self {
