@@ -3,6 +3,7 @@
 mod checkpoint;
 mod images;
 mod lifecycle;
+mod volumes;
 
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::{Hosts, Plan, Role};
