@@ -13,3 +13,5 @@ logsListen: 0.0.0.0:10250
 runtime:
   docker: {}
 zones: [zone-a]
+# Stop Pods in order when the machine shuts down (docs/node-pressure.md).
+shutdown: {gracePeriodSeconds: 45, criticalPodsSeconds: 15}

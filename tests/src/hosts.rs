@@ -21,6 +21,8 @@ use crate::kubectl::{self, Kubectl, Output};
 use crate::wait::{DEADLINE, eventually};
 use crate::{docker, process};
 
+/// Keeps the state of this machine's disk from making an agent evict Pods or remove images.
+pub const NO_EVICTION: &str = "--set=eviction.enabled=false,imageGc.enabled=false";
 /// Lines of each log shown when a test fails.
 const LOG_LINES: usize = 40;
 
@@ -251,11 +253,16 @@ impl Hosts {
         std::fs::write(path, serde_yaml::to_string(&config).unwrap()).unwrap();
     }
 
-    /// Starts a daemon, without waiting for it.
+    /// Starts a daemon, without waiting for it. An agent gets [`NO_EVICTION`] unless it is configured with `eviction`.
     pub fn start(&self, host: &str, daemon: Daemon) {
         assert_eq!(self.pid(host, daemon), None, "{daemon:?} of {host} is already running");
         let mut command = Command::new(self.program(host));
         command.args([daemon.subcommand(), "--config"]).arg(Path::new("/").join(daemon.config()));
+        let config = std::fs::read_to_string(self.disk(host).join(daemon.config())).unwrap_or_default();
+        let released = process::previous_barque() == Some(self.program(host));
+        if daemon == Daemon::Agent && !released && !config.contains("eviction:") {
+            command.arg(NO_EVICTION);
+        }
         let pid = self.bed.host(host).unwrap().spawn(&command, &self.log_path(host, daemon)).unwrap();
         self.pids.lock().unwrap().insert((host.to_owned(), daemon), pid);
     }

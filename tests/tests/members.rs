@@ -88,6 +88,7 @@ impl Server {
         let child = std::process::Command::new(process::barque())
             .arg(what)
             .args(arguments)
+            .args((what == "agent").then_some(barque_tests::hosts::NO_EVICTION))
             .stdin(Stdio::null())
             .stdout(file.try_clone().unwrap())
             .stderr(file)

@@ -10,18 +10,18 @@ use barque_api::names;
 use barque_api::world::World;
 use nix::sys::statvfs::statvfs;
 use tokio::net::TcpListener;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::assignments::Assignments;
 use crate::docker::create::Site;
 use crate::docker::engine::{self, Engine};
+use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
 use crate::error::AgentError;
 use crate::logs;
 use crate::member::Member;
-use crate::node::{self, Machine, Pressure, line_of};
+use crate::node::{self, Machine, line_of};
 use crate::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
@@ -35,8 +35,6 @@ use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
 
-/// The node's own condition is looked at this often.
-const PRESSURE_EVERY: Duration = Duration::from_secs(10);
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
 /// Pause between bursts.
@@ -46,8 +44,8 @@ const OPEN_PAUSE: Duration = Duration::from_millis(50);
 pub struct Agent;
 
 impl Agent {
-    /// Runs until `shutdown`; containers are left running. Masters that are
-    /// away are no error.
+    /// Runs until `shutdown`; containers are left running, unless the machine shuts
+    /// down. Masters that are away are no error.
     ///
     /// # Errors
     /// When the agent cannot work at all: wrong options, no container engine,
@@ -97,6 +95,8 @@ fn fence_after(options: &Options) -> Option<Duration> {
 }
 
 async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &CancellationToken) -> Result<(), AgentError> {
+    let stop = Shutdown::after(shutdown.clone());
+    let shutdown = &stop.token;
     let world = World::system();
     let client = engine::connect(&docker.socket).await?;
     let failed = |source| AgentError::Engine { socket: docker.socket.clone(), source: Box::new(source) };
@@ -110,6 +110,7 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
     object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));
+    node::keep_headroom(&mut object, options, &machine);
     let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));
     let site = Site {
         cluster: held.cluster_id.clone(),
@@ -139,12 +140,14 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let network = runtime.network(options, address);
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");
+    let pressure = Manager::new(&runtime, options, &info, &mut object).await;
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
     network.start(Arc::clone(&member)).await;
     tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
-    tasks.spawn(watch_pressure(Arc::clone(&member), options.data_dir.clone(), client, world, shutdown.clone()));
+    stop.arm(&pressure, &member);
+    tasks.spawn(pressure.run(Arc::clone(&member)));
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
     let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
@@ -178,42 +181,6 @@ fn machine(options: &Options, address: IpAddr, info: &bollard::models::SystemInf
         boot_id: line_of("/proc/sys/kernel/random/boot_id"),
         address: address.to_string(),
         hostname: options.node_name.clone(),
-    }
-}
-
-/// Announces when the node runs short of memory or disk, or loses its engine.
-async fn watch_pressure(
-    member: Arc<Member>,
-    dir: std::path::PathBuf,
-    docker: bollard::Docker,
-    world: World,
-    shutdown: CancellationToken,
-) {
-    let (mut shown, mut answered) = (Pressure::default(), Instant::now());
-    loop {
-        if let Ok(Ok(_)) = tokio::time::timeout(PRESSURE_EVERY, docker.ping()).await {
-            answered = Instant::now();
-        }
-        let now = Pressure::now(&dir, answered.elapsed());
-        if now != shown {
-            shown = now;
-            let conditions = node::conditions(now, world.now());
-            member.edit_status(|status| {
-                for fresh in conditions {
-                    let slot =
-                        status.conditions.get_or_insert_default().iter_mut().find(|old| old.type_ == fresh.type_);
-                    match slot {
-                        Some(old) if old.status == fresh.status => {}
-                        Some(old) => *old = fresh,
-                        None => status.conditions.get_or_insert_default().push(fresh),
-                    }
-                }
-            });
-        }
-        tokio::select! {
-            () = tokio::time::sleep(PRESSURE_EVERY) => {}
-            () = shutdown.cancelled() => return,
-        }
     }
 }
 

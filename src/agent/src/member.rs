@@ -36,6 +36,8 @@ pub struct Member {
     /// Version of the assignments.
     version: AtomicU64,
     unsaved: Notify,
+    /// Brings the next heartbeat forward, for a status that cannot wait.
+    pub(crate) urgent: Notify,
 }
 
 struct Inner {
@@ -122,6 +124,7 @@ impl Member {
                 usage_due: None,
             }),
             unsaved: Notify::new(),
+            urgent: Notify::new(),
         });
         member.run(&mut member.inner.lock(), &Touched::Anything, false);
         member

@@ -13,6 +13,7 @@ use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Tim
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes;
 use barque_api::quantity::Quantity as Amount;
+use barque_eviction::signals::Signal;
 
 use crate::docker::directory;
 use crate::options::Options;
@@ -36,7 +37,7 @@ const MIN_FREE_DISK_PERCENT: u64 = 10;
 const MIN_FREE_MEMORY: u64 = 100 << 20;
 /// An engine that has been silent for so long counts as away. While it unpacks
 /// large images it answers late.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a machine is made of.
 #[derive(Debug, Clone, Default)]
@@ -157,6 +158,18 @@ pub fn node(
     }
 }
 
+/// Takes the hard eviction thresholds off a Node's allocatable resources, so that
+/// Pods within their requests cause no eviction.
+pub(crate) fn keep_headroom(node: &mut Node, options: &Options, machine: &Machine) {
+    let allocatable = node.status.get_or_insert_default().allocatable.get_or_insert_default();
+    for (signal, capacity) in [(Signal::Memory, machine.memory), (Signal::NodeFs, machine.storage)] {
+        let Some(amount) = allocatable.get_mut(signal.resource()) else { continue };
+        let headroom = options.eviction.headroom(signal, capacity as u64);
+        let left = quantity::units(&amount.0).unwrap_or(0).saturating_sub_unsigned(headroom).max(0);
+        amount.0 = Amount::from_bytes(left >> 10 << 10).to_string();
+    }
+}
+
 /// What a node runs short of.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pressure {
@@ -166,6 +179,10 @@ pub struct Pressure {
     pub disk: bool,
     /// The container engine does not answer.
     pub engine: bool,
+    /// Process ids.
+    pub pids: bool,
+    /// The machine is shutting down.
+    pub shutdown: bool,
 }
 
 impl Pressure {
@@ -181,7 +198,7 @@ impl Pressure {
             line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kib| kib << 10)
         });
         let memory = memory.is_some_and(|bytes| bytes < MIN_FREE_MEMORY);
-        Self { memory, disk, engine: engine_silent >= ENGINE_PATIENCE }
+        Self { memory, disk, engine: engine_silent >= ENGINE_PATIENCE, ..Self::default() }
     }
 }
 
@@ -208,8 +225,14 @@ pub fn conditions(pressure: Pressure, now: Timestamp) -> Vec<NodeCondition> {
         } else {
             condition("DiskPressure", false, "KubeletHasNoDiskPressure", "kubelet has no disk pressure")
         },
-        condition("PIDPressure", false, "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
-        if pressure.engine {
+        if pressure.pids {
+            condition("PIDPressure", true, "KubeletHasInsufficientPID", "kubelet has insufficient PID available")
+        } else {
+            condition("PIDPressure", false, "KubeletHasSufficientPID", "kubelet has sufficient PID available")
+        },
+        if pressure.shutdown {
+            condition("Ready", false, "KubeletNotReady", "node is shutting down")
+        } else if pressure.engine {
             condition("Ready", false, "KubeletNotReady", "container runtime is down")
         } else {
             condition("Ready", true, "KubeletReady", "kubelet is posting ready status")

@@ -5,6 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use barque_api::sysctls::namespace;
+pub use barque_eviction::images::ImageGcOptions;
+pub use barque_eviction::shutdown::ShutdownOptions;
+pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +59,15 @@ pub struct Options {
     pub reserved_cpu: Option<String>,
     /// Memory kept from Pods, as a quantity (`256Mi`).
     pub reserved_memory: Option<String>,
+    /// When Pods are evicted for lack of memory, disk or process ids.
+    #[serde(skip_serializing_if = "is_default")]
+    pub eviction: EvictionOptions,
+    /// When unused images are removed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image_gc: ImageGcOptions,
+    /// How Pods stop when the machine shuts down.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shutdown: ShutdownOptions,
     /// Seconds without any master after which the node stops Pods that must
     /// be unique (those of StatefulSets). Off when absent.
     pub fence_after_seconds: Option<u64>,
@@ -64,6 +76,10 @@ pub struct Options {
     pub sessions_per_connection: usize,
     /// Seconds between two questions whether the certificate is due.
     pub certificate_check_seconds: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Default for Options {
@@ -85,6 +101,9 @@ impl Default for Options {
             max_pods: 110,
             reserved_cpu: None,
             reserved_memory: None,
+            eviction: EvictionOptions::default(),
+            image_gc: ImageGcOptions::default(),
+            shutdown: ShutdownOptions::default(),
             fence_after_seconds: None,
             sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
@@ -252,6 +271,14 @@ impl Options {
             if value.as_deref().is_some_and(|text| crate::quantity::parse(text).is_none()) {
                 return bad(option, "must be a quantity");
             }
+        }
+        let checks = [
+            ("eviction", self.eviction.check()),
+            ("imageGc", self.image_gc.check()),
+            ("shutdown", self.shutdown.check()),
+        ];
+        for (option, checked) in checks {
+            checked.or_else(|error| bad(option, &error.to_string()))?;
         }
         let on_bridge =
             matches!(&self.runtime, RuntimeOptions::Docker(it) if it.network == DockerOptions::default().network);

@@ -297,6 +297,12 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// Whether a leader has confirmed all statuses and events.
+    pub(crate) fn is_empty(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.pods.is_empty() && inner.events.is_empty()
+    }
+
     /// Whether a batch waits for its receipt.
     pub fn in_flight(&self) -> bool {
         self.inner.lock().in_flight.is_some()

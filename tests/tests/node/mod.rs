@@ -3,6 +3,7 @@
 mod checkpoint;
 mod images;
 mod lifecycle;
+mod pressure;
 mod volumes;
 
 use barque_tests::cluster::is_ready;

@@ -16,6 +16,7 @@ mod log_tail;
 mod logs;
 mod outage;
 pub mod pause;
+pub(crate) mod pressure;
 mod probe;
 mod read_ahead;
 mod registry;
@@ -111,6 +112,7 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            pressure: pressure::Control::default(),
             mount_support: tokio::sync::OnceCell::new(),
             outbox,
             tokens: OnceLock::new(),
@@ -246,6 +248,7 @@ impl DockerRuntime {
                 let ends = !desired.has_changed().unwrap_or(false);
                 if ends {
                     workers.remove(&uid);
+                    shared.pressure.forget(&uid);
                 }
                 ends
             };
@@ -402,6 +405,8 @@ impl PodRuntime for DockerRuntime {
             }
         }
         if let Some(assigned) = update.assigned {
+            let unreadable = assigned.iter().filter(|uid| !self.workers.lock().contains_key(*uid));
+            self.shared.pressure.set_unreadable(unreadable.cloned().collect());
             let runtime = Arc::clone(&self);
             let search = self.tasks.spawn(async move {
                 let shutdown = runtime.shutdown.clone();

@@ -67,6 +67,8 @@ pub struct Shared {
     pub ports: parking_lot::Mutex<HostPorts>,
     /// What the agent and the engine can do with mounts.
     pub mount_support: tokio::sync::OnceCell<volumes::Support>,
+    /// Node pressure, and requests to end Pods.
+    pub(super) pressure: super::pressure::Control,
     /// Where to report.
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.
@@ -191,6 +193,8 @@ impl Worker {
             if decision.stopped {
                 self.release_volumes(&desired).await;
             }
+            let reason = self.memory.status.as_ref().and_then(|status| status.reason.as_deref());
+            self.shared.pressure.set_ended(desired.uid(), decision.stopped, reason);
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {

@@ -455,6 +455,14 @@ pub struct Verdict {
     pub message: String,
 }
 
+impl Verdict {
+    /// Whether the node ended the Pod for its own sake, not for the Pod's limits or on admission.
+    pub(crate) fn is_disruption(&self) -> bool {
+        self.reason == barque_eviction::shutdown::REASON
+            || (self.reason == EVICTED && self.message.starts_with(barque_eviction::pods::LOW_ON_RESOURCE))
+    }
+}
+
 /// What probes found out about one attempt of a container.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProbeResults {

@@ -403,7 +403,7 @@ impl Context<'_> {
         let resize = resize.into_iter().filter_map(|(kind, waiting)| {
             waiting.map(|Waiting { reason, message }| (kind, (true, said(reason), said(message))))
         });
-        let evicted = self.memory.verdict.as_ref().filter(|verdict| verdict.reason == EVICTED);
+        let evicted = self.memory.verdict.as_ref().filter(|verdict| verdict.is_disruption());
         let disrupted = evicted.map(|verdict| {
             ("DisruptionTarget", (true, Some("TerminationByKubelet".to_owned()), Some(verdict.message.clone())))
         });

@@ -243,12 +243,13 @@ fn a_condemned_pod_fails_with_its_reason() {
 fn an_evicted_pod_says_so_once() {
     let mut pod = one("Always");
     let mut memory = ready();
-    memory.verdict = Some(Verdict { reason: EVICTED.into(), message: "too much".into() });
+    let message = "The node was low on resource: memory. ";
+    memory.verdict = Some(Verdict { reason: EVICTED.into(), message: message.into() });
     let mut view = seen(vec![record("a", 0, exited(137, 6))]);
     view.sandbox = Some(sandbox(false));
     let end = status(&pod, &view, &memory, 7);
     assert_eq!((&end["phase"], &end["reason"]), (&json!("Failed"), &json!("Evicted")));
-    assert_eq!(condition(&end, "DisruptionTarget"), triple("True", "TerminationByKubelet", "too much"));
+    assert_eq!(condition(&end, "DisruptionTarget"), triple("True", "TerminationByKubelet", message));
     std::sync::Arc::make_mut(&mut pod.pod).status = Some(typed::from_value(end.clone()).expect("a status"));
     assert_eq!(status(&pod, &view, &memory, 7)["conditions"], end["conditions"]);
 }

@@ -446,6 +446,7 @@ async fn heartbeats(member: Arc<Member>, say: Out, mut period: watch::Receiver<D
         let pause = if full < CROWDED { pause } else { until_tick(pause, world.now().as_millisecond()) };
         tokio::select! {
             () = sleep(pause) => {}
+            () = member.urgent.notified() => {}
             changed = period.changed() => match changed {
                 Ok(()) => continue,
                 Err(_) => return,

@@ -81,6 +81,7 @@ fn configuration(args: &JoinNodeArgs, paths: &CertificatePaths, ca: PathBuf, mas
         zones: args.zone.iter().cloned().collect(),
         address: args.address.parse::<IpAddr>().ok(),
         logs_listen: args.logs_listen,
+        shutdown: barque_agent::options::ShutdownOptions::recommended(),
         ..Options::default()
     };
     AgentConfig { options, log: LogConfig::default() }

@@ -196,6 +196,8 @@ impl Layout {
                 let (zone, on) = (zone_of(index), host_of(index));
                 let host = on.map_or(host, |on| on.address);
                 let mut config = agent_config(&dir, &name, &addresses, host, RuntimeOptions::default(), zone);
+                // The disk and the images are the developer's.
+                (config.eviction.enabled, config.image_gc.enabled) = (false, false);
                 // Only the first agent of a host can have it.
                 if usize::from(index) <= hosts.len() {
                     config.logs_listen.set_port(KUBELET_PORT);

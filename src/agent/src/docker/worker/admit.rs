@@ -1,6 +1,10 @@
 //! Admission of a Pod, and bookkeeping before each decision.
 
+use barque_eviction::thresholds::IMMEDIATE_SECONDS;
+
 use super::*;
+use crate::docker::pressure::Termination;
+use crate::pods::decide::finished;
 
 impl Worker {
     /// Keeps a Pod pending that has fields which the node cannot run. One that has begun goes on.
@@ -26,6 +30,7 @@ impl Worker {
             if !already_terminal(desired) && !desired.removed {
                 let forbidden = sysctls::refuse(desired, &self.shared.site.read().docker.allowed_unsafe_sysctls);
                 let refusal = admission::refuse(desired).or(forbidden);
+                let refusal = refusal.or_else(|| self.shared.pressure.refuse(desired).filter(|_| known.is_none()));
                 let refusal = refusal.or_else(|| self.shared.ports.lock().take(desired));
                 // What has a sandbox was accepted, though its object may not say so yet.
                 if let Some(verdict) = refusal.filter(|_| known.is_none()) {
@@ -36,6 +41,9 @@ impl Worker {
         }
         if self.memory.status.is_none() || self.key != desired.key {
             self.hold_unsupported(desired);
+        }
+        if let Some(termination) = self.shared.pressure.take(desired.uid()) {
+            self.terminate(desired, termination);
         }
         self.measure(desired);
         if self.key != desired.key {
@@ -73,7 +81,16 @@ impl Worker {
     }
 
     pub(super) fn evict(&mut self, desired: &Desired, message: String) {
-        self.tell(desired, "Warning", EVICTED, &message, "");
-        self.memory.verdict = Some(Verdict { reason: EVICTED.to_owned(), message });
+        let verdict = Verdict { reason: EVICTED.to_owned(), message };
+        self.terminate(desired, Termination { verdict, grace_seconds: IMMEDIATE_SECONDS });
+    }
+
+    /// Ends the Pod for good. One whose end is already decided keeps its result, and only hurries.
+    fn terminate(&mut self, desired: &Desired, Termination { verdict, grace_seconds }: Termination) {
+        self.memory.grace_override = Some(self.memory.grace_override.unwrap_or(i64::MAX).min(grace_seconds));
+        if self.memory.verdict.is_none() && !already_terminal(desired) && !finished(desired, &self.seen) {
+            self.tell(desired, "Warning", &verdict.reason, &verdict.message, "");
+            self.memory.verdict = Some(verdict);
+        }
     }
 }

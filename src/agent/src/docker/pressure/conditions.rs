@@ -1,0 +1,66 @@
+//! Keeps the Node's `Ready` and pressure conditions up to date.
+
+use std::time::Duration;
+
+use barque_api::k8s_openapi::api::core::v1::NodeStatus;
+use barque_eviction::signals::Condition;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Manager, PERIOD};
+use crate::member::Member;
+use crate::node::{self, ENGINE_PATIENCE, Pressure};
+
+/// Time between two pings of the engine, and the timeout of one.
+const PING_PERIOD: Duration = Duration::from_secs(10);
+
+impl Manager {
+    pub(super) async fn watch_engine(&self) {
+        loop {
+            if let Ok(Ok(_)) = timeout(PING_PERIOD, self.runtime.shared.engine.docker.ping()).await {
+                *self.engine_answered.lock() = Instant::now();
+                sleep(PING_PERIOD).await;
+            } else {
+                sleep(PERIOD).await;
+            }
+        }
+    }
+
+    pub(super) async fn report_conditions(&self, member: &Member) {
+        loop {
+            sleep(PERIOD).await;
+            self.announce(member);
+        }
+    }
+
+    /// Sends changed conditions at once: until the node is tainted, the scheduler sends it Pods to reject.
+    pub(super) fn announce(&self, member: &Member) {
+        let mut changed = false;
+        member.edit_status(|status| changed = self.update_conditions(status));
+        if changed {
+            member.urgent.notify_one();
+        }
+    }
+
+    /// Returns whether any condition changed.
+    pub(super) fn update_conditions(&self, status: &mut NodeStatus) -> bool {
+        let control = self.control();
+        let pressure = Pressure {
+            memory: control.has(Condition::Memory),
+            disk: control.has(Condition::Disk),
+            pids: control.has(Condition::Pid),
+            engine: self.engine_answered.lock().elapsed() >= ENGINE_PATIENCE,
+            shutdown: control.is_shutting_down(),
+        };
+        let mut changed = false;
+        for fresh in node::conditions(pressure, self.runtime.shared.engine.world.now()) {
+            let mut shown = status.conditions.iter_mut().flatten();
+            let Some(old) = shown.find(|old| old.type_ == fresh.type_ && old.status != fresh.status) else { continue };
+            tracing::info!(condition = fresh.type_, status = fresh.status, "node condition changed");
+            let reason = fresh.reason.as_deref().unwrap_or_default().replace("Kubelet", "Node");
+            self.node_event("Normal", &reason, format!("Node {} status is now: {reason}", self.options.node_name));
+            *old = fresh;
+            changed = true;
+        }
+        changed
+    }
+}

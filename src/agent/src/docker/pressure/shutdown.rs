@@ -1,0 +1,105 @@
+//! Graceful node shutdown. systemd stops the agent before Docker and the network, and
+//! waits for it. So on SIGTERM the agent asks whether the whole system is stopping, and
+//! only then ends its Pods. This needs no inhibitor lock, which logind limits to seconds.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use barque_eviction::shutdown::{REASON, stage_of};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Manager, POLL, Termination};
+use crate::member::Member;
+use crate::pods::model::Verdict;
+
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after a stage's grace period for SIGKILL and for releasing volumes.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the last statuses to reach a master.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Passes a request to stop on to the agent's tasks, after the Pods have ended if they must.
+pub(crate) struct Shutdown {
+    /// Ends the agent's tasks.
+    pub token: CancellationToken,
+    node: Arc<OnceLock<(Arc<Manager>, Arc<Member>)>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Shutdown {
+    /// Follows `requested` until it is dropped, which also cancels the token.
+    pub fn after(requested: CancellationToken) -> Self {
+        let token = CancellationToken::new();
+        let node = Arc::new(OnceLock::<(Arc<Manager>, Arc<Member>)>::new());
+        let (guard, armed) = (token.clone().drop_guard(), Arc::clone(&node));
+        let task = tokio::spawn(async move {
+            requested.cancelled().await;
+            if let Some((manager, member)) = armed.get() {
+                manager.stop_with_machine(member).await;
+            }
+            drop(guard);
+        });
+        Self { token, node, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// From now on there are Pods to stop.
+    pub fn arm(&self, manager: &Arc<Manager>, member: &Arc<Member>) {
+        let _ = self.node.set((Arc::clone(manager), Arc::clone(member)));
+    }
+}
+
+impl Manager {
+    async fn stop_with_machine(&self, member: &Member) {
+        let stages = self.options.shutdown.stages();
+        if stages.is_empty() || !system_is_stopping().await {
+            return;
+        }
+        self.control().begin_shutdown();
+        self.announce(member);
+        self.node_event("Normal", "Shutdown", "The machine is shutting down; stopping Pods".to_owned());
+        for (index, stage) in stages.iter().enumerate() {
+            let mut pods = self.active_pods();
+            pods.retain(|pod| stage_of(&stages, pod.spec().priority.unwrap_or(0)) == index);
+            let seconds = stage.grace_period_seconds;
+            tracing::info!(priority = stage.priority, pods = pods.len(), seconds, "stopping Pods for node shutdown");
+            for pod in &pods {
+                let message = "Pod was terminated in response to imminent node shutdown.".to_owned();
+                let verdict = Verdict { reason: REASON.to_owned(), message };
+                self.terminate(pod.uid(), Termination { verdict, grace_seconds: seconds.into() });
+            }
+            let limit = Duration::from_secs(seconds.into()) + KILL_TIMEOUT;
+            if !within(limit, || pods.iter().all(|pod| !self.is_active(pod.uid()))).await {
+                tracing::warn!(priority = stage.priority, "some Pods did not stop in time");
+            }
+        }
+        if !within(REPORT_TIMEOUT, || member.outbox.is_empty()).await {
+            tracing::warn!("no master confirmed the last statuses; they are reported after the next start");
+        }
+    }
+}
+
+/// Whether a condition comes to hold in time.
+async fn within(limit: Duration, holds: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + limit;
+    loop {
+        sleep(POLL).await;
+        if holds() || Instant::now() >= deadline {
+            return holds();
+        }
+    }
+}
+
+/// In doubt it is not: a restart of the agent must stop nothing.
+async fn system_is_stopping() -> bool {
+    let output = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    match timeout(SYSTEMCTL_TIMEOUT, output).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(output) => output.stdout.trim_ascii() == b"stopping",
+        Err(error) => {
+            tracing::warn!(%error, "cannot ask systemctl whether the machine is shutting down; Pods keep running");
+            false
+        }
+    }
+}
