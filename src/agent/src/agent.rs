@@ -137,6 +137,7 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let masters = masters(options);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.encrypt_with(state.key());
+    runtime.start_csi(options, &mut object)?;
     let network = runtime.network(options, address);
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");

@@ -43,6 +43,9 @@ pub enum AgentError {
         /// What is wrong with it.
         problem: String,
     },
+    /// The records of mounted CSI volumes cannot be read.
+    #[error("cannot load the CSI mount state")]
+    Csi(#[source] Box<barque_csi::Error>),
     /// Certificates or keys were not accepted.
     #[error("certificates")]
     Tls(#[source] tonic::transport::Error),

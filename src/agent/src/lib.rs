@@ -9,6 +9,7 @@
 
 mod agent;
 mod allowed_masters;
+mod api_client;
 pub mod assignments;
 pub mod containers;
 pub mod docker;

@@ -53,6 +53,9 @@ pub struct Options {
     /// External CNI plugins that create Pod interfaces instead of the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cni: Option<barque_network::cni::CniOptions>,
+    /// The directory shared with CSI drivers; `/var/lib/kubelet` when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubelet_dir: Option<PathBuf>,
     /// Pods the node takes.
     pub max_pods: u32,
     /// Processors kept from Pods, as a quantity (`100m`).
@@ -98,6 +101,7 @@ impl Default for Options {
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             cni: None,
+            kubelet_dir: None,
             max_pods: 110,
             reserved_cpu: None,
             reserved_memory: None,

@@ -82,8 +82,8 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
             let checked = host_path(Path::new(&local.path), "BlockDevice");
             return checked.map_err(|_| format!("path {:?} is not a block device", local.path));
         }
-    } else if spec.nfs.is_some() {
-        // The engine mounts it.
+    } else if spec.nfs.is_some() || spec.csi.is_some() {
+        // The engine or a driver mounts it.
         return Ok(());
     } else {
         return Err(format!("PersistentVolume {:?} is of a type that is not supported on this node", name(volume)));
@@ -163,7 +163,7 @@ mod tests {
             (json!({"local": {"path": missing}}), "does not exist"),
             (json!({"hostPath": {"path": missing, "type": "Directory"}}), "is not a directory"),
             (json!({"volumeMode": "Block", "local": {"path": dir.path()}}), "is not a block device"),
-            (json!({"csi": {"driver": "d", "volumeHandle": "h"}}), "of a type that is not supported"),
+            (json!({"flexVolume": {"driver": "d"}}), "of a type that is not supported"),
         ] {
             let error = prepare(dir.path(), &pod(volume("v", spec, false)), "c").expect_err(why);
             assert!(error.contains(why), "{error}");

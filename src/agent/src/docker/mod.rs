@@ -5,6 +5,7 @@ mod api_version;
 mod checkpoint;
 mod claims;
 pub mod create;
+mod csi;
 mod dial;
 pub mod engine;
 mod exec;
@@ -120,6 +121,7 @@ impl DockerRuntime {
             processes: outage::Processes::default(),
             services: watch::Sender::default(),
             network: OnceLock::new(),
+            csi: OnceLock::new(),
         };
         let runtime = Arc::new(Self {
             shared: Arc::new(shared),
@@ -292,6 +294,9 @@ impl DockerRuntime {
                 pods.entry(uid).or_insert(0);
             }
         }
+        for uid in self.shared.csi.get().into_iter().flat_map(|csi| csi.pods()) {
+            pods.entry(uid).or_insert(0);
+        }
         self.orphans.lock().retain(|_, ended| !ended.is_cancelled());
         for (uid, grace) in pods {
             let ended = CancellationToken::new();
@@ -353,7 +358,9 @@ impl DockerRuntime {
         if let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
             // The next complete assignment tries again.
             tracing::warn!(pod.uid = uid, error = message(&error), "cannot remove containers without a Pod");
+            return;
         }
+        self.shared.unmount_csi(uid);
     }
 }
 

@@ -38,7 +38,8 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
             return Ok(());
         }
-        let volumes = sources(&engine, desired, container).await?;
+        let mut volumes = sources(&engine, desired, container).await?;
+        volumes.extend(self.shared.csi_sources(desired));
         let support = self.mount_support().await?;
         let (volumes, environment) = match volumes::resolve(&engine, support, desired, container, volumes, facts).await
         {

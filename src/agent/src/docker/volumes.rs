@@ -249,7 +249,9 @@ pub fn is_read_only(volume: &Volume) -> bool {
         || volume.downward_api.is_some()
         || volume.projected.is_some()
         || volume.image.is_some();
-    is_written_here || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
+    is_written_here
+        || volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
+        || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 
 /// Looks whether a path of the host is what it should be, and makes it if that

@@ -81,6 +81,8 @@ pub struct Shared {
     pub services: watch::Sender<Arc<Services>>,
     /// The node's network; without one, Docker connects all Pods.
     pub network: OnceLock<Arc<Network>>,
+    /// Mounts CSI volumes.
+    pub csi: OnceLock<Arc<barque_csi::Manager>>,
 }
 
 /// What comes back from a task of the worker.
@@ -177,13 +179,14 @@ impl Worker {
             self.renew_tokens(&desired);
             let probe_wake = self.probe(&desired);
             let now = self.now();
-            let decision = decide(&desired, &self.seen, &self.memory, now);
+            let mut decision = decide(&desired, &self.seen, &self.memory, now);
             if let Some(verdict) = decision.verdict.clone() {
                 self.tell(&desired, "Normal", &verdict.reason, &verdict.message, "");
                 self.memory.verdict = Some(verdict);
                 look = false;
                 continue;
             }
+            self.mount_csi(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
             self.report(&desired, &decision, now);
             // A Pod's first start does not wait for the disk.
@@ -192,9 +195,12 @@ impl Worker {
             }
             if decision.stopped {
                 self.release_volumes(&desired).await;
+                self.shared.unmount_csi(desired.uid());
             }
             let reason = self.memory.status.as_ref().and_then(|status| status.reason.as_deref());
-            self.shared.pressure.set_ended(desired.uid(), decision.stopped, reason);
+            // At shutdown, a CSI driver must outlive its mounts.
+            let ended = decision.stopped && !self.shared.has_csi_mounts(desired.uid());
+            self.shared.pressure.set_ended(desired.uid(), ended, reason);
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {
@@ -259,7 +265,7 @@ impl Worker {
                 name: desired.name().to_owned(),
                 uid: desired.uid().to_owned(),
                 status: built.encode().into(),
-                terminated: decision.stopped,
+                terminated: decision.stopped && !self.shared.has_csi_mounts(desired.uid()),
             };
             self.shared.outbox.report(update);
         }

@@ -201,6 +201,8 @@ impl Layout {
                 // Only the first agent of a host can have it.
                 if usize::from(index) <= hosts.len() {
                     config.logs_listen.set_port(KUBELET_PORT);
+                } else {
+                    config.kubelet_dir = Some(config.data_dir.join("kubelet"));
                 }
                 if let RuntimeOptions::Docker(docker) = &mut config.runtime {
                     // The first agent on each engine keeps the pull records for all of them.

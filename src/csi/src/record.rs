@@ -1,0 +1,139 @@
+//! The mount state on disk: one file for each volume of each Pod, with all that
+//! is needed to unmount it after the Pod is gone. It holds no secret.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use barque_process::files;
+use serde::{Deserialize, Serialize};
+
+use crate::volume::digest;
+use crate::{Error, Volume, paths};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Record {
+    pub pod_uid: String,
+    pub driver: String,
+    pub handle: String,
+    pub block: bool,
+    pub staging: PathBuf,
+    pub target: PathBuf,
+    /// Belongs in the Node's `volumesInUse`.
+    pub in_use: bool,
+    /// May be staged.
+    pub staged: bool,
+    /// May be published.
+    pub published: bool,
+    /// Set while containers may use the volume.
+    pub ready: Option<Ready>,
+    /// The size in bytes up to which this node has expanded it.
+    pub size: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Ready {
+    pub boot_id: String,
+    /// A driver may also publish a link, a device node or plain files.
+    pub mount_point: bool,
+}
+
+impl Record {
+    pub fn new(root: &Path, volume: &Volume) -> Self {
+        Self {
+            pod_uid: volume.pod_uid().to_owned(),
+            driver: volume.source.driver.clone(),
+            handle: volume.source.volume_handle.clone(),
+            block: volume.block,
+            staging: volume.staging(root),
+            target: volume.target(root),
+            in_use: false,
+            staged: false,
+            published: false,
+            ready: None,
+            size: volume.size(),
+        }
+    }
+
+    /// The volume's name in a Node's status.
+    pub fn unique_name(&self) -> String {
+        format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
+    }
+
+    /// `staging_target_path` of calls after staging.
+    pub fn staged_at(&self) -> String {
+        if self.staged { self.staging.display().to_string() } else { String::new() }
+    }
+
+    /// Whether it was ready, but the machine has rebooted or the mount is gone.
+    pub fn is_lost(&self, boot_id: &str) -> bool {
+        let unmounted = || matches!(paths::is_mounted(&self.target), Ok(false));
+        self.ready.as_ref().is_some_and(|ready| ready.boot_id != boot_id || ready.mount_point && unmounted())
+    }
+
+    fn file(&self, dir: &Path) -> PathBuf {
+        dir.join(digest(&[&self.target.to_string_lossy()]) + ".json")
+    }
+
+    pub fn save(&self, dir: &Path) -> Result<(), Error> {
+        let file = self.file(dir);
+        let json = serde_json::to_vec(self).map_err(|error| Error::file("encode", &file)(error.into()))?;
+        Ok(files::write_secret(&file, &json)?)
+    }
+
+    pub fn delete(&self, dir: &Path) -> Result<(), Error> {
+        match files::remove(&self.file(dir)) {
+            Err(error) if error.source.kind() != ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails on a file that cannot be read: a forgotten volume would be detached while mounted.
+    pub fn load_all(dir: &Path) -> Result<Vec<Self>, Error> {
+        paths::create_dir(dir)?;
+        let mut records = Vec::new();
+        for entry in fs::read_dir(dir).map_err(Error::file("read", dir))? {
+            let file = entry.map_err(Error::file("read", dir))?.path();
+            match file.extension().and_then(|extension| extension.to_str()) {
+                Some("json") => {
+                    let record = serde_json::from_str(&files::read_text(&file)?);
+                    records.push(record.map_err(|error| Error::file("decode", &file)(error.into()))?);
+                }
+                Some("tmp") => files::remove(&file)?,
+                _ => {}
+            }
+        }
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Later versions must read this.
+    const STORED: &str = r#"{"podUid": "u", "driver": "d", "handle": "h", "block": false, "size": 1,
+        "staging": "/nonexistent/globalmount", "target": "/nonexistent/mount",
+        "inUse": true, "staged": true, "published": true, "ready": {"bootId": "b", "mountPoint": false}}"#;
+
+    #[test]
+    fn records_are_loaded_and_a_corrupt_one_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let record: Record = serde_json::from_str(STORED).unwrap();
+        record.save(dir.path()).unwrap();
+        fs::write(dir.path().join("interrupted.json.1.tmp"), "{").unwrap();
+        assert_eq!(Record::load_all(dir.path()).unwrap(), [record]);
+        fs::write(dir.path().join("corrupt.json"), "{").unwrap();
+        assert!(Record::load_all(dir.path()).unwrap_err().text().contains("corrupt.json"));
+    }
+
+    #[test]
+    fn readiness_ends_with_the_boot_or_the_mount() {
+        let mut record: Record = serde_json::from_str(STORED).unwrap();
+        assert!(!record.is_lost("b") && record.is_lost("next"));
+        record.ready.as_mut().unwrap().mount_point = true;
+        assert!(record.is_lost("b"));
+    }
+}

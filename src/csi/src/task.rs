@@ -1,0 +1,172 @@
+//! The loop that drives one mount to its goal, with backoff and events.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::validation::Fields as _;
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::api::{self, Tokens};
+use crate::manager::{Goal, Mount};
+use crate::record::Record;
+use crate::{Error, Manager, Volume, paths};
+
+const FIRST_RETRY: Duration = Duration::from_millis(250);
+const MAX_RETRY: Duration = Duration::from_mins(2);
+/// The longest pause while waiting for an attachment, a driver or a master.
+const MAX_POLL: Duration = Duration::from_secs(4);
+/// Polls before the first event about a wait (about 4 s), and between later ones.
+const QUIET_POLLS: u32 = 4;
+const POLLS_PER_EVENT: u32 = 30;
+/// Attaching a cloud disk often takes half a minute.
+const QUIET_ATTACH_POLLS: u32 = 19;
+const REPUBLISH_PERIOD: Duration = Duration::from_mins(1);
+
+/// The pause after that many earlier failures in a row.
+pub fn backoff(failures: u32) -> Duration {
+    FIRST_RETRY.saturating_mul(2u32.saturating_pow(failures)).min(MAX_RETRY)
+}
+
+pub struct Task {
+    pub manager: Arc<Manager>,
+    pub target: PathBuf,
+    pub operation: Arc<tokio::sync::Mutex<()>>,
+    pub tokens: Tokens,
+    wake: Arc<Notify>,
+    /// The last goal's volume, for events.
+    volume: Option<Arc<Volume>>,
+    /// The size for which the claim is known to need nothing from this node.
+    settled_size: Option<i64>,
+    failures: u32,
+    polls: u32,
+}
+
+impl Task {
+    pub fn new(manager: Arc<Manager>, mount: &Mount) -> Self {
+        Self {
+            manager,
+            target: mount.record.target.clone(),
+            operation: Arc::clone(&mount.operation),
+            tokens: Tokens::default(),
+            wake: Arc::clone(&mount.wake),
+            volume: None,
+            settled_size: None,
+            failures: 0,
+            polls: 0,
+        }
+    }
+
+    pub async fn run(mut self) {
+        loop {
+            let pause = match self.goal() {
+                Goal::Unknown => Duration::MAX,
+                Goal::Mounted(volume) => {
+                    self.volume = Some(Arc::clone(&volume));
+                    let result = self.maintain(&volume).await;
+                    result.unwrap_or_else(|error| self.failed("FailedMount", "MountVolume.SetUp", &error))
+                }
+                Goal::Unmounted => match self.tear_down().await {
+                    Ok(()) if self.finish() => return,
+                    Ok(()) => Duration::ZERO,
+                    Err(error) => self.failed("FailedUnMount", "UnmountVolume.TearDown", &error),
+                },
+            };
+            if tokio::time::timeout(pause, self.wake.notified()).await.is_ok() {
+                (self.failures, self.polls) = (0, 0);
+            }
+        }
+    }
+
+    fn goal(&self) -> Goal {
+        let mut mount = self.mount();
+        if matches!(mount.goal, Goal::Unmounted) {
+            // Under the same lock, so that a Pod that comes back waits for a new mount.
+            mount.record.ready = None;
+        }
+        mount.goal.clone()
+    }
+
+    /// Leaves the table, unless the volume is wanted again.
+    fn finish(&self) -> bool {
+        let pod_uid = self.record().pod_uid;
+        let mut mounts = self.manager.mounts.lock();
+        if !matches!(mounts[&self.target].goal, Goal::Unmounted) {
+            return false;
+        }
+        mounts.remove(&self.target);
+        drop(mounts);
+        self.manager.released.notify_one();
+        self.manager.host.changed(&pod_uid);
+        true
+    }
+
+    /// Mounts, republishes and expands as needed. Returns the time until the next round.
+    async fn maintain(&mut self, volume: &Volume) -> Result<Duration, Error> {
+        let spec = api::driver_spec(&*self.manager.host, &volume.source.driver).await?;
+        let (first, republish) = (self.record().ready.is_none(), spec.flag("requiresRepublish"));
+        if first || republish {
+            self.set_up(volume, &spec, first).await?;
+        }
+        let expanded = if self.settled_size == Some(volume.size()) { Ok(true) } else { self.expand(volume).await };
+        if first {
+            // A volume that cannot grow is still usable.
+            self.mark_ready().await?;
+            self.manager.host.changed(volume.pod_uid());
+        }
+        let pause = match expanded {
+            Ok(true) => {
+                (self.settled_size, self.failures, self.polls) = (Some(volume.size()), 0, 0);
+                Duration::MAX
+            }
+            Ok(false) => self.retry(),
+            Err(error) => self.failed("VolumeResizeFailed", "NodeExpandVolume.NodeExpandVolume", &error),
+        };
+        Ok(if republish { pause.min(REPUBLISH_PERIOD) } else { pause })
+    }
+
+    fn retry(&mut self) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        backoff(self.failures)
+    }
+
+    /// Reports a failure, and returns the pause before the next attempt.
+    fn failed(&mut self, reason: &str, operation: &str, error: &Error) -> Duration {
+        let (pause, report) = if error.is_waiting() {
+            let polls = self.polls;
+            self.polls = polls.wrapping_add(1);
+            let quiet = if matches!(error, Error::NotAttached(_)) { QUIET_ATTACH_POLLS } else { QUIET_POLLS };
+            (backoff(polls).min(MAX_POLL), polls % POLLS_PER_EVENT == quiet && self.record().ready.is_none())
+        } else {
+            (self.retry(), true)
+        };
+        if report {
+            tracing::warn!(path = %self.target.display(), operation, error = error.text(), "CSI operation failed");
+            if let Some(volume) = &self.volume {
+                let message = format!("{operation} failed for volume {:?} : {}", volume.name, error.text());
+                self.manager.host.event(&volume.pod, "Warning", reason, &message);
+            }
+        }
+        pause
+    }
+
+    pub fn mount(&self) -> MappedMutexGuard<'_, Mount> {
+        MutexGuard::map(self.manager.mounts.lock(), |all| {
+            all.get_mut(&self.target).expect("only its task removes a mount")
+        })
+    }
+
+    pub fn record(&self) -> Record {
+        self.mount().record.clone()
+    }
+
+    /// Changes the record: on disk first, then in the table.
+    pub async fn save(&self, change: impl Fn(&mut Record)) -> Result<(), Error> {
+        let (mut record, dir) = (self.record(), self.manager.settings.state_dir.clone());
+        change(&mut record);
+        paths::blocking(move || record.save(&dir)).await?;
+        change(&mut self.mount().record);
+        Ok(())
+    }
+}
