@@ -1,6 +1,7 @@
 //! The agent on a host of its own, compared with what a kubelet does.
 
 mod checkpoint;
+mod csi;
 mod images;
 mod lifecycle;
 mod pressure;
