@@ -4,7 +4,6 @@ use super::*;
 
 impl Worker {
     pub(super) async fn take(&mut self, desired: &Desired, answer: Answer) {
-        let now = self.now();
         match answer {
             Answer::Renewed(tokens) => self.renewed(desired, tokens).await,
             Answer::Pulled { name, image, took, result } => self.pull_ended(desired, name, &image, took, result),
