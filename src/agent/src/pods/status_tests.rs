@@ -92,7 +92,7 @@ fn a_crash_loop_shows_the_wait_and_the_last_end() {
 
 #[test]
 fn reasons_of_an_end() {
-    for (oom_killed, start_error, code, reason) in
+    for (oom_killed, start_error, unhealthy: false, code, reason) in
         [(true, false, 137, "OOMKilled"), (false, true, 128, "StartError"), (false, false, 1, "Error")]
     {
         let exit =
