@@ -66,7 +66,6 @@ fn memory_limit(desired: &Desired) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::typed;
     use serde_json::json;
 
     use super::*;
@@ -83,7 +82,7 @@ mod tests {
             (json!({"containers": [free], "resources": resources}), "500", "mode=1777,size=300"),
             (json!({"containers": [free], "securityContext": {"fsGroup": 7}}), "0", "mode=3777,gid=7,size=1000"),
         ] {
-            let source = typed::from_value(json!({"sizeLimit": size_limit})).unwrap();
+            let source = serde_json::from_value(json!({"sizeLimit": size_limit})).unwrap();
             assert_eq!(memory_options(&desired(spec), &source, Some(1000)), expected);
         }
     }
