@@ -15,6 +15,7 @@ pub(crate) mod inventory;
 pub mod labels;
 mod log_tail;
 mod logs;
+mod monitoring;
 mod outage;
 pub mod pause;
 pub(crate) mod pressure;
@@ -48,7 +49,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 pub use self::claims::directory;
 use self::create::Site;
 use self::engine::{Engine, message};
-use self::usage::Meter;
+use self::monitoring::Monitor;
 use self::worker::{Shared, Worker};
 use crate::assignments::{Assignments, PodChange, Views};
 use crate::network::Network;
@@ -56,7 +57,7 @@ use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
-use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PodRuntime, PortInputs, Update};
+use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
 
@@ -83,7 +84,7 @@ pub struct DockerRuntime {
     orphan_search: Mutex<Option<AbortOnDropHandle<()>>>,
     /// Volumes that are being emptied, by uid.
     emptying: Mutex<BTreeMap<String, AbortOnDropHandle<()>>>,
-    meter: Meter,
+    monitor: Monitor,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -113,6 +114,7 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            metrics: barque_kubelet::recorder::Recorder::default(),
             pressure: pressure::Control::default(),
             mount_support: tokio::sync::OnceCell::new(),
             outbox,
@@ -129,7 +131,7 @@ impl DockerRuntime {
             orphans: Mutex::default(),
             orphan_search: Mutex::default(),
             emptying: Mutex::default(),
-            meter: Meter::default(),
+            monitor: Monitor::default(),
             tasks: TaskTracker::new(),
             shutdown,
         });
@@ -140,11 +142,9 @@ impl DockerRuntime {
             let pings = outage::watch(&events.shared.engine.docker, || events.wake_all());
             tokio::select! { () = events.follow_events() => {}, () = pings => {}, () = shutdown.cancelled() => {} }
         });
-        let meter = Arc::clone(&runtime);
+        let monitored = Arc::clone(&runtime);
         runtime.tasks.spawn(async move {
-            let node = meter.shared.site.read().node.clone();
-            let work = meter.meter.run(&meter.shared.engine, &node);
-            tokio::select! { () = work => {}, () = meter.shutdown.cancelled() => {} }
+            monitored.shutdown.run_until_cancelled(monitored.run_monitor()).await;
         });
         runtime
     }
@@ -442,7 +442,11 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn usage(&self, _node: &str) -> Option<NodeUsage> {
-        self.meter.latest()
+        self.monitor.latest()
+    }
+
+    async fn page(self: Arc<Self>, page: Page) -> Option<String> {
+        Some(self.render_page(page).await)
     }
 
     fn empty_volumes(self: Arc<Self>, _node: &str, volumes: Vec<Arc<PersistentVolume>>) {
@@ -501,6 +505,7 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), crate:
     while let Some(removed) = removals.next().await {
         removed.map_err(failed)?;
     }
+    monitoring::sweep_log_links().await;
     Ok(())
 }
 

@@ -122,7 +122,7 @@ impl Worker {
             }
         };
         self.tell(desired, "Normal", "Created", "Container created", &path);
-        if let Err(error) = engine.start(&id).await {
+        if let Err(error) = self.shared.timed("start_container", engine.start(&id)).await {
             let problem = format!("failed to start container \"{name}\": {}", message(&error));
             self.start_failed(desired, &path, name, "RunContainerError", problem);
             // The engine keeps it as one that could not start; its own back-off

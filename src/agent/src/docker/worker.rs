@@ -69,6 +69,8 @@ pub struct Shared {
     pub mount_support: tokio::sync::OnceCell<volumes::Support>,
     /// Node pressure, and requests to end Pods.
     pub(super) pressure: super::pressure::Control,
+    /// Counters for the kubelet endpoints.
+    pub metrics: barque_kubelet::recorder::Recorder,
     /// Where to report.
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.
@@ -268,6 +270,13 @@ impl Worker {
                 terminated: decision.stopped && !self.shared.has_csi_mounts(desired.uid()),
             };
             self.shared.outbox.report(update);
+        }
+        let before = self.memory.status.as_ref().or(desired.pod.status.as_ref());
+        if before.is_some_and(|status| status.phase.as_deref() == Some("Pending"))
+            && built.phase.as_deref() == Some("Running")
+            && let Some(accepted) = self.memory.start_time
+        {
+            self.shared.metrics.pod_started(now.duration_since(accepted).unsigned_abs());
         }
         self.memory.status = Some(built);
     }

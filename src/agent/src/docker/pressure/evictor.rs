@@ -75,6 +75,7 @@ impl Manager {
     /// Evicts a Pod, and waits until what it held is free.
     async fn evict(&self, pod: &Desired, used: u64, mut breach: Breach) {
         tracing::warn!(pod = pod.full_name(), signal = breach.signal.name(), used, "evicting Pod");
+        self.runtime.shared.metrics.eviction(breach.signal.name());
         let request = |breach: &Breach| {
             let verdict = Verdict { reason: EVICTED.to_owned(), message: pods::message(pod.spec(), breach, used) };
             self.terminate(pod.uid(), Termination { verdict, grace_seconds: breach.grace_seconds });

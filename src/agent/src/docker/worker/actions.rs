@@ -32,7 +32,7 @@ impl Worker {
                 self.detach(desired).await;
                 engine.kill(&id, "SIGKILL").await
             }
-            Action::Remove { id } => engine.remove(&id).await,
+            Action::Remove { id } => self.shared.timed("remove_container", engine.remove(&id)).await,
             Action::TellBackOff { name, restarts } => {
                 if let Some((kind, _)) = desired.container(&name) {
                     let text = format!("Back-off restarting failed container {name} in pod {}", desired.full_name());

@@ -46,7 +46,7 @@ impl Worker {
             Some(signal) => signal,
             None => self.shared.engine.stop_signal(id).await,
         };
-        let sent = self.shared.engine.kill(id, &signal).await;
+        let sent = self.shared.timed("stop_container", self.shared.engine.kill(id, &signal)).await;
         // A signal that the engine refuses must not hold back SIGKILL.
         let answered = matches!(sent, Ok(()) | Err(Error::DockerResponseServerError { .. }));
         let now = self.now();

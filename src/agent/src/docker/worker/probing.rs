@@ -33,8 +33,10 @@ impl Worker {
             for (kind, definition) in due {
                 let (engine, id, container) = (self.shared.engine.clone(), record.id.clone(), container.clone());
                 let (answers, ip) = (self.answers.0.clone(), ip.clone());
+                let finished = self.shared.time_probe(desired, &record.name, kind);
                 tokio::spawn(async move {
                     let result = probe::probe(&engine, &id, &container, &definition, &ip).await;
+                    finished(&result);
                     // A worker that is gone needs no answer.
                     let _ = answers.send(Answer::Probed { id, kind, result }).await;
                 });

@@ -118,6 +118,7 @@ impl Worker {
         }
         let Some((kind, _)) = desired.container(&name) else { return };
         let path = kind.field_path(&name);
+        self.shared.metrics.operation("pull_image", result.is_ok(), total);
         let state = match result {
             Ok(pulled) => {
                 let (took, total, size) = (pulled.took.as_secs_f64(), total.as_secs_f64(), pulled.image.size);

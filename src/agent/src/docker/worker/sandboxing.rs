@@ -44,7 +44,7 @@ impl Worker {
         }
         let name = labels::container_name(desired, labels::SANDBOX, attempt);
         let id = engine.create(&name, body).await.map_err(|error| message(&error))?;
-        let mut started = engine.start(&id).await.map_err(|error| message(&error));
+        let mut started = self.shared.timed("run_podsandbox", engine.start(&id)).await.map_err(|error| message(&error));
         if let Some(network) = network.filter(|_| started.is_ok()) {
             started = network.attach(desired, &id).await.map_err(|error| error.to_string());
         }
