@@ -4,6 +4,7 @@ mod checkpoint;
 mod csi;
 mod images;
 mod lifecycle;
+mod monitoring;
 mod pressure;
 mod volumes;
 
