@@ -26,10 +26,17 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("scheduler", &["api", "faults", "runtime", "store"]),
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
+    ("cgroups", &[]),
     ("dns", &[]),
     ("images", &["process"]),
     ("csi", &["api", "process"]),
-    ("agent", &["api", "csi", "dns", "eviction", "images", "kubelet", "mounts", "network", "process", "proto", "tls"]),
+    (
+        "agent",
+        &[
+            "api", "cgroups", "csi", "dns", "eviction", "images", "kubelet", "mounts", "network", "process", "proto",
+            "tls",
+        ],
+    ),
     ("network", &["api"]),
     ("kubeconfig", &[]),
     ("kubelet", &[]),

@@ -134,6 +134,7 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let outbox = Arc::new(Outbox::default());
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
+    runtime.manage_cgroups(options, &info).await?;
     let masters = masters(options);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.encrypt_with(state.key());

@@ -62,6 +62,9 @@ pub struct Options {
     pub reserved_cpu: Option<String>,
     /// Memory kept from Pods, as a quantity (`256Mi`).
     pub reserved_memory: Option<String>,
+    /// Process ids kept from Pods; 1,000 when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved_pids: Option<u64>,
     /// When Pods are evicted for lack of memory, disk or process ids.
     #[serde(skip_serializing_if = "is_default")]
     pub eviction: EvictionOptions,
@@ -105,6 +108,7 @@ impl Default for Options {
             max_pods: 110,
             reserved_cpu: None,
             reserved_memory: None,
+            reserved_pids: None,
             eviction: EvictionOptions::default(),
             image_gc: ImageGcOptions::default(),
             shutdown: ShutdownOptions::default(),
@@ -174,6 +178,22 @@ pub struct DockerOptions {
     /// Filter the system calls of containers that do not say how
     /// (`seccompProfile`), as Docker does by itself and Kubernetes does not.
     pub seccomp_default: bool,
+    /// Directory of `Localhost` seccomp profiles.
+    #[serde(skip_serializing_if = "is_default_profile_root")]
+    pub seccomp_profile_root: PathBuf,
+    /// Create cgroups for Pods and QoS classes.
+    #[serde(skip_serializing_if = "Clone::clone")]
+    pub pod_cgroups: bool,
+    /// The cgroup or systemd slice under which they are created; the engine's `cgroup-parent` when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cgroup_root: Option<String>,
+    /// The most processes and threads of one Pod; 0 or less is no limit. When absent, 16,384 or a
+    /// quarter of the node's, whichever is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod_pids_limit: Option<i64>,
+    /// On cgroup v2, let an OOM kill end one process instead of its whole container.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub single_process_oom_kill: bool,
     /// How images are pulled.
     #[serde(skip_serializing_if = "ImageOptions::is_default")]
     pub images: ImageOptions,
@@ -188,9 +208,21 @@ impl Default for DockerOptions {
             log_max_files: 5,
             allowed_unsafe_sysctls: Vec::new(),
             seccomp_default: false,
+            seccomp_profile_root: PathBuf::from(SECCOMP_PROFILE_ROOT),
+            pod_cgroups: true,
+            cgroup_root: None,
+            pod_pids_limit: None,
+            single_process_oom_kill: false,
             images: ImageOptions::default(),
         }
     }
+}
+
+/// The kubelet's directory, into which tools install profiles.
+const SECCOMP_PROFILE_ROOT: &str = "/var/lib/kubelet/seccomp";
+
+fn is_default_profile_root(path: &std::path::Path) -> bool {
+    path.as_os_str() == SECCOMP_PROFILE_ROOT
 }
 
 /// Where Docker listens unless told otherwise.
@@ -288,6 +320,9 @@ impl Options {
             matches!(&self.runtime, RuntimeOptions::Docker(it) if it.network == DockerOptions::default().network);
         if self.cni.is_some() && !on_bridge {
             return bad("cni", "needs the Docker runtime, and cannot be combined with runtime.docker.network");
+        }
+        if matches!(&self.runtime, RuntimeOptions::Docker(it) if it.cgroup_root.is_some() && !it.pod_cgroups) {
+            return bad("runtime.docker.cgroupRoot", "cannot be combined with podCgroups: false");
         }
         let sysctls = match &self.runtime {
             RuntimeOptions::Docker(docker) => &docker.allowed_unsafe_sysctls,

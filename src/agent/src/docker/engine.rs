@@ -254,6 +254,15 @@ impl Engine {
     /// Makes a container. What is left of an earlier attempt under the same
     /// name is removed first, unless it runs.
     pub async fn create(&self, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
+        Ok(self.create_with_warnings(name, body).await?.id)
+    }
+
+    /// As [`Self::create`], with the engine's warnings, such as about a limit that it discarded.
+    pub(super) async fn create_with_warnings(
+        &self,
+        name: &str,
+        body: ContainerCreateBody,
+    ) -> Result<bollard::models::ContainerCreateResponse, Error> {
         let options = || Some(CreateContainerOptionsBuilder::new().name(name).build());
         let made = match self.docker.create_container(options(), body.clone()).await {
             Err(error) if is_status(&error, 409) => {
@@ -263,7 +272,7 @@ impl Engine {
             }
             other => other?,
         };
-        Ok(made.id)
+        Ok(made)
     }
 
     /// Gives a running container other limits.

@@ -2,11 +2,13 @@
 //! engine's events, and the removal of what is no longer wanted.
 
 mod api_version;
+mod cgroups;
 mod checkpoint;
 mod claims;
 pub mod create;
 mod csi;
 mod dial;
+mod dockerd;
 pub mod engine;
 mod exec;
 mod hosts;
@@ -114,6 +116,8 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            cgroups: cgroups::NodeCgroups::default(),
+            security_modules: tokio::sync::OnceCell::new(),
             metrics: barque_kubelet::recorder::Recorder::default(),
             pressure: pressure::Control::default(),
             mount_support: tokio::sync::OnceCell::new(),
@@ -505,6 +509,7 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), crate:
     while let Some(removed) = removals.next().await {
         removed.map_err(failed)?;
     }
+    cgroups::remove_abandoned(&engine.docker, socket).await;
     monitoring::sweep_log_links().await;
     Ok(())
 }

@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use super::create::{self, Parts, Source};
 use super::engine::{Engine, message};
 use super::worker::Worker;
-use super::{hosts, labels, resolv, volumes};
+use super::{hosts, resolv, volumes};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
 use crate::services::variables;
@@ -34,7 +34,8 @@ impl Worker {
         facts.pod_ips.clone_from(&sandbox.ips);
         let links = desired.spec().enable_service_links != Some(false);
         facts.services = variables(&self.shared.services.borrow(), desired.namespace(), links);
-        if let Err(problem) = check_user(desired, container, &present) {
+        if let Err(problem) = create::security::Context::of(desired.spec(), container).check_user(&present.user) {
+            let problem = format!("{problem} (pod: \"{}\", container: {name})", desired.full_name());
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
             return Ok(());
         }
@@ -94,7 +95,14 @@ impl Worker {
                 return Ok(());
             }
         };
-        let sandbox_config = engine.docker.inspect_container(&sandbox.id, None).await?.host_config;
+        // The tag may move to another image than the one that was checked.
+        body.image = Some(present.id.clone());
+        let inspected = engine.docker.inspect_container(&sandbox.id, None).await?;
+        let (sandbox_config, label) = (inspected.host_config, inspected.process_label.unwrap_or_default());
+        if let Err(problem) = self.confine(desired, container, &path, &label, &mut body).await {
+            self.start_failed(desired, &path, name, "CreateContainerError", problem);
+            return Ok(());
+        }
         if resolv::is_needed(&site, &sandbox_config.and_then(|config| config.network_mode).unwrap_or_default()) {
             match resolv::prepare(&engine.data_dir, &site, desired, &sandbox.id).await {
                 Ok((file, warnings)) => {
@@ -114,7 +122,7 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
             return Ok(());
         }
-        let id = match engine.create(&labels::container_name(desired, name, restarts), body).await {
+        let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", message(&error));
@@ -132,6 +140,7 @@ impl Worker {
             }
             return Ok(());
         }
+        self.group_oom_kills(&id);
         // It has run, even if it is pruned before the next look.
         let now = self.now();
         self.seen.containers.retain(|record| record.name != name || record.restarts != restarts);
@@ -146,7 +155,7 @@ impl Worker {
             image_id,
             created_at: now,
             state: RunState::Running { started_at: now },
-            limits: Limits::default(),
+            limits: self.shared.cgroups.support().kept(create::resources::effective(desired.spec(), container)),
         });
         self.memory.starts.remove(name);
         self.tell(desired, "Normal", "Started", "Container started", &path);
@@ -186,32 +195,6 @@ async fn sources(
         }
     }
     Ok(sources)
-}
-
-fn check_user(desired: &Desired, container: &Container, image: &barque_images::Image) -> Result<(), String> {
-    let pod = desired.spec().security_context.as_ref();
-    let own = container.security_context.as_ref();
-    let wanted = own.and_then(|c| c.run_as_non_root).or(pod.and_then(|c| c.run_as_non_root));
-    if wanted != Some(true) {
-        return Ok(());
-    }
-    let place = format!("(pod: \"{}\", container: {})", desired.full_name(), container.name);
-    let user = own.and_then(|c| c.run_as_user).or(pod.and_then(|c| c.run_as_user));
-    match user {
-        Some(0) => return Err(format!("container's runAsUser breaks non-root policy {place}")),
-        Some(_) => return Ok(()),
-        None => {}
-    }
-    let of_image = &image.user;
-    let name = of_image.split(':').next().unwrap_or_default();
-    match name.parse::<u64>() {
-        Ok(0) => Err(format!("container has runAsNonRoot and image will run as root {place}")),
-        Ok(_) => Ok(()),
-        Err(_) if name.is_empty() => Err(format!("container has runAsNonRoot and image will run as root {place}")),
-        Err(_) => Err(format!(
-            "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root {place}"
-        )),
-    }
 }
 
 /// An empty file for the termination message, writable by any user.

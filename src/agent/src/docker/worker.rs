@@ -4,6 +4,7 @@
 mod actions;
 mod admit;
 mod answers;
+mod creating;
 mod lifecycle;
 mod mounting;
 mod observing;
@@ -71,6 +72,10 @@ pub struct Shared {
     pub(super) pressure: super::pressure::Control,
     /// Counters for the kubelet endpoints.
     pub metrics: barque_kubelet::recorder::Recorder,
+    /// The node's cgroups.
+    pub(super) cgroups: super::cgroups::NodeCgroups,
+    /// The engine's security features.
+    pub(super) security_modules: tokio::sync::OnceCell<create::security::Modules>,
     /// Where to report.
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.
@@ -129,8 +134,7 @@ pub struct Worker {
     measuring: Option<AbortOnDropHandle<()>>,
     pub(super) answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
     key: u64,
-    /// Limits that were asked for last, by container id.
-    resizes: BTreeMap<String, Limits>,
+    resources: resizing::State,
 }
 
 impl Worker {
@@ -153,7 +157,7 @@ impl Worker {
             measuring: None,
             answers: mpsc::channel(ANSWERS),
             key: 0,
-            resizes: BTreeMap::new(),
+            resources: resizing::State::default(),
         }
     }
 
@@ -203,6 +207,9 @@ impl Worker {
             // At shutdown, a CSI driver must outlive its mounts.
             let ended = decision.stopped && !self.shared.has_csi_mounts(desired.uid());
             self.shared.pressure.set_ended(desired.uid(), ended, reason);
+            if decision.stopped || decision.actions == [Action::CleanUp] {
+                self.release_cgroup();
+            }
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {

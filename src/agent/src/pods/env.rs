@@ -255,9 +255,10 @@ pub fn resource_field(
     let resources = container.resources.as_ref();
     let limits = resources.and_then(|r| r.limits.as_ref()).and_then(|m| m.get(resource));
     let requests = resources.and_then(|r| r.requests.as_ref()).and_then(|m| m.get(resource));
+    let of_pod = || desired.spec().resources.as_ref()?.limits.as_ref()?.get(resource);
     let of_node = || runtime.allocatable.iter().find(|(name, _)| name == resource).map(|(_, amount)| amount.as_str());
     let amount = match side {
-        "limits" => limits.map(|q| q.0.as_str()).or_else(of_node),
+        "limits" => limits.or_else(of_pod).map(|q| q.0.as_str()).or_else(of_node),
         "requests" => requests.or(limits).map(|q| q.0.as_str()),
         _ => return Err(bad()),
     };

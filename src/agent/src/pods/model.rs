@@ -542,6 +542,8 @@ pub struct Memory {
     pub resized: BTreeSet<String>,
     /// Containers (by id) to which the engine gave no other limits, and why.
     pub not_resized: BTreeMap<String, String>,
+    /// Why the Pod's cgroup does not have its new limits.
+    pub pod_not_resized: Option<String>,
     /// When the agent accepted the Pod.
     pub start_time: Option<Timestamp>,
     /// The Pod was refused or ran out of time.

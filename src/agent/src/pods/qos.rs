@@ -2,17 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use barque_api::k8s_openapi::api::core::v1::{Container, PodSpec};
+use barque_api::k8s_openapi::api::core::v1::{PodSpec, ResourceRequirements};
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::quantity;
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn class(spec: &PodSpec) -> &'static str {
+    // Pod-level resources, where there are any, decide alone.
+    match class_of([spec.resources.as_ref()].into_iter()) {
+        "BestEffort" => {
+            class_of(spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| c.resources.as_ref()))
+        }
+        class => class,
+    }
+}
+
+fn class_of<'a>(all: impl Iterator<Item = Option<&'a ResourceRequirements>>) -> &'static str {
     let mut any = false;
     let mut guaranteed = true;
-    for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
-        let (requests, limits) = amounts(container);
+    for resources in all {
+        let (requests, limits) = amounts(resources);
         any |= !requests.is_empty() || !limits.is_empty();
         for resource in ["cpu", "memory"] {
             let request = requests.get(resource).or(limits.get(resource));
@@ -26,8 +36,7 @@ pub fn class(spec: &PodSpec) -> &'static str {
     }
 }
 
-fn amounts(container: &Container) -> (BTreeMap<&str, i128>, BTreeMap<&str, i128>) {
-    let resources = container.resources.as_ref();
+fn amounts(resources: Option<&ResourceRequirements>) -> (BTreeMap<&str, i128>, BTreeMap<&str, i128>) {
     let pick = |map: Option<&BTreeMap<String, Quantity>>| -> BTreeMap<&str, i128> {
         ["cpu", "memory"]
             .into_iter()

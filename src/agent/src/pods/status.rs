@@ -80,7 +80,10 @@ pub fn build(
         ),
         observed_generation: desired.pod.metadata.generation,
         nominated_node_name: None,
-        resources: given(desired.spec().resources.as_ref()),
+        resources: match previous.filter(|_| context.resize_in_progress().is_some()) {
+            Some(before) => before.resources.clone(),
+            None => given(desired.spec().resources.as_ref()),
+        },
         allocated_resources: desired.spec().resources.as_ref().and_then(|r| r.requests.clone()),
         init_container_statuses: (!init.is_empty()).then_some(init),
         container_statuses: (!main.is_empty()).then_some(main),
@@ -209,8 +212,10 @@ impl Context<'_> {
         let running = self.seen.containers.iter().filter(|record| record.running());
         let late: Vec<_> = running.filter(|record| self.keeps_its_limits(record)).collect();
         let problem = late.iter().find_map(|record| self.memory.not_resized.get(&record.id));
+        let problem = problem.or(self.memory.pod_not_resized.as_ref());
         let (reason, message) = problem.map_or(("", ""), |problem| ("Error", problem.as_str()));
-        (!late.is_empty()).then(|| Waiting { reason: reason.to_owned(), message: message.to_owned() })
+        (problem.is_some() || !late.is_empty())
+            .then(|| Waiting { reason: reason.to_owned(), message: message.to_owned() })
     }
 
     /// A container of which the runtime knows nothing (any more).

@@ -1,17 +1,21 @@
 //! The sandbox container, which holds a Pod's namespaces.
 
-use barque_api::k8s_openapi::api::core::v1::PodSpec;
+use barque_api::k8s_openapi::api::core::v1::{Container, PodSpec};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::sysctls::dotted;
 use barque_dns::ResolvConf;
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, PortBinding, PortMap};
 
+use super::resources::OOM_SANDBOX;
+use super::security::Context;
 use super::{Site, log_config, runtime};
 use crate::docker::{labels, pause, resolv};
 use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;
 use crate::pods::ports::published;
 
+/// User and group of the sandbox's process, as in Kubernetes' pause image.
+const USER: &str = "65535:65535";
 /// Longest host name.
 const MAX_HOSTNAME: usize = 63;
 /// Longest name that the kernel takes for a machine.
@@ -33,6 +37,8 @@ pub fn sandbox(
     let dns = dns(site, desired);
     let security = spec.security_context.as_ref();
     let sysctls = security.and_then(|context| context.sysctls.as_ref());
+    let mut options = Context::of(spec, &Container::default()).labels();
+    options.push("no-new-privileges:true".to_owned());
     let host = HostConfig {
         runtime: runtime(desired),
         network_mode: Some(if desired.host_network() { "host".to_owned() } else { site.docker.network.clone() }),
@@ -44,16 +50,19 @@ pub fn sandbox(
         dns_options: dns.options,
         extra_hosts: extra_hosts(spec),
         sysctls: sysctls.map(|list| list.iter().map(|s| (dotted(&s.name), s.value.clone())).collect()),
-        readonly_rootfs: Some(mounted.is_empty()),
+        readonly_rootfs: Some(true),
         log_config: Some(log_config(&site.docker)),
         cpu_shares: Some(2),
-        security_opt: Some(vec!["no-new-privileges:true".to_owned()]),
+        security_opt: Some(options),
+        cap_drop: Some(vec!["ALL".to_owned()]),
+        oom_score_adj: Some(OOM_SANDBOX),
         mounts: Some(mounted.iter().map(|(name, target)| keep_mounted(name, target)).collect()),
         ..HostConfig::default()
     };
     Ok(ContainerCreateBody {
         image: Some(pause::IMAGE.to_owned()),
         entrypoint: Some(vec![pause::COMMAND.to_owned()]),
+        user: Some(USER.to_owned()),
         hostname: nodename,
         labels: Some(labels),
         exposed_ports: (!exposed_ports.is_empty()).then_some(exposed_ports),

@@ -59,7 +59,6 @@ impl Worker {
         self.memory.probes.retain(|id, _| running(id));
         self.memory.hooked.retain(running);
         self.memory.pre_stop.retain(running);
-        self.resizes.retain(|id, _| running(id));
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
         self.memory.not_resized.retain(|id, _| running(id));

@@ -8,7 +8,12 @@ impl Worker {
             let text = "Pod sandbox changed, it will be killed and re-created.";
             self.tell(desired, "Normal", "SandboxChanged", text, "");
         }
-        match self.try_sandbox(desired, attempt).await {
+        let created = async {
+            self.create_cgroup(desired).await?;
+            self.try_sandbox(desired, attempt).await
+        }
+        .await;
+        match created {
             Ok(()) => self.memory.sandbox = None,
             Err(problem) => {
                 let text = format!("Failed to create pod sandbox: {problem}");
@@ -42,8 +47,7 @@ impl Worker {
         if network.is_some() {
             Network::claim(&mut body);
         }
-        let name = labels::container_name(desired, labels::SANDBOX, attempt);
-        let id = engine.create(&name, body).await.map_err(|error| message(&error))?;
+        let id = self.create(desired, labels::SANDBOX, attempt, body).await.map_err(|error| message(&error))?;
         let mut started = self.shared.timed("run_podsandbox", engine.start(&id)).await.map_err(|error| message(&error));
         if let Some(network) = network.filter(|_| started.is_ok()) {
             started = network.attach(desired, &id).await.map_err(|error| error.to_string());

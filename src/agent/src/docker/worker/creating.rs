@@ -1,0 +1,115 @@
+//! The last steps before the engine creates a container: its cgroup and its security profiles.
+
+use std::io::Read as _;
+use std::path::{Component, Path};
+
+use bollard::models::ContainerCreateBody;
+
+use super::*;
+use crate::docker::create::security::{Context, Modules};
+
+/// The largest seccomp profile, in bytes. Docker's default has 13 KB.
+const MAX_PROFILE: u64 = 1 << 20;
+
+impl Worker {
+    /// Creates a container or sandbox in the Pod's cgroup. The engine's warnings become events.
+    pub(in crate::docker) async fn create(
+        &self,
+        desired: &Desired,
+        name: &str,
+        attempt: u32,
+        mut body: ContainerCreateBody,
+    ) -> Result<String, bollard::errors::Error> {
+        let (host, support) = (body.host_config.get_or_insert_default(), self.shared.cgroups.support());
+        host.cgroup_parent = self.resources.cgroup.as_ref().map(|cgroup| cgroup.parent().to_owned());
+        // Also holds without a Pod cgroup, and programs can read it.
+        host.pids_limit = support.pod_pids.map(u64::cast_signed);
+        if !support.negative_oom_scores {
+            host.oom_score_adj = host.oom_score_adj.map(|score| score.max(0));
+        }
+        let created =
+            self.shared.engine.create_with_warnings(&labels::container_name(desired, name, attempt), body).await?;
+        let path = desired.container(name).map(|(kind, _)| kind.field_path(name)).unwrap_or_default();
+        // The engine checks forwarding once, and the agent may have enabled it since.
+        for warning in created.warnings.iter().filter(|warning| !warning.starts_with("IPv4 forwarding")) {
+            self.tell(desired, "Warning", "EngineWarning", warning, &path);
+        }
+        Ok(created.id)
+    }
+
+    /// Completes the security options that depend on the node. `sandbox_label` is the SELinux
+    /// label of the sandbox's process. An error keeps the container from starting.
+    pub(in crate::docker) async fn confine(
+        &self,
+        desired: &Desired,
+        container: &Container,
+        path: &str,
+        sandbox_label: &str,
+        body: &mut ContainerCreateBody,
+    ) -> Result<(), String> {
+        let context = Context::of(desired.spec(), container);
+        let docker = self.shared.site.read().docker.clone();
+        let modules = self.shared.security_modules.get_or_try_init(|| async {
+            let info = self.shared.engine.docker.info().await.map_err(|error| message(&error))?;
+            Ok::<_, String>(Modules::parse(&info.security_options.unwrap_or_default()))
+        });
+        for warning in context.check(*modules.await?, docker.seccomp_default)? {
+            self.tell(desired, "Warning", "SecurityContextIgnored", warning, path);
+        }
+        let options = body.host_config.get_or_insert_default().security_opt.get_or_insert_default();
+        options.extend(context.inherited_level(sandbox_label));
+        if let Some(name) = context.seccomp_file().map(str::to_owned) {
+            let profile = tokio::task::spawn_blocking(move || {
+                let root = &docker.seccomp_profile_root;
+                load_profile(root, &name)
+                    .map_err(|error| format!("cannot load seccomp profile \"{}\": {error}", root.join(&name).display()))
+            });
+            options.push(format!("seccomp={}", profile.await.map_err(|error| error.to_string())??));
+        }
+        Ok(())
+    }
+
+    /// On cgroup v2, makes an OOM kill end the whole container, as the kubelet does.
+    pub(in crate::docker) fn group_oom_kills(&self, id: &str) {
+        let cgroup = self.resources.cgroup.as_ref().filter(|_| !self.shared.site.read().docker.single_process_oom_kill);
+        if let Some(Err(error)) = cgroup.map(|cgroup| cgroup.group_oom_kills(id)) {
+            tracing::warn!(container = id, %error, "cannot set memory.oom.group");
+        }
+    }
+}
+
+/// A seccomp profile as compact JSON: the engine takes the content, not a path.
+fn load_profile(root: &Path, name: &str) -> std::io::Result<String> {
+    let path = root.join(name);
+    let descends = Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    if !descends || !path.metadata().map(|file| file.is_file() && file.len() <= MAX_PROFILE)? {
+        return Err(std::io::Error::other("not a file of at most 1 MiB in the profile directory"));
+    }
+    let mut text = Vec::new();
+    std::fs::File::open(path)?.take(MAX_PROFILE).read_to_end(&mut text)?;
+    let profile: serde_json::Value = serde_json::from_slice(&text)?;
+    // The engine would run the container unconfined.
+    if profile["defaultAction"].as_str().is_none_or(str::is_empty) {
+        return Err(std::io::Error::other("it has no defaultAction"));
+    }
+    Ok(profile.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::load_profile;
+
+    #[test]
+    fn only_profiles_in_the_directory_are_loaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, valid) = (dir.path().join("profiles"), r#"{"defaultAction":"SCMP_ACT_LOG"}"#);
+        std::fs::create_dir(&root).unwrap();
+        for (name, text) in [("valid", valid), ("../outside", valid), ("empty", "{}"), ("word", "unconfined")] {
+            std::fs::write(root.join(name), text).unwrap();
+        }
+        assert_eq!(load_profile(&root, "valid").unwrap(), valid);
+        for name in ["../outside", dir.path().join("outside").to_str().unwrap(), "empty", "word", "missing", ""] {
+            assert!(load_profile(&root, name).is_err(), "{name}");
+        }
+    }
+}

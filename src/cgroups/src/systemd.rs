@@ -1,0 +1,91 @@
+//! Transient slices, through the clients that every systemd installation has.
+//!
+//! systemd rewrites a unit's interface files whenever it reloads, so limits must also be
+//! properties of the unit. Interface: org.freedesktop.systemd1(5).
+
+use std::process::Command;
+
+use crate::{CPU_PERIOD, Error, Group, Resources, Version};
+
+/// systemd stores quotas in whole percent. In microseconds of a period.
+pub(crate) const QUOTA_STEP: u64 = CPU_PERIOD / 100;
+/// A call of the manager, up to the method's name.
+const CALL: [&str; 6] = [
+    "busctl",
+    "--timeout=30",
+    "call",
+    "org.freedesktop.systemd1",
+    "/org/freedesktop/systemd1",
+    "org.freedesktop.systemd1.Manager",
+];
+
+/// Runs a command line, and returns its error output if it fails.
+pub(crate) type Run = Box<dyn Fn(&[&str]) -> Result<(), String> + Send + Sync>;
+
+/// The system's service manager.
+pub(crate) struct Systemd(pub(crate) Run);
+
+impl Systemd {
+    pub(crate) fn system() -> Self {
+        Self(Box::new(|line| {
+            let output =
+                Command::new(line[0]).args(&line[1..]).output().map_err(|error| format!("{}: {error}", line[0]))?;
+            if output.status.success() {
+                Ok(())
+            } else {
+                Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+            }
+        }))
+    }
+
+    /// Starts a slice, and waits until it is active.
+    pub(crate) fn start(&self, group: &Group) -> Result<(), Error> {
+        // With default dependencies, a shutdown would kill containers before the agent has stopped them.
+        let start = [
+            "StartTransientUnit",
+            "ssa(sv)a(sa(sv))",
+            group.name(),
+            "replace",
+            "1",
+            "DefaultDependencies",
+            "b",
+            "false",
+            "0",
+        ];
+        match self.run(group, &[&CALL[..], &start[..]].concat()) {
+            // UnitExists, whose wording differs between versions.
+            Err(Error::Systemd { message, .. }) if message.contains("already") => {}
+            other => other?,
+        }
+        self.run(group, &["systemctl", "--no-ask-password", "start", group.name()])
+    }
+
+    pub(crate) fn set(&self, group: &Group, resources: Resources) -> Result<(), Error> {
+        let (weight, memory, accounting): (_, _, &[&str]) = match group.version() {
+            Version::V1 => ("CPUShares", "MemoryLimit", &["CPUAccounting", "MemoryAccounting", "TasksAccounting"]),
+            Version::V2 => ("CPUWeight", "MemoryMax", &["MemoryAccounting", "TasksAccounting"]),
+        };
+        let numbers = [
+            (weight, Some(resources.weight(group.version()))),
+            ("CPUQuotaPerSecUSec", resources.cpu_quota.map(|quota| quota * (1_000_000 / CPU_PERIOD))),
+            (memory, resources.memory),
+            ("TasksMax", resources.pids),
+        ]
+        .map(|(name, value)| (name, value.unwrap_or(u64::MAX).to_string()));
+        let count = (accounting.len() + numbers.len()).to_string();
+        let mut line = CALL.to_vec();
+        line.extend(["SetUnitProperties", "sba(sv)", group.name(), "true", count.as_str()]);
+        line.extend(accounting.iter().flat_map(|name| [*name, "b", "true"]));
+        line.extend(numbers.iter().flat_map(|(name, value)| [*name, "t", value.as_str()]));
+        self.run(group, &line)
+    }
+
+    /// Stops a slice and every unit in it.
+    pub(crate) fn stop(&self, group: &Group) -> Result<(), Error> {
+        self.run(group, &["systemctl", "--no-ask-password", "stop", group.name()])
+    }
+
+    fn run(&self, group: &Group, line: &[&str]) -> Result<(), Error> {
+        (self.0)(line).map_err(|message| Error::Systemd { unit: group.name().to_owned(), message })
+    }
+}

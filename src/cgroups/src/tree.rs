@@ -1,0 +1,275 @@
+//! The cgroups of one node, laid out as the kubelet's.
+//!
+//! ```text
+//! PARENT/kubepods_ID/podUID               Guaranteed
+//!                    burstable/podUID
+//!                    besteffort/podUID
+//! ```
+//!
+//! The id keeps apart agents that share a kernel, and each holds a lock on its root directory.
+//! Nothing here kills a process: a cgroup is removed only when it is empty.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use crate::layout::is_name;
+use crate::systemd::{QUOTA_STEP, Systemd};
+use crate::{Driver, Error, Group, Hierarchy, Qos, Resources, Version};
+
+const ROOT_PREFIX: &str = "kubepods_";
+const POD_PREFIX: &str = "pod";
+
+/// See the module.
+pub struct Tree {
+    driver: Driver,
+    systemd: Systemd,
+    root: Group,
+    allocatable: Resources,
+    /// Pod cgroups in use, by path.
+    pods: Mutex<BTreeMap<String, Weak<PodCgroup>>>,
+    /// Held while cgroups are created or removed.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The locked root directory.
+    lock: Option<File>,
+    /// Whether the root has its memory limit.
+    enforced: bool,
+    /// The CPU request that the Burstable class was given last.
+    burstable: Option<u64>,
+}
+
+impl Tree {
+    /// Creates or adopts a node's cgroups under `parent`, a path or a slice. `allocatable` is for
+    /// all Pods together.
+    pub fn open(
+        hierarchy: &Hierarchy,
+        driver: Driver,
+        parent: &str,
+        id: u32,
+        allocatable: Resources,
+    ) -> Result<Arc<Self>, Error> {
+        Self::with(Systemd::system(), &driver.parent(hierarchy, parent)?, driver, id, allocatable)
+    }
+
+    fn with(
+        systemd: Systemd,
+        parent: &Group,
+        driver: Driver,
+        id: u32,
+        allocatable: Resources,
+    ) -> Result<Arc<Self>, Error> {
+        let root = driver.child(parent, &format!("{ROOT_PREFIX}{id:08x}"));
+        let tree = Self { driver, systemd, root, allocatable, pods: Mutex::default(), state: Mutex::default() };
+        // Until it is locked, another agent may take the root for abandoned and remove it.
+        let prepare = || tree.prepare(&mut tree.state.lock());
+        prepare().or_else(|_| prepare())?;
+        Ok(Arc::new(tree))
+    }
+
+    /// The cgroup of all Pods.
+    pub fn root(&self) -> &Group {
+        &self.root
+    }
+
+    /// Where a Pod's cgroup is, whether or not it exists.
+    pub fn locate(&self, qos: Qos, uid: &str) -> Result<Group, Error> {
+        if !is_name(uid) {
+            return Err(Error::Name(uid.to_owned()));
+        }
+        Ok(self.driver.child(&self.class(qos), &format!("{POD_PREFIX}{uid}")))
+    }
+
+    /// A handle that keeps a Pod's cgroup from being removed. Does no I/O.
+    pub fn claim(self: &Arc<Self>, qos: Qos, uid: &str) -> Result<Arc<PodCgroup>, Error> {
+        let group = self.locate(qos, uid)?;
+        let mut pods = self.pods.lock();
+        let slot = pods.entry(group.path().to_owned()).or_default();
+        let pod = slot.upgrade().unwrap_or_else(|| {
+            Arc::new(PodCgroup { tree: Arc::clone(self), group, qos, cpu_request: AtomicU64::new(0) })
+        });
+        *slot = Arc::downgrade(&pod);
+        Ok(pod)
+    }
+
+    /// Gives the Burstable class the weight of its Pods, and retries a root limit that was below usage.
+    pub fn balance(&self) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        self.prepare(&mut state)?;
+        let pods: Vec<_> = self.pods.lock().values().filter_map(Weak::upgrade).collect();
+        let requests =
+            pods.iter().filter(|pod| pod.qos == Qos::Burstable).map(|pod| pod.cpu_request.load(Ordering::Relaxed));
+        let cpu_request = requests.fold(0, u64::saturating_add);
+        if state.burstable != Some(cpu_request) {
+            self.set(&self.class(Qos::Burstable), Resources { cpu_request, ..Resources::default() })?;
+            state.burstable = Some(cpu_request);
+        }
+        if !state.enforced {
+            self.set(&self.root, self.allocatable)?;
+            state.enforced = true;
+        }
+        Ok(())
+    }
+
+    /// Removes Pod cgroups that nobody claims. Returns how many of them still have processes.
+    pub fn sweep(&self) -> Result<usize, Error> {
+        self.pods.lock().retain(|_, pod| pod.strong_count() > 0);
+        let (mut populated, mut result) = (0, Ok(()));
+        for qos in [Qos::Guaranteed, Qos::Burstable, Qos::BestEffort] {
+            for group in self.driver.children(&self.class(qos), POD_PREFIX) {
+                let _state = self.state.lock();
+                if self.pods.lock().contains_key(group.path()) {
+                    continue;
+                }
+                if group.is_populated() {
+                    populated += 1;
+                } else {
+                    result = result.and(remove(self.driver, &self.systemd, &group));
+                }
+            }
+        }
+        result.map(|()| populated)
+    }
+
+    /// Unlocks the tree, and removes it unless containers run in it.
+    pub fn close(&self) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        *state = State::default();
+        remove_if_abandoned(self.driver, &self.systemd, &self.root)
+    }
+
+    fn class(&self, qos: Qos) -> Group {
+        match qos {
+            Qos::Guaranteed => self.root.clone(),
+            Qos::Burstable => self.driver.child(&self.root, "burstable"),
+            Qos::BestEffort => self.driver.child(&self.root, "besteffort"),
+        }
+    }
+
+    /// Sets up the root and the classes, again if somebody removed them.
+    fn prepare(&self, state: &mut State) -> Result<(), Error> {
+        let classes = [Qos::Burstable, Qos::BestEffort].map(|qos| self.class(qos));
+        if state.lock.is_some() && classes.iter().all(Group::exists) {
+            return Ok(());
+        }
+        *state = State::default();
+        self.create(&self.root)?;
+        let lock = open_directory(&self.root)?;
+        // Any user can hold this lock, so limits must not depend on getting it.
+        let _ = lock.try_lock_shared();
+        match self.set(&self.root, self.allocatable) {
+            Ok(()) => state.enforced = true,
+            Err(Error::BelowUsage { .. }) => self.set(&self.root, self.allocatable.at_least(&self.root))?,
+            Err(error) => return Err(error),
+        }
+        classes.iter().try_for_each(|class| self.create(class))?;
+        self.set(&self.class(Qos::BestEffort), Resources::default())?;
+        state.lock = Some(lock);
+        Ok(())
+    }
+
+    fn create(&self, group: &Group) -> Result<(), Error> {
+        if self.driver == Driver::Systemd && !group.exists() {
+            self.systemd.start(group)?;
+        }
+        group.create()
+    }
+
+    fn set(&self, group: &Group, mut resources: Resources) -> Result<(), Error> {
+        // v2 would accept such a limit, and kill until it holds.
+        if let Some(limit) = resources.memory.filter(|limit| group.memory_limit().is_none_or(|old| *limit < old))
+            && let Some(used) = group.working_set().filter(|used| *used > limit)
+        {
+            return Err(Error::BelowUsage { limit, used });
+        }
+        if self.driver == Driver::Systemd {
+            // Containers' quotas are rounded up too, and on v1 may not exceed their parent's.
+            resources.cpu_quota = resources.cpu_quota.map(|quota| quota.next_multiple_of(QUOTA_STEP));
+            self.systemd.set(group, resources)?;
+            // systemd applies properties later and only logs failures, so the files are written as well.
+            group.create()?;
+        }
+        resources.files(group.version()).iter().try_for_each(|(file, value)| group.write(file, value))
+    }
+}
+
+/// A claim on a Pod's cgroup. Once it is dropped, [`Tree::sweep`] removes the cgroup.
+pub struct PodCgroup {
+    tree: Arc<Tree>,
+    group: Group,
+    qos: Qos,
+    cpu_request: AtomicU64,
+}
+
+impl PodCgroup {
+    /// The `CgroupParent` of the Pod's containers.
+    pub fn parent(&self) -> &str {
+        match self.tree.driver {
+            Driver::Cgroupfs => self.group.path(),
+            Driver::Systemd => self.group.name(),
+        }
+    }
+
+    /// Creates the cgroup if it is missing, and sets its limits.
+    pub fn apply(&self, resources: Resources) -> Result<(), Error> {
+        let mut state = self.tree.state.lock();
+        self.tree.prepare(&mut state)?;
+        self.tree.create(&self.group)?;
+        self.cpu_request.store(resources.cpu_request, Ordering::Relaxed);
+        self.tree.set(&self.group, resources)
+    }
+
+    /// As [`Self::apply`], but lowers no CPU or memory limit. The first step of a resize.
+    pub fn widen(&self, resources: Resources) -> Result<(), Error> {
+        self.apply(resources.at_least(&self.group))
+    }
+
+    /// Makes the OOM killer end all processes of a Docker container together. v1 cannot do that.
+    pub fn group_oom_kills(&self, container_id: &str) -> Result<(), Error> {
+        let container = match self.tree.driver {
+            Driver::Cgroupfs => self.group.child(container_id),
+            Driver::Systemd => self.group.child(&format!("docker-{container_id}.scope")),
+        };
+        if container.version() == Version::V1 {
+            return Ok(());
+        }
+        // It may have exited already.
+        container.write("memory.oom.group", "1").or_else(|error| if container.exists() { Err(error) } else { Ok(()) })
+    }
+}
+
+/// Removes the trees under `parent` that have neither an agent nor a process.
+pub fn remove_abandoned(hierarchy: &Hierarchy, driver: Driver, parent: &str) -> Result<(), Error> {
+    let roots = driver.children(&driver.parent(hierarchy, parent)?, ROOT_PREFIX);
+    let results: Vec<_> = roots.iter().map(|root| remove_if_abandoned(driver, &Systemd::system(), root)).collect();
+    results.into_iter().collect()
+}
+
+fn remove_if_abandoned(driver: Driver, systemd: &Systemd, root: &Group) -> Result<(), Error> {
+    let lock = root.exists().then(|| open_directory(root)).transpose()?;
+    if root.is_populated() || lock.as_ref().is_some_and(|lock| lock.try_lock().is_err()) {
+        return Ok(());
+    }
+    remove(driver, systemd, root)
+}
+
+fn open_directory(group: &Group) -> Result<File, Error> {
+    let directory = group.directory("memory").ok_or(Error::Controller("memory"))?;
+    File::open(&directory).map_err(Error::file(&directory))
+}
+
+fn remove(driver: Driver, systemd: &Systemd, group: &Group) -> Result<(), Error> {
+    if driver == Driver::Systemd {
+        systemd.stop(group)?;
+    }
+    group.remove()
+}
