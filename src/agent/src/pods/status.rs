@@ -289,6 +289,11 @@ impl Context<'_> {
             .cloned()
             .or(pull)
             .or_else(|| self.memory.starts.get(name).map(|failure| failure.waiting.clone()))
+            // Under `OnFailure` the API server would take a reported exit code 0 as final.
+            .or_else(|| {
+                (exit.unhealthy && exit.code == 0)
+                    .then(|| Waiting { reason: "ContainerCreating".to_owned(), message: String::new() })
+            })
     }
 
     fn phase(&self, init: &[ContainerStatus], main: &[ContainerStatus], condemned: bool) -> &'static str {
