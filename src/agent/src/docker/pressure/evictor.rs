@@ -96,20 +96,30 @@ impl Manager {
         }
     }
 
-    /// A Pod with what it uses of a signal's resource.
+    /// Fails if the engine is away. One broken container must not prevent all evictions.
     async fn with_usage(&self, pod: Arc<Desired>, signal: Signal) -> Result<(Arc<Desired>, u64), Error> {
-        let used = match signal.condition() {
-            Condition::Memory => self.cgroup_usage(&pod, Group::working_set).await?,
-            Condition::Pid => self.cgroup_usage(&pod, Group::pids).await?,
+        match self.usage(&pod, signal).await {
+            Err(Error::DockerResponseServerError { message, .. }) => {
+                tracing::warn!(pod = pod.full_name(), error = message, "cannot measure a Pod; it ranks as unused");
+                Ok((pod, 0))
+            }
+            used => Ok((pod, used?)),
+        }
+    }
+
+    /// What a Pod uses of a signal's resource.
+    async fn usage(&self, pod: &Desired, signal: Signal) -> Result<u64, Error> {
+        Ok(match signal.condition() {
+            Condition::Memory => self.cgroup_usage(pod, Group::working_set).await?,
+            Condition::Pid => self.cgroup_usage(pod, Group::pids).await?,
             Condition::Disk => {
-                let used = storage::measure(&self.runtime.shared.engine, &pod).await?;
+                let used = storage::measure(&self.runtime.shared.engine, pod).await?;
                 let (in_engine, in_volumes) = (self.sensors.covers_engine(signal), self.sensors.covers_volumes(signal));
                 let engine = used.layers.values().chain(used.logs.values()).chain([&used.other]).filter(|_| in_engine);
                 let parts = engine.chain(used.volumes.values().filter(|_| in_volumes));
                 parts.map(|usage| if signal.is_bytes() { usage.bytes } else { usage.inodes }).sum()
             }
-        };
-        Ok((pod, used))
+        })
     }
 
     /// Reads the Pod's cgroup, or else those of its containers.
