@@ -30,6 +30,9 @@ pub enum Error {
     /// The named VolumeAttachment is not complete.
     #[error("the volume is not attached to this node yet; see VolumeAttachment {0}")]
     NotAttached(String),
+    /// Only one Pod may have the volume.
+    #[error("the volume is ReadWriteOncePod, and already in use by another pod")]
+    InUse,
     /// The driver reported success without unmounting.
     #[error("the driver left {} mounted", .0.display())]
     StillMounted(PathBuf),
@@ -65,7 +68,10 @@ impl Error {
     pub(crate) fn is_waiting(&self) -> bool {
         matches!(
             self,
-            Self::NotAttached(_) | Self::NotRegistered(_) | Self::Api { code: None | Some(409 | 429 | 500..), .. }
+            Self::InUse
+                | Self::NotAttached(_)
+                | Self::NotRegistered(_)
+                | Self::Api { code: None | Some(409 | 429 | 500..), .. }
         )
     }
 }

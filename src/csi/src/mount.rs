@@ -34,6 +34,7 @@ impl Task {
         let _operation = self.operation.lock().await;
         let mut driver = Driver::open(&socket).await?;
         if first {
+            self.check_exclusive(volume)?;
             // The file may still say `ready`, from before the mount was lost.
             self.save(|record| record.ready = None).await?;
             if volume.claim.is_some() && driver.has(Capability::StageUnstageVolume) {
@@ -58,6 +59,19 @@ impl Task {
             host.apply_fs_group(&volume.pod, &self.target)
                 .await
                 .map_err(Error::file("apply fsGroup to", &self.target))?;
+        }
+        Ok(())
+    }
+
+    /// The scheduler cannot see a force-deleted Pod that still runs, nor one created with `nodeName`.
+    fn check_exclusive(&self, volume: &Volume) -> Result<(), Error> {
+        let own = self.record();
+        let holds = |other: &Record| {
+            other.published && other.pod_uid != own.pod_uid && other.unique_name() == own.unique_name()
+        };
+        let exclusive = volume.access_modes.iter().any(|mode| mode == "ReadWriteOncePod");
+        if exclusive && self.manager.mounts.lock().values().any(|mount| holds(&mount.record)) {
+            return Err(Error::InUse);
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ pub struct Volume {
     pub(crate) read_only: bool,
     pub(crate) block: bool,
     pub(crate) capacity: String,
-    access_modes: Vec<String>,
+    pub(crate) access_modes: Vec<String>,
     mount_options: Vec<String>,
 }
 

@@ -200,10 +200,11 @@ async fn failures(storage: &Storage) {
     .await;
 }
 
-/// A container never restarts on the empty directory below a mount that has vanished.
+/// A container never restarts on the empty directory below a mount that has vanished,
+/// and no other Pod gets its `ReadWriteOncePod` volume.
 async fn lost_mount(storage: &Storage) {
     let node = &storage.node;
-    storage.volume("lost", json!({"csi": {"driver": VAULT}})).await;
+    storage.volume("lost", json!({"csi": {"driver": VAULT}, "accessModes": ["ReadWriteOncePod"]})).await;
     node.run(&user("lost", "h1", "lost", json!({"securityContext": {"fsGroup": 7}}))).await;
     assert_eq!(node.exec("lost", "echo kept >/data/file; stat -c %g /data").await.ok().trim(), "0", "fsGroupPolicy");
     let publish = &storage.calls("lost")[1];
@@ -212,7 +213,10 @@ async fn lost_mount(storage: &Storage) {
     node.sh(&format!("umount {}; touch {}/exit", publish["targetPath"], publish["stagingTargetPath"])).await.ok();
     restarted(node, "lost", 1).await;
     assert_eq!(node.exec("lost", "cat /data/file").await.ok().trim(), "kept");
-    node.delete("lost").await;
+
+    node.create(&user("second", "h1", "lost", json!({}))).await;
+    assert!(node.event("second", "FailedMount").await.contains("ReadWriteOncePod"));
+    tokio::join!(node.delete("second"), node.delete("lost"));
 }
 
 async fn reboot_and_drain(storage: &Storage) {
