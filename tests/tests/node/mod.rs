@@ -1,5 +1,6 @@
 //! The agent on a host of its own, compared with what a kubelet does.
 
+mod cgroups;
 mod checkpoint;
 mod csi;
 mod images;

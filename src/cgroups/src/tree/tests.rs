@@ -1,1 +1,224 @@
-//! Tests against ordinary directories.
+//! Both versions and both drivers, against ordinary directories and a recording of systemd's clients.
+
+use std::fs;
+
+use super::*;
+
+const NODE: Resources = Resources { cpu_request: 4000, cpu_quota: None, memory: Some(8192), pids: Some(500) };
+const POD: Resources = Resources { cpu_request: 1000, cpu_quota: Some(12_300), memory: Some(4096), pids: Some(50) };
+
+struct Machine {
+    dir: tempfile::TempDir,
+    hierarchy: Hierarchy,
+    calls: Arc<Mutex<Vec<String>>>,
+}
+
+impl Machine {
+    /// v1 is a hybrid machine with CPU controllers mounted together.
+    fn new(version: Version) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let base = dir.path().display();
+        let v1 = ["cpuset", "cpu,cpuacct", "memory", "pids"]
+            .map(|name| format!("2 1 0:2 / {base}/{name} rw - cgroup cgroup rw,{name}\n"));
+        let mountinfo = match version {
+            Version::V1 => format!("{}3 1 0:3 / {base}/unified rw - cgroup2 cgroup2 rw", v1.concat()),
+            Version::V2 => format!("3 1 0:3 / {base} rw shared:9 - cgroup2 cgroup2 rw,nsdelegate"),
+        };
+        let hierarchy = Hierarchy::parse(&mountinfo, dir.path()).unwrap();
+        let machine = Self { dir, hierarchy, calls: Arc::default() };
+        machine.write("cgroup.controllers", "cpuset cpu io memory pids\n");
+        machine
+    }
+
+    fn open(&self, driver: Driver, parent: &str) -> Result<Arc<Tree>, Error> {
+        let calls = Arc::clone(&self.calls);
+        let systemd = Systemd(Box::new(move |line| {
+            calls.lock().push(line.join(" "));
+            Ok(())
+        }));
+        Tree::with(systemd, &driver.parent(&self.hierarchy, parent)?, driver, 1, NODE)
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.dir.path().join(path)).unwrap()
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        let path = self.dir.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    fn mkdir(&self, path: &str) -> std::path::PathBuf {
+        let path = self.dir.path().join(path);
+        fs::create_dir_all(&path).unwrap();
+        path
+    }
+
+    fn called(&self, end: &str) -> bool {
+        self.calls.lock().iter().any(|line| line.ends_with(end))
+    }
+}
+
+fn start(tree: &Arc<Tree>, qos: Qos, uid: &str) -> Arc<PodCgroup> {
+    let pod = tree.claim(qos, uid).unwrap();
+    pod.apply(POD).unwrap();
+    pod
+}
+
+#[test]
+fn v1_has_a_directory_for_each_controller() {
+    let machine = Machine::new(Version::V1);
+    let tree = machine.open(Driver::Cgroupfs, "/top").unwrap();
+    assert_eq!(start(&tree, Qos::Guaranteed, "a-b").parent(), "/top/kubepods_00000001/poda-b");
+    for (mount, file, value) in [
+        ("cpu,cpuacct", "cpu.shares", "4096"),
+        ("cpu,cpuacct", "cpu.cfs_quota_us", "-1"),
+        ("cpu,cpuacct", "besteffort/cpu.shares", "2"),
+        ("cpu,cpuacct", "poda-b/cpu.cfs_quota_us", "12300"),
+        ("memory", "memory.limit_in_bytes", "8192"),
+        ("memory", "poda-b/memory.limit_in_bytes", "4096"),
+        ("pids", "poda-b/pids.max", "50"),
+    ] {
+        assert_eq!(machine.read(&format!("{mount}/top/kubepods_00000001/{file}")), value, "{file}");
+    }
+    assert!(machine.calls.lock().is_empty());
+}
+
+#[test]
+fn v2_enables_controllers_from_the_top() {
+    let machine = Machine::new(Version::V2);
+    let pod = start(&machine.open(Driver::Cgroupfs, "/").unwrap(), Qos::Burstable, "a");
+    machine.mkdir("kubepods_00000001/burstable/poda/running");
+    pod.group_oom_kills("running").unwrap();
+    pod.group_oom_kills("exited").unwrap();
+    for (file, value) in [
+        ("../cgroup.subtree_control", "+cpu +memory +pids"),
+        ("burstable/cgroup.subtree_control", "+cpu +memory +pids"),
+        ("cpu.max", "max 100000"),
+        ("besteffort/cpu.weight", "1"),
+        ("besteffort/memory.max", "max"),
+        ("burstable/poda/cpu.weight", "39"),
+        ("burstable/poda/cpu.max", "12300 100000"),
+        ("burstable/poda/memory.max", "4096"),
+        ("burstable/poda/running/memory.oom.group", "1"),
+    ] {
+        assert_eq!(machine.read(&format!("kubepods_00000001/{file}")), value, "{file}");
+    }
+    machine.write("cgroup.controllers", "cpu pids\n");
+    assert!(matches!(machine.open(Driver::Cgroupfs, "/"), Err(Error::Controller("memory"))));
+}
+
+#[test]
+fn systemd_gets_transient_slices_with_the_same_limits() {
+    for (version, count, weight, memory) in [
+        (Version::V1, "7 CPUAccounting b true", "CPUShares t 1024", "MemoryLimit"),
+        (Version::V2, "6", "CPUWeight t 39", "MemoryMax"),
+    ] {
+        let machine = Machine::new(version);
+        let pod = start(&machine.open(Driver::Systemd, "x-y.slice").unwrap(), Qos::Guaranteed, "a-b");
+        let unit = "x-y-kubepods_00000001-poda_b.slice";
+        assert_eq!(pod.parent(), unit);
+        assert_eq!(pod.group.path(), format!("/x.slice/x-y.slice/x-y-kubepods_00000001.slice/{unit}"));
+        assert_eq!(pod.group.memory_limit(), Some(4096));
+        assert!(machine.called(&format!("ssa(sv)a(sa(sv)) {unit} replace 1 DefaultDependencies b false 0")));
+        assert!(machine.called(&format!(
+            "SetUnitProperties sba(sv) {unit} true {count} MemoryAccounting b true TasksAccounting b true \
+             {weight} CPUQuotaPerSecUSec t 130000 {memory} t 4096 TasksMax t 50"
+        )));
+    }
+}
+
+#[test]
+fn the_burstable_class_weighs_as_much_as_its_pods() {
+    let machine = Machine::new(Version::V1);
+    let tree = machine.open(Driver::Cgroupfs, "/").unwrap();
+    let _guaranteed = start(&tree, Qos::Guaranteed, "g");
+    let mut pods = vec![start(&tree, Qos::Burstable, "a"), start(&tree, Qos::Burstable, "b")];
+    for shares in ["2048", "1024", "2"] {
+        tree.balance().unwrap();
+        assert_eq!(machine.read("cpu,cpuacct/kubepods_00000001/burstable/cpu.shares"), shares);
+        pods.pop();
+    }
+}
+
+#[test]
+fn widening_lowers_no_limit() {
+    for (version, file, quota) in [(Version::V1, "cpu.cfs_quota_us", "12300"), (Version::V2, "cpu.max", "12300 100000")]
+    {
+        let machine = Machine::new(version);
+        let pod = start(&machine.open(Driver::Cgroupfs, "/").unwrap(), Qos::Burstable, "a");
+        pod.widen(Resources { cpu_quota: Some(1000), memory: Some(5000), ..POD }).unwrap();
+        assert_eq!((pod.group.read(file).as_deref(), pod.group.memory_limit()), (Some(quota), Some(5000)));
+    }
+}
+
+#[test]
+fn a_new_reservation_waits_until_pods_fit() {
+    let machine = Machine::new(Version::V2);
+    machine.write("kubepods_00000001/memory.current", "10000\n");
+    machine.write("kubepods_00000001/memory.stat", "inactive_file 1000\n");
+    let tree = machine.open(Driver::Cgroupfs, "/").unwrap();
+    assert!(matches!(tree.balance(), Err(Error::BelowUsage { limit: 8192, used: 9000 })));
+    assert_eq!(tree.root().memory_limit(), None);
+    machine.write("kubepods_00000001/memory.stat", "inactive_file 2000\n");
+    tree.balance().unwrap();
+    assert_eq!(tree.root().memory_limit(), Some(8192));
+}
+
+#[test]
+fn only_empty_unclaimed_pod_cgroups_are_removed() {
+    let machine = Machine::new(Version::V1);
+    let tree = machine.open(Driver::Systemd, "/").unwrap();
+    let path = |mount: &str, name: &str| format!("{mount}/kubepods_00000001.slice/kubepods_00000001-{name}.slice");
+    let _claim = tree.claim(Qos::Guaranteed, "claimed").unwrap();
+    let kept = ["podclaimed", "podbusy", "other"].map(|name| machine.mkdir(&path("memory", name)));
+    let stale = ["cpuset", "unified"].map(|mount| machine.mkdir(&path(mount, "podstale")));
+    fs::create_dir(stale[0].join("container")).unwrap();
+    machine.write(&format!("{}/pids.current", path("pids", "podbusy")), "1\n");
+    machine.calls.lock().clear();
+    assert_eq!(tree.sweep().unwrap(), 1);
+    assert!(kept.iter().all(|path| path.exists()) && !stale.iter().any(|path| path.exists()));
+    assert_eq!(*machine.calls.lock(), ["systemctl --no-ask-password stop kubepods_00000001-podstale.slice"]);
+}
+
+#[test]
+fn a_slice_with_containers_is_never_stopped() {
+    let machine = Machine::new(Version::V2);
+    let tree = machine.open(Driver::Systemd, "/").unwrap();
+    tree.close().unwrap();
+    machine.write("kubepods_00000001.slice/cgroup.events", "populated 1\nfrozen 0\n");
+    tree.close().unwrap();
+    assert!(!machine.called("stop kubepods_00000001.slice"));
+}
+
+#[test]
+fn trees_of_running_agents_and_kubelets_are_not_abandoned() {
+    let machine = Machine::new(Version::V1);
+    let _tree = machine.open(Driver::Cgroupfs, "/").unwrap();
+    let roots =
+        ["kubepods", "kubepods_00000001", "kubepods_00000002"].map(|name| machine.mkdir(&format!("memory/{name}")));
+    remove_abandoned(&machine.hierarchy, Driver::Cgroupfs, "/").unwrap();
+    assert_eq!(roots.map(|root| root.exists()), [true, true, false]);
+}
+
+#[test]
+fn names_cannot_leave_the_tree() {
+    let machine = Machine::new(Version::V2);
+    for (driver, parent) in [(Driver::Cgroupfs, "/a/../b"), (Driver::Systemd, "/a"), (Driver::Systemd, "-a.slice")] {
+        assert!(matches!(machine.open(driver, parent), Err(Error::Name(_))), "{parent}");
+    }
+    assert!(machine.open(Driver::Cgroupfs, "/").unwrap().claim(Qos::Guaranteed, "a/../b").is_err());
+}
+
+#[test]
+fn a_process_is_found_below_the_mount_point() {
+    let find = |mount: &str, memberships: &str| {
+        let hierarchy = Hierarchy::parse(mount, "/cg".as_ref()).unwrap();
+        hierarchy.group_in(memberships).map(|group| group.path().to_owned())
+    };
+    let (v1, v2) = ("2 1 0:2 /outer /cg/m rw - cgroup cgroup rw,memory", "2 1 0:2 / /cg rw - cgroup2 cgroup2 rw");
+    assert_eq!(find(v1, "2:cpu:/x\n1:memory:/outer/a\n0::/y").as_deref(), Some("/a"));
+    assert_eq!(find(v2, "1:name=systemd:/x\n0::/a/b").as_deref(), Some("/a/b"));
+    assert_eq!([find(v1, "1:memory:/other"), find(v2, "0::/../a")], [None, None]);
+}
