@@ -76,7 +76,10 @@ impl Manager {
     }
 
     pub(super) async fn collect_images(&self) {
-        while self.options.image_gc.enabled {
+        if !self.options.image_gc.enabled {
+            return;
+        }
+        loop {
             sleep(Duration::from_secs(self.options.image_gc.period_seconds.into())).await;
             if let Err(error) = self.collect_images_once().await {
                 tracing::warn!(error = message(&error), "image garbage collection failed");

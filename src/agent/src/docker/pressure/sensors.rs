@@ -96,9 +96,18 @@ fn memory(pods: Option<&Group>) -> Option<Observation> {
         let kib = meminfo.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?;
         kib.parse::<u64>().ok().map(|kib| kib << 10)
     };
-    let of_pods = pods.and_then(|pods| Some(pods.memory_limit()?.saturating_sub(pods.working_set()?)));
+    let of_pods = pods.and_then(|pods| {
+        let used = pods.working_set()?.saturating_sub(reclaimable(&pods.read("memory.stat")?));
+        Some(pods.memory_limit()?.saturating_sub(used))
+    });
     let available = bytes("MemAvailable:")?.min(of_pods.unwrap_or(u64::MAX));
     Some(Observation { signal: Signal::Memory, available, capacity: bytes("MemTotal:")? })
+}
+
+/// The caches within a working set. They outlive their Pod, so evicting for them would empty the node.
+fn reclaimable(stat: &str) -> u64 {
+    let value = |key: &str| stat.lines().find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok());
+    value("total_active_file ").or_else(|| value("active_file ")).unwrap_or(0) + value("slab_reclaimable ").unwrap_or(0)
 }
 
 /// As [`memory`]. Each thread takes a process id.
@@ -110,4 +119,15 @@ fn pids(pods: Option<&Group>) -> Option<Observation> {
     let threads: u64 = line_of("/proc/loadavg").split_once('/')?.1.split(' ').next()?.parse().ok()?;
     let of_pods = pods.and_then(|pods| Some(observe(pods.read("pids.max")?.trim().parse().ok()?, pods.pids()?)));
     of_pods.into_iter().chain([observe(limit, threads)]).min_by_key(|observation| observation.available)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caches_are_found_in_both_cgroup_versions() {
+        assert_eq!(reclaimable("inactive_file 1\nactive_file 2\ntotal_inactive_file 4\ntotal_active_file 8\n"), 8);
+        assert_eq!(reclaimable("shmem 1\ninactive_file 2\nactive_file 4\nslab_reclaimable 8\n"), 12);
+    }
 }
