@@ -125,6 +125,7 @@ impl DockerRuntime {
             );
         }
         if !docker.pod_cgroups {
+            remove_abandoned(&self.shared.engine.docker, &docker.socket).await;
             return Ok(());
         }
         let allocatable = allocatable(options, info, pids)?;
@@ -162,7 +163,7 @@ async fn open(
     allocatable: Resources,
 ) -> Result<Arc<Tree>, String> {
     let driver = driver(info)?;
-    let parent = parent.ok_or("dockerd is rootless, or its process is not visible to the agent")?;
+    let parent = parent.ok_or("dockerd is rootless, or does not share the agent's PID and cgroup namespaces")?;
     // Agents that share a kernel may have the same name and path, but not the same directory.
     let inode = options.data_dir.metadata().map_err(|error| error.to_string())?.ino();
     let id = stable_hash(options.node_name.bytes().chain(inode.to_le_bytes())) as u32;

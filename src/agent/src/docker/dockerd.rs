@@ -27,7 +27,10 @@ impl Dockerd {
         // With socket activation, the listener was created by systemd.
         let pid =
             if peer == 1 { fs::read_to_string(socket.with_extension("pid")).ok()?.trim().parse().ok()? } else { peer };
-        Self::read(&PathBuf::from(format!("/proc/{pid}")))
+        let process = PathBuf::from(format!("/proc/{pid}"));
+        // In another cgroup namespace, the same path would name another cgroup.
+        let namespaces = fs::read_link(process.join("ns/cgroup")).ok().zip(fs::read_link("/proc/self/ns/cgroup").ok());
+        Self::read(&process).filter(|_| namespaces.is_none_or(|(theirs, ours)| theirs == ours))
     }
 
     fn read(process: &Path) -> Option<Self> {
