@@ -354,7 +354,6 @@ impl SimulatedPod {
                 }
                 self.end(&id, now, 143);
             }
-            Action::Signal { id, .. } => self.end(&id, now, 143),
             Action::ForceKill { id } => self.end(&id, now, 137),
             Action::StopSandbox { .. } => {
                 // What had not started yet never will.
@@ -516,7 +515,6 @@ impl ContainerRecord {
             finished_at: at,
             code,
             oom_killed: false,
-            unhealthy: false,
             start_error: false,
             message: String::new(),
         });
@@ -664,7 +662,6 @@ impl SimulatedPod {
                     finished_at,
                     code: ended.exit_code,
                     oom_killed: false,
-                    unhealthy: false,
                     start_error: false,
                     message: ended.message.clone().unwrap_or_default(),
                 };

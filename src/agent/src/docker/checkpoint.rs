@@ -25,6 +25,8 @@ pub struct Checkpoint {
     /// Id and attempt.
     sandbox: Option<(String, u32)>,
     containers: Vec<Attempt>,
+    #[serde(default)]
+    unhealthy: Vec<String>,
     /// Service account tokens, encrypted.
     pub tokens: Option<String>,
 }
@@ -57,7 +59,6 @@ enum State {
         code: i32,
         oom_killed: bool,
         start_error: bool,
-        unhealthy: bool,
         message: String,
     },
 }
@@ -87,6 +88,7 @@ impl Checkpoint {
             verdict: memory.verdict.clone().map(|verdict| (verdict.reason, verdict.message)),
             sandbox: seen.sandbox.as_ref().map(|sandbox| (sandbox.id.clone(), sandbox.attempt)),
             containers: seen.containers.iter().cloned().map(Attempt::of).collect(),
+            unhealthy: memory.unhealthy.iter().cloned().collect(),
             tokens,
         }
     }
@@ -98,6 +100,7 @@ impl Checkpoint {
             // Other Pods pass admission again, which finds the time in their sandbox.
             (memory.verdict, memory.start_time) = (Some(Verdict { reason, message }), start_time);
         }
+        memory.unhealthy.extend(self.unhealthy);
         let sandbox = |(id, attempt)| SandboxRecord { id, attempt, running: false, ips: Vec::new(), start_time };
         let containers = self.containers.into_iter().map(Attempt::into_record).collect();
         Observed { sandbox: self.sandbox.map(sandbox), containers, ..Observed::default() }
@@ -131,9 +134,9 @@ impl Attempt {
         let state = match record.state {
             RunState::Created => State::Created,
             RunState::Running { started_at } => State::Running { started_at: Time(started_at) },
-            RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, unhealthy, message }) => {
+            RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, message }) => {
                 let (started_at, finished_at) = (started_at.map(Time), Time(finished_at));
-                State::Exited { started_at, finished_at, code, oom_killed, start_error, unhealthy, message }
+                State::Exited { started_at, finished_at, code, oom_killed, start_error, message }
             }
         };
         let created_at = Time(record.created_at);
@@ -146,9 +149,9 @@ impl Attempt {
         let state = match state {
             State::Created => RunState::Created,
             State::Running { started_at } => RunState::Running { started_at: started_at.0 },
-            State::Exited { started_at, finished_at, code, oom_killed, start_error, unhealthy, message } => {
+            State::Exited { started_at, finished_at, code, oom_killed, start_error, message } => {
                 let (started_at, finished_at) = (started_at.map(|time| time.0), finished_at.0);
-                RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, unhealthy, message })
+                RunState::Exited(Exit { started_at, finished_at, code, oom_killed, start_error, message })
             }
         };
         let (created_at, limits) = (created_at.0, Limits::default());

@@ -20,6 +20,7 @@ use bollard::query_parameters::{
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 
+pub use super::exec::ExecError;
 use super::labels;
 use super::volumes::MountOptions;
 use crate::error::AgentError;
@@ -400,7 +401,6 @@ fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> 
             finished_at: created_at,
             code: 128,
             oom_killed: false,
-            unhealthy: false,
             start_error: true,
             message: error,
         }),
@@ -409,7 +409,6 @@ fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> 
             finished_at: time(state.finished_at.as_deref()).unwrap_or(created_at),
             code,
             oom_killed: state.oom_killed.unwrap_or(false),
-            unhealthy: false,
             start_error: false,
             message: String::new(),
         }),

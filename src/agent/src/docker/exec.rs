@@ -34,6 +34,13 @@ pub enum ExecError {
     Timeout(Duration),
 }
 
+impl Engine {
+    /// Runs a command in a container, and kills it after `limit`: exit code and the start of its output.
+    pub async fn exec(&self, id: &str, command: &[String], limit: Duration) -> Result<(i64, String), ExecError> {
+        run(self, id, command.to_vec(), Some(limit)).await
+    }
+}
+
 /// Runs a command in a container; returns its exit code and the start of its output.
 pub async fn run(
     engine: &Engine,

@@ -43,7 +43,7 @@ pub async fn probe(engine: &Engine, id: &str, container: &Container, probe: &Pro
     let limit = probes::timeout(probe);
     if let Some(action) = &probe.exec {
         let command = probes::command(container, action.command.as_deref().unwrap_or_default());
-        return match exec::run(engine, id, command, Some(limit)).await {
+        return match engine.exec(id, &command, limit).await {
             Ok((0, _)) => Ok(None),
             Ok((_, output)) => Err(Failed(output.trim_end().to_owned())),
             Err(error @ ExecError::Timeout(_)) => Err(Failed(error.to_string())),

@@ -40,7 +40,8 @@ pub enum Action {
         backoff_seconds: u32,
     },
     /// Begin a container's grace period with its preStop hook, or, if it has none
-    /// and is no sidecar, with its stop signal.
+    /// and is no sidecar, with its stop signal. For a container whose period has
+    /// begun, send the signal that was held back.
     Kill {
         /// Id of the container.
         id: String,
@@ -50,13 +51,6 @@ pub enum Action {
         grace_seconds: i64,
         /// Text of the event.
         message: String,
-    },
-    /// Send the stop signal that [`Action::Kill`] has held back.
-    Signal {
-        /// Id of the container.
-        id: String,
-        /// Its name.
-        name: String,
     },
     /// SIGKILL.
     ForceKill {
@@ -115,7 +109,7 @@ impl Decision {
 /// What to do about a Pod.
 pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp) -> Decision {
     let mut decision = Decision::default();
-    if memory.verdict.is_none() && !already_terminal(desired) && !finished(desired, seen) {
+    if memory.verdict.is_none() && !already_terminal(desired) && !is_over(desired, seen, memory) {
         decision.verdict = deadline(desired, memory, now, &mut decision);
     }
     let condemned = memory.verdict.is_some() || decision.verdict.is_some() || already_terminal(desired);
@@ -127,7 +121,7 @@ pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestam
         decision.stopped &= !desired.fenced || desired.deleting();
         return decision;
     }
-    if finished(desired, seen) {
+    if is_over(desired, seen, memory) {
         stop(desired, seen, memory, now, &mut decision);
         return decision;
     }
@@ -177,7 +171,7 @@ pub fn restarts(desired: &Desired, kind: Kind, container: &Container, exit: &Exi
         // An init container that has succeeded is done under every policy.
         "Always" if kind == Kind::Init => exit.code != 0,
         "Always" => true,
-        _ => exit.code != 0 || exit.unhealthy,
+        _ => exit.code != 0,
     }
 }
 
@@ -236,6 +230,16 @@ pub fn finished(desired: &Desired, seen: &Observed) -> bool {
             && seen.latest(&container.name).and_then(ContainerRecord::exit).is_some_and(|exit| exit.code != 0)
     };
     desired.containers().any(|(kind, container)| kind == Kind::Init && failed_init(container))
+}
+
+/// Whether the Pod has [`finished`], and none of its containers only seems to have succeeded.
+pub(crate) fn is_over(desired: &Desired, seen: &Observed, memory: &Memory) -> bool {
+    finished(desired, seen) && !desired.containers().any(|(_, container)| is_unhealthy(container, seen, memory))
+}
+
+/// Whether a container's newest attempt is in [`Memory::unhealthy`].
+pub(super) fn is_unhealthy(container: &Container, seen: &Observed, memory: &Memory) -> bool {
+    seen.latest(&container.name).is_some_and(|record| memory.unhealthy.contains(&record.id))
 }
 
 /// Whether a running container has passed its postStart hook and its startup
@@ -437,7 +441,8 @@ fn start(
             let changed = is_anew || record.spec_hash != spec_hash(container) || memory.resized.contains(&record.id);
             // Only in a fresh sandbox does a finished init container run anew.
             let rerun = kind == Kind::Init && exit.code == 0;
-            if !rerun && !changed && !restarts(desired, kind, container, exit) {
+            if !rerun && !changed && !memory.unhealthy.contains(&record.id) && !restarts(desired, kind, container, exit)
+            {
                 return;
             }
             let ran = exit.started_at.map_or(0, |at| exit.finished_at.as_second() - at.as_second());

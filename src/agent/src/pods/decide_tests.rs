@@ -16,7 +16,7 @@ fn with_policy(policy: &str) -> Value {
 }
 
 fn signalled(second: i64, grace_seconds: i64) -> Kill {
-    Kill { since: at(second), grace_seconds, signalled: Some(at(second)), forced: None }
+    Kill { since: at(second), grace_seconds, signalled: Some(at(second)), forced: false }
 }
 
 fn start_of(name: &str, restarts: u32, backoff_seconds: u32) -> Action {
@@ -211,7 +211,7 @@ fn a_long_pre_stop_hook_leaves_a_moment_for_the_signal() {
     memory.kills.insert("a-0".to_owned(), hooked.clone());
     memory.pre_stop.insert("a-0".to_owned());
     assert_eq!(decide(&pod, &view, &memory, at(39)).wake_at, Some(at(40)));
-    assert!(matches!(decide(&pod, &view, &memory, at(40)).actions[..], [Action::Signal { .. }]));
+    assert!(matches!(decide(&pod, &view, &memory, at(40)).actions[..], [Action::Kill { .. }]));
     memory.kills.insert("a-0".to_owned(), Kill { signalled: Some(at(41)), ..hooked });
     assert_eq!(decide(&pod, &view, &memory, at(41)).wake_at, Some(at(43)));
 }

@@ -19,15 +19,7 @@ const LOST_MESSAGE: &str = "The container was removed from the runtime before it
 impl Exit {
     /// An exit of which nothing but the code is known.
     pub(crate) fn with_code(code: i32, started_at: Option<Timestamp>, finished_at: Timestamp) -> Self {
-        Self {
-            started_at,
-            finished_at,
-            code,
-            oom_killed: false,
-            unhealthy: false,
-            start_error: false,
-            message: String::new(),
-        }
+        Self { started_at, finished_at, code, oom_killed: false, start_error: false, message: String::new() }
     }
 
     fn lost(started_at: Timestamp, now: Timestamp) -> Self {
@@ -111,7 +103,6 @@ fn exit_of(end: &ContainerStateTerminated, now: Timestamp) -> Exit {
         finished_at: end.finished_at.as_ref().map_or(now, |time| time.0),
         code: end.exit_code,
         oom_killed: end.reason.as_deref() == Some("OOMKilled"),
-        unhealthy: false,
         start_error: end.reason.as_deref() == Some("StartError"),
         message: end.message.clone().unwrap_or_default(),
     }

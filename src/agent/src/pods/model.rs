@@ -368,8 +368,6 @@ pub struct Exit {
     pub oom_killed: bool,
     /// It could not be started at all.
     pub start_error: bool,
-    /// Stopped for a failed probe or hook, which is a failure whatever the code.
-    pub unhealthy: bool,
     /// Its termination message.
     pub message: String,
 }
@@ -439,8 +437,8 @@ pub struct Kill {
     pub grace_seconds: i64,
     /// When it got its signal; `None` while it waits for its preStop hook or its turn.
     pub signalled: Option<Timestamp>,
-    /// When SIGKILL was last sent.
-    pub forced: Option<Timestamp>,
+    /// SIGKILL was sent.
+    pub forced: bool,
 }
 
 /// `reason` of a Pod that took more of its node than it may.
@@ -527,6 +525,11 @@ pub struct Memory {
     pub pulls: BTreeMap<String, Pull>,
     /// Containers (by id) being stopped.
     pub kills: BTreeMap<String, Kill>,
+    /// When containers (by id) last got SIGKILL.
+    pub forced_at: BTreeMap<String, Timestamp>,
+    /// Containers (by id) that failed a probe or hook under `OnFailure`: they start
+    /// again whatever their exit code.
+    pub unhealthy: BTreeSet<String>,
     /// Containers (by id) whose preStop hook runs.
     pub pre_stop: BTreeSet<String>,
     /// Upper limit of the Pod's grace period in seconds, for eviction and shutdown.

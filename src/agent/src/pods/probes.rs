@@ -61,6 +61,10 @@ fn threshold(value: Option<i32>, default: i32) -> i32 {
     value.filter(|v| *v > 0).unwrap_or(default)
 }
 
+fn period(probe: &Probe) -> u64 {
+    threshold(probe.period_seconds, 10).unsigned_abs().into()
+}
+
 /// Time a probe may take.
 pub fn timeout(probe: &Probe) -> Duration {
     Duration::from_secs(u64::try_from(threshold(probe.timeout_seconds, 1)).unwrap_or(1))
@@ -129,7 +133,7 @@ impl Prober {
             if now >= at {
                 track.in_flight = true;
                 // From start to start, so that timeouts do not stretch the period.
-                track.next_at = Some(later(now, threshold(probe.period_seconds, 10).unsigned_abs().into()));
+                track.next_at = Some(later(now, period(probe)));
                 due.push((*kind, probe.clone()));
             } else {
                 wake = Some(wake.map_or(at, |earlier| earlier.min(at)));
@@ -146,10 +150,11 @@ impl Prober {
     }
 
     /// Takes the result of a probe.
-    pub fn answer(&mut self, container: &Container, kind: ProbeKind, success: bool) {
+    pub fn answer(&mut self, container: &Container, kind: ProbeKind, success: bool, now: Timestamp) {
         let Some(probe) = kind.of(container) else { return };
         let Some((_, track)) = self.tracks.iter_mut().find(|(k, _)| *k == kind) else { return };
         track.in_flight = false;
+        track.next_at.get_or_insert(later(now, period(probe)));
         if success {
             track.successes = track.successes.saturating_add(1);
             track.failures = 0;
@@ -198,15 +203,15 @@ mod tests {
         let mut prober = Prober::new(&container, at(0)).expect("has probes");
         assert_eq!(kinds(&prober.due(&container, at(0)).0), [ProbeKind::Startup]);
         assert_eq!(prober.due(&container, at(0)), (vec![], None), "one at a time");
-        prober.answer(&container, ProbeKind::Startup, false);
+        prober.answer(&container, ProbeKind::Startup, false, at(1));
         assert_eq!(prober.due(&container, at(0)).1, Some(at(1)));
         assert_eq!(kinds(&prober.due(&container, at(1)).0), [ProbeKind::Startup]);
-        prober.answer(&container, ProbeKind::Startup, true);
+        prober.answer(&container, ProbeKind::Startup, true, at(1));
         let (due, wake) = prober.due(&container, at(1));
         assert_eq!((kinds(&due), wake), (vec![ProbeKind::Liveness], Some(at(7))));
         assert_eq!(prober.results(), &ProbeResults { started: true, ready: false, failed: None });
         prober.due(&container, at(7));
-        prober.answer(&container, ProbeKind::Readiness, true);
+        prober.answer(&container, ProbeKind::Readiness, true, at(1));
         assert!(prober.results().ready);
     }
 
@@ -219,7 +224,7 @@ mod tests {
         assert_eq!(prober.results(), &ProbeResults { started: true, ready: true, failed: None });
         assert_eq!(kinds(&prober.due(&container, at(7)).0), [ProbeKind::Liveness, ProbeKind::Readiness]);
         for _ in 0..3 {
-            prober.answer(&container, ProbeKind::Readiness, false);
+            prober.answer(&container, ProbeKind::Readiness, false, at(1));
         }
         assert!(!prober.results().ready);
     }
@@ -232,7 +237,7 @@ mod tests {
         prober.end();
         assert_eq!(kinds(&prober.due(&container, at(7)).0), [ProbeKind::Readiness]);
         for _ in 0..3 {
-            prober.answer(&container, ProbeKind::Readiness, false);
+            prober.answer(&container, ProbeKind::Readiness, false, at(1));
         }
         assert!(!prober.results().ready);
     }
@@ -252,12 +257,12 @@ mod tests {
     fn failures_in_a_row_condemn() {
         let container = container();
         let mut prober = Prober::new(&container, at(0)).expect("has probes");
-        prober.answer(&container, ProbeKind::Startup, true);
-        prober.answer(&container, ProbeKind::Liveness, false);
-        prober.answer(&container, ProbeKind::Liveness, true);
-        prober.answer(&container, ProbeKind::Liveness, false);
+        prober.answer(&container, ProbeKind::Startup, true, at(1));
+        prober.answer(&container, ProbeKind::Liveness, false, at(1));
+        prober.answer(&container, ProbeKind::Liveness, true, at(1));
+        prober.answer(&container, ProbeKind::Liveness, false, at(1));
         assert_eq!(prober.results().failed, None);
-        prober.answer(&container, ProbeKind::Liveness, false);
+        prober.answer(&container, ProbeKind::Liveness, false, at(1));
         assert_eq!(prober.results().failed.as_ref().map(|f| f.probe), Some("liveness"));
         assert!(prober.due(&container, at(99)).0.is_empty());
     }

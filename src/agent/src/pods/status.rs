@@ -10,7 +10,7 @@ use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::allocation::RESIZE_PENDING;
-use super::decide::{Decision, already_terminal, is_outdated, reset_at, restarts, started};
+use super::decide::{Decision, already_terminal, is_outdated, is_unhealthy, reset_at, restarts, started};
 use super::model::*;
 use super::qos;
 
@@ -275,7 +275,8 @@ impl Context<'_> {
 
     /// Set when an ended container is to run again but does not yet.
     fn waiting_after(&self, kind: Kind, container: &Container, exit: &Exit) -> Option<Waiting> {
-        if self.over || !restarts(self.desired, kind, container, exit) {
+        let unhealthy = is_unhealthy(container, self.seen, self.memory);
+        if self.over || !(unhealthy || restarts(self.desired, kind, container, exit)) {
             return None;
         }
         let name = &container.name;
@@ -291,7 +292,7 @@ impl Context<'_> {
             .or_else(|| self.memory.starts.get(name).map(|failure| failure.waiting.clone()))
             // Under `OnFailure` the API server would take a reported exit code 0 as final.
             .or_else(|| {
-                (exit.unhealthy && exit.code == 0)
+                (unhealthy && exit.code == 0)
                     .then(|| Waiting { reason: "ContainerCreating".to_owned(), message: String::new() })
             })
     }
@@ -370,7 +371,7 @@ impl Context<'_> {
     fn runs_again(&self, kind: Kind, container: &Container) -> Option<bool> {
         let record = self.seen.latest(&container.name)?;
         let again = |exit| is_outdated(record, self.reset) || restarts(self.desired, kind, container, exit);
-        Some(record.exit().is_none_or(again))
+        Some(record.exit().is_none_or(again) || self.memory.unhealthy.contains(&record.id))
     }
 
     fn conditions(&self, status: &PodStatus, phase: &str, sandbox_ready: bool, now: Timestamp) -> Vec<PodCondition> {

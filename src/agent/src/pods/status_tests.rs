@@ -95,15 +95,8 @@ fn reasons_of_an_end() {
     for (oom_killed, start_error, code, reason) in
         [(true, false, 137, "OOMKilled"), (false, true, 128, "StartError"), (false, false, 1, "Error")]
     {
-        let exit = Exit {
-            started_at: None,
-            finished_at: at(2),
-            code,
-            oom_killed,
-            start_error,
-            unhealthy: false,
-            message: "m".to_owned(),
-        };
+        let exit =
+            Exit { started_at: None, finished_at: at(2), code, oom_killed, start_error, message: "m".to_owned() };
         let view = seen(vec![record("a", 0, RunState::Exited(exit))]);
         let end = status(&one("Never"), &view, &ready(), 5);
         let terminated = &end["containerStatuses"][0]["state"]["terminated"];

@@ -73,12 +73,12 @@ fn advance(
         if now < end && (waits || memory.pre_stop.contains(&id)) {
             decision.wake(end);
         } else {
-            decision.actions.push(Action::Signal { id, name });
+            decision.actions.push(Action::Kill { id, name, grace_seconds, message });
         }
         return;
     };
-    let due = match kill.forced {
-        Some(forced) => later(forced, FORCE_AGAIN_SECONDS),
+    let due = match memory.forced_at.get(&id) {
+        Some(forced) => later(*forced, FORCE_AGAIN_SECONDS),
         None => end.max(later(signalled, MIN_GRACE_SECONDS.unsigned_abs())),
     };
     if now < due {
@@ -109,11 +109,11 @@ mod tests {
             stop(&pod, &view, &memory, now, &mut decision);
             for action in decision.actions {
                 match action {
-                    Action::Kill { id, grace_seconds, .. } => {
+                    Action::Kill { id, grace_seconds, .. } if !memory.kills.contains_key(&id) => {
                         assert_eq!(second, 0, "all hooks begin at once");
-                        memory.kills.insert(id, Kill { since: now, grace_seconds, signalled: None, forced: None });
+                        memory.kills.insert(id, Kill { since: now, grace_seconds, signalled: None, forced: false });
                     }
-                    Action::Signal { id, name } => {
+                    Action::Kill { id, name, .. } => {
                         memory.kills.get_mut(&id).unwrap().signalled = Some(now);
                         log.push(format!("{second} TERM {name}"));
                     }
@@ -161,7 +161,8 @@ mod tests {
     #[test]
     fn a_sigkill_without_effect_is_repeated_at_intervals() {
         let (mut memory, mut decision) = (ready(), Decision::default());
-        let forced = Kill { since: at(0), grace_seconds: 2, signalled: Some(at(0)), forced: Some(at(50)) };
+        let forced = Kill { since: at(0), grace_seconds: 2, signalled: Some(at(0)), forced: true };
+        memory.forced_at.insert("a-0".to_owned(), at(50));
         memory.kills.insert("a-0".to_owned(), forced);
         kill(&record("a", 0, running()), &memory, at(51), 2, String::new(), &mut decision);
         assert_eq!((decision.actions, decision.wake_at), (vec![], Some(at(60))));

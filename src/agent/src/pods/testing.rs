@@ -88,7 +88,6 @@ pub(crate) fn exited(code: i32, finished: i64) -> RunState {
         finished_at: at(finished),
         code,
         oom_killed: false,
-        unhealthy: false,
         start_error: false,
         message: String::new(),
     })

@@ -17,14 +17,17 @@ impl Worker {
             Action::Start { name, restarts, backoff_seconds } => {
                 self.start(desired, &name, restarts, backoff_seconds).await
             }
+            Action::Kill { id, name, .. } if self.memory.kills.contains_key(&id) => {
+                self.signal(desired, &id, &name).await
+            }
             Action::Kill { id, name, grace_seconds, message } => {
                 self.begin_stop(desired, &id, &name, grace_seconds, &message).await
             }
-            Action::Signal { id, name } => self.signal(desired, &id, &name).await,
             Action::ForceKill { id } => {
                 let now = self.now();
                 if let Some(kill) = self.memory.kills.get_mut(&id) {
-                    kill.forced = Some(now);
+                    kill.forced = true;
+                    self.memory.forced_at.insert(id.clone(), now);
                 }
                 engine.kill(&id, "SIGKILL").await
             }

@@ -4,7 +4,7 @@ use barque_eviction::thresholds::IMMEDIATE_SECONDS;
 
 use super::*;
 use crate::docker::pressure::Termination;
-use crate::pods::decide::finished;
+use crate::pods::decide::is_over;
 
 impl Worker {
     /// Keeps a Pod pending that has fields which the node cannot run. One that has begun goes on.
@@ -51,7 +51,6 @@ impl Worker {
             // Something it waits for may have come.
             self.memory.starts.retain(|_, failure| failure.waiting.reason != "CreateContainerConfigError");
         }
-        self.mark_unhealthy_exits();
         let running = |id: &String| self.seen.containers.iter().any(|record| record.running() && record.id == *id);
         self.memory.kills.retain(|id, _| running(id));
         self.hooks.retain(|id, _| running(id));
@@ -61,6 +60,8 @@ impl Worker {
         self.memory.pre_stop.retain(running);
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
+        self.memory.unhealthy.retain(exists);
+        self.memory.forced_at.retain(|id, _| running(id));
         self.memory.not_resized.retain(|id, _| running(id));
         self.cancel_stale_pulls(desired);
     }
@@ -87,7 +88,7 @@ impl Worker {
     /// Ends the Pod for good. One whose end is already decided keeps its result, and only hurries.
     fn terminate(&mut self, desired: &Desired, Termination { verdict, grace_seconds }: Termination) {
         self.memory.grace_override = Some(self.memory.grace_override.unwrap_or(i64::MAX).min(grace_seconds));
-        if self.memory.verdict.is_none() && !already_terminal(desired) && !finished(desired, &self.seen) {
+        if self.memory.verdict.is_none() && !already_terminal(desired) && !is_over(desired, &self.seen, &self.memory) {
             self.tell(desired, "Warning", &verdict.reason, &verdict.message, "");
             self.memory.verdict = Some(verdict);
         }

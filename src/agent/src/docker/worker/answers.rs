@@ -13,7 +13,7 @@ impl Worker {
                 let Some(prober) = self.probers.get_mut(&id) else { return };
                 match result {
                     Err(probe::ProbeError::Unknown(_)) => prober.discard(kind),
-                    _ => prober.answer(container, kind, result.is_ok()),
+                    _ => prober.answer(container, kind, result.is_ok(), self.shared.engine.world.now()),
                 }
                 self.memory.probes.insert(id, prober.results().clone());
                 let (reason, text) = match result {

@@ -15,10 +15,14 @@ impl Worker {
         grace_seconds: i64,
         why: &str,
     ) -> Result<(), Error> {
-        let kill = Kill { since: self.now(), grace_seconds, signalled: None, forced: None };
+        let kill = Kill { since: self.now(), grace_seconds, signalled: None, forced: false };
         self.memory.kills.insert(id.to_owned(), kill);
         if let Some((kind, container)) = desired.container(name) {
             self.tell(desired, "Normal", "Killing", why, &kind.field_path(name));
+            let policy = container.restart_policy.as_deref().unwrap_or_else(|| desired.restart_policy());
+            if policy == "OnFailure" && self.memory.probes.get(id).is_some_and(|results| results.failed.is_some()) {
+                self.memory.unhealthy.insert(id.to_owned());
+            }
             if let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.clone()) {
                 self.memory.pre_stop.insert(id.to_owned());
                 self.hook(desired, id, container, handler, true);
@@ -95,16 +99,6 @@ impl Worker {
             self.memory.starts.insert(container.name.clone(), failure);
             let failed = ProbeFailure { probe: "postStart hook", grace_seconds: None };
             self.memory.probes.entry(id).or_default().failed = Some(failed);
-        }
-    }
-
-    /// Marks the exits of containers that a probe or hook had condemned.
-    pub(super) fn mark_unhealthy_exits(&mut self) {
-        for record in &mut self.seen.containers {
-            if let RunState::Exited(exit) = &mut record.state {
-                let failed = self.memory.probes.get(&record.id).is_some_and(|results| results.failed.is_some());
-                exit.unhealthy |= failed && self.memory.kills.contains_key(&record.id);
-            }
         }
     }
 }
