@@ -186,10 +186,13 @@ fn bind(claim: &Claim, volume: &Volume) -> Reconcile {
         reconcile.writes.push(patched(CLAIMS, &claim.record, patch));
     }
     let spec = volume.record.object();
+    // A CSI volume grows before its file system: the resizer or the node updates the claim.
+    let resized_elsewhere = spec.get(&["spec", "csi"]).is_some() && object.text(&["status", "phase"]) == "Bound";
+    let reported = object.get(&["status", "capacity"]).filter(|_| resized_elsewhere);
     let wanted = json!({
         "phase": "Bound",
         "accessModes": spec.get(&["spec", "accessModes"]),
-        "capacity": spec.get(&["spec", "capacity"]),
+        "capacity": reported.or(spec.get(&["spec", "capacity"])),
     });
     reconcile.writes.extend(status(CLAIMS, &claim.record, wanted));
     reconcile
