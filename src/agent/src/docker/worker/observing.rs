@@ -78,7 +78,10 @@ impl Worker {
         // An engine in a virtual machine shows no process at all, and may just be slow.
         let is_certain = is_down || running().any(|it| alive.contains(&it.id) || alive.contains(&it.sandbox));
         let dead = running().filter(|it| is_certain && !(alive.contains(&it.id) && alive.contains(&it.sandbox)));
-        self.memory.dead = dead.map(|record| record.id.clone()).collect();
+        // These would have been killed by now, and are no longer probed.
+        let condemned =
+            running().filter(|it| self.memory.probes.get(&it.id).is_some_and(|probes| probes.failed.is_some()));
+        self.memory.dead = dead.chain(condemned).map(|record| record.id.clone()).collect();
     }
 }
 
