@@ -109,7 +109,7 @@ async fn node_condition(node: &Node, kind: &str, status: &str) {
 async fn memory(node: &Node) {
     // Once it is admitted, which it would not be under pressure.
     node.wait("limited", "is accepted", |pod| pod["status"]["startTime"].is_string()).await;
-    node.create(&greedy("memory", "fallocate -l 170M /v/f", json!({"medium": "Memory"}))).await;
+    node.create(&greedy("memory", "fallocate -l 150M /v/f", json!({"medium": "Memory"}))).await;
     failed(node, "memory", "Evicted", "low on resource: memory. Threshold quantity: 100Mi", true).await;
     node.event(HOST, "NodeHasInsufficientMemory").await;
     node.event(HOST, "NodeHasSufficientMemory").await;
