@@ -55,8 +55,8 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn images_come_from_a_registry_or_an_archive_and_private_ones_stay_private() {
     barque_tests::skip_unless!(Registry::program().exists(), "docker-registry (make clients)");
-    let Some(node) = Node::launch(&progress_timeout(3600)).await else { return };
-    let site = Site { registry: Registry::start(&node, &["team/app", "of-node", "of-helper"]).await, node };
+    let Some(node) = Node::launch(&pull_limits(1, 3600)).await else { return };
+    let site = Site { registry: Registry::start(&node, &["team/app", "of-node", "of-helper", "new"]).await, node };
     site.set_node_config(json!({})).await;
     let (digest, (), ()) = tokio::join!(
         secrets_are_tried_in_turn(&site),
@@ -72,8 +72,9 @@ async fn images_come_from_a_registry_or_an_archive_and_private_ones_stay_private
     the_nodes_credentials_serve_all_pods(&site).await;
 }
 
-fn progress_timeout(seconds: u32) -> String {
-    json!({"runtime": {"docker": {"images": {"progressTimeoutSeconds": seconds}}}}).to_string()
+fn pull_limits(parallel: u16, seconds: u32) -> String {
+    json!({"runtime": {"docker": {"images": {"maxParallelPulls": parallel, "progressTimeoutSeconds": seconds}}}})
+        .to_string()
 }
 
 /// Returns the name by digest of the image that was pulled.
@@ -95,11 +96,12 @@ async fn secrets_are_tried_in_turn(site: &Site) -> String {
 
 async fn a_new_image_cancels_a_stalled_pull(site: &Site) {
     site.secret("proxy", &site.registry.proxy, PASSWORD).await;
-    site.create("changed", &site.registry.stalling_image(), "IfNotPresent", &["proxy"]).await;
+    site.secret("direct", &site.registry.address, PASSWORD).await;
+    site.create("changed", &site.registry.stalling_image(), "IfNotPresent", &["proxy", "direct"]).await;
     site.registry.wait_for_stalled_downloads(1).await;
-    site.node.kubectl().ok(&format!("set image pod/changed main={}", docker::IMAGE)).await;
+    // The new image needs the node's only pull slot.
+    site.node.kubectl().ok(&format!("set image pod/changed main={}", site.registry.image("new"))).await;
     site.node.phase("changed", "Succeeded").await;
-    site.registry.wait_for_stalled_downloads(0).await;
 }
 
 async fn restart_with_archives_and_a_helper(site: &Site) {
@@ -126,7 +128,7 @@ chmod +x /etc/helpers/*"#,
     );
     site.node.sh(&script).await.ok();
     hosts.set_program(HOST, "/etc/helpers/barque".as_ref());
-    hosts.configure(HOST, Daemon::Agent, &progress_timeout(5));
+    hosts.configure(HOST, Daemon::Agent, &pull_limits(5, 5));
     hosts.start(HOST, Daemon::Agent);
 }
 
@@ -152,8 +154,11 @@ async fn a_private_image_needs_credentials(site: &Site, digest: &str) {
 }
 
 async fn a_stalled_pull_times_out(site: &Site) {
-    site.refused("stalled", &site.registry.stalling_image(), "IfNotPresent", &["proxy"], "no progress for 5s").await;
-    site.registry.wait_for_stalled_downloads(0).await;
+    site.create("stalled", &site.registry.stalling_image(), "IfNotPresent", &["proxy"]).await;
+    // The engine connects again, and does not join the download that was cancelled.
+    site.registry.wait_for_stalled_downloads(2).await;
+    site.node.wait("stalled", "times out", |pod| pod["status"].to_string().contains("no progress for 5s")).await;
+    site.node.delete("stalled").await;
 }
 
 async fn archives_are_imported(site: &Site) {

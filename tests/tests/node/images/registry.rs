@@ -92,11 +92,11 @@ push noise.tar noise"#,
         format!("{}/noise:1", self.proxy)
     }
 
-    /// Waits until the engine holds that many stalled connections.
+    /// Waits until that many downloads have stalled in all. Docker 20.10 leaves cancelled ones connected.
     pub async fn wait_for_stalled_downloads(&self, count: usize) {
-        eventually(&format!("{count} downloads are stalled"), || async {
+        eventually(&format!("{count} downloads have stalled"), || async {
             let stalled = self.stalled.load(Ordering::SeqCst);
-            if stalled == count { Ok(()) } else { Err(stalled) }
+            if stalled >= count { Ok(()) } else { Err(stalled) }
         })
         .await;
     }
@@ -113,7 +113,6 @@ async fn serve_proxy(listener: TcpListener, registry: String, stalled: Arc<Atomi
             if copy(&mut responses, &mut to_client).await.is_ok_and(|bytes| bytes == STALL_AFTER_BYTES) {
                 stalled.fetch_add(1, Ordering::SeqCst);
                 let _ = client_gone.await;
-                stalled.fetch_sub(1, Ordering::SeqCst);
             }
         });
     }
