@@ -143,7 +143,10 @@ impl Tree {
     /// Unlocks the tree, and removes it unless containers run in it.
     pub fn close(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
-        *state = State::default();
+        // Closing is not enough: a child process shares the descriptor until it executes.
+        if let Some(lock) = std::mem::take(&mut *state).lock {
+            lock.unlock().map_err(Error::file(self.root.path()))?;
+        }
         remove_if_abandoned(self.driver, &self.systemd, &self.root)
     }
 

@@ -222,3 +222,12 @@ fn a_process_is_found_below_the_mount_point() {
     assert_eq!(find(v2, "1:name=systemd:/x\n0::/a/b").as_deref(), Some("/a/b"));
     assert_eq!([find(v1, "1:memory:/other"), find(v2, "0::/../a")], [None, None]);
 }
+
+#[test]
+fn closing_unlocks_an_inherited_descriptor() {
+    let machine = Machine::new(Version::V2);
+    let tree = machine.open(Driver::Cgroupfs, "/").unwrap();
+    let _inherited = tree.state.lock().lock.as_ref().unwrap().try_clone().unwrap();
+    tree.close().unwrap();
+    open_directory(tree.root()).unwrap().try_lock().unwrap();
+}
