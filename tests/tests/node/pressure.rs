@@ -124,8 +124,10 @@ async fn limits(node: &Node) {
 /// Each disk is charged with what lies on it.
 async fn disks(node: &Node) {
     node.run(&greedy("volume", "fallocate -l 40M /v/f", json!({}))).await;
-    node.sh(&format!("{LEAVE}; leave 45")).await.ok();
-    node.create(&greedy("layer", "fallocate -l 25M /f", json!({}))).await;
+    node.run(&greedy("layer", "until test -e /go; do sleep 0.2; done; cat /dev/zero > /f", json!({}))).await;
+    // To the last byte, so that Docker cannot record the container's exit.
+    let pid = "$(docker inspect -f '{{.State.Pid}}' $(docker ps -q -f name=barque_main_layer))";
+    node.sh(&format!("{LEAVE}; leave 37; touch /proc/{pid}/root/go")).await.ok();
     failed(node, "layer", "Evicted", "ephemeral-storage. Threshold quantity: 30Mi", true).await;
     node.event(HOST, "NodeHasNoDiskPressure").await;
     assert_eq!(first(&node.get("layer").await)["state"]["terminated"]["exitCode"], 137);

@@ -48,7 +48,8 @@ impl Manager {
     async fn remove_containers(&self, uid: &str) -> Result<(), Error> {
         let engine = &self.runtime.shared.engine;
         for container in engine.find(&[(labels::UID, uid)]).await? {
-            if !container.running {
+            // Not `container.running`: on a full disk the engine goes on listing ended containers as running.
+            if self.control().has_ended(uid) {
                 engine.remove(&container.id).await?;
             }
         }
