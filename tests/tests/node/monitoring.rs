@@ -135,18 +135,22 @@ async fn statistics(node: &Node, token: &str) {
     prometheus(node, token).await;
 }
 
-/// It discovers the node through the API, and scrapes it directly and through the proxy.
+/// Scrapes the node directly and through the proxy.
 async fn prometheus(node: &Node, token: &str) {
     let unpacked = ["prometheus", "promtool"].map(|name| kubectl::fetched().join(name).join("usr/bin/prometheus"));
     let program = unpacked.into_iter().find(|path| path.is_file()).or_else(|| process::installed("prometheus"));
     skip_unless!(program.is_some(), "Prometheus");
     let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
+    // Debian builds it without Kubernetes discovery, which would read this field.
+    let object = node.hosts.get(&format!("/api/v1/nodes/{HOST}")).await.unwrap();
+    let (ip, port) = (node.hosts.ipv4(HOST), &object["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"]);
+    let target = format!("{ip}:{port}");
     let jobs = ["/metrics", "/metrics/cadvisor", "/metrics/probes", "/metrics/resource", "/metrics/slis"].map(|path| {
         let authorization = json!({"credentials": token});
         [
             json!({"job_name": path, "scheme": "https", "metrics_path": path, "authorization": authorization,
                 "tls_config": {"insecure_skip_verify": true},
-                "kubernetes_sd_configs": [{"role": "node", "kubeconfig_file": node.hosts.kubeconfig()}]}),
+                "static_configs": [{"targets": [target]}]}),
             json!({"job_name": format!("proxy{path}"), "scheme": "https", "authorization": authorization,
                 "metrics_path": format!("/api/v1/nodes/{HOST}/proxy{path}"), "tls_config": {"ca_file": "ca.crt"},
                 "static_configs": [{"targets": [node.client().address()]}]}),
