@@ -18,6 +18,8 @@ use crate::docker::{labels, pause};
 
 /// Time between two searches for containers and directories without a Pod.
 const ORPHAN_PERIOD: Duration = Duration::from_mins(1);
+/// On a full disk each attempt drops one of an image's names and fails, until none is left.
+const REMOVAL_RETRIES: usize = 16;
 
 impl Manager {
     pub(super) async fn collect_containers(&self) {
@@ -165,11 +167,16 @@ impl Manager {
         let remove = |force| {
             shared.engine.docker.remove_image(id, Some(RemoveImageOptionsBuilder::new().force(force).build()), None)
         };
-        let removed = match remove(false).await {
+        let mut removed = remove(false).await;
+        for _ in 0..REMOVAL_RETRIES {
+            let problem = removed.as_ref().err().map(message).unwrap_or_default();
             // Only then: force would also take an image from a stopped container.
-            Err(error) if message(&error).contains("referenced in multiple repositories") => remove(true).await,
-            other => other,
-        };
+            let force = problem.contains("referenced in multiple repositories");
+            if !force && !problem.contains("no space left") {
+                break;
+            }
+            removed = remove(force).await;
+        }
         match removed {
             Ok(_) => tracing::info!(image = id, "removed unused image"),
             Err(error) if is_status(&error, 404) => {}
