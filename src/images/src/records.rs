@@ -111,7 +111,9 @@ impl Records {
         let mut pulled = self.arriving(image);
         pulled.insert(name.repository());
         let record = self.images.entry(image.id.clone()).or_insert_with(|| {
-            let others = image.names.iter().map(Reference::repository).filter(|other| !pulled.contains(other));
+            // Only tags count: a refused pull can leave a digest name behind.
+            let tags = image.names.iter().filter(|name| !name.has_digest());
+            let others = tags.map(Reference::repository).filter(|other| !pulled.contains(other));
             let repositories: BTreeMap<_, _> =
                 others.map(|other| (other, Access { preloaded: true, ..Access::default() })).collect();
             Record { downloaded: changed && repositories.is_empty(), generation: 0, repositories }

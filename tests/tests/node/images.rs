@@ -137,12 +137,14 @@ async fn a_private_image_needs_credentials(site: &Site, digest: &str) {
     let id = site.node.sh(&format!("docker image inspect --format '{{{{.Id}}}}' {image}")).await.ok();
     let (id, never) = (id.trim(), "ErrImageNeverPull");
     let short_id = &id["sha256:".len()..][..12];
+    let elsewhere = digest.replace("team/app", "elsewhere");
     site.secret("copy", &site.registry.address, PASSWORD).await;
     let volume = json!({"volumes": [{"name": "v", "image": {"reference": image, "pullPolicy": "Never"}}]});
     site.node.create(&pod("volume", "true", volume, json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]}))).await;
     tokio::join!(
         site.refused("by-tag", &image, "IfNotPresent", &[], "no basic auth credentials"),
         site.refused("by-digest", digest, "IfNotPresent", &["wrong"], "ErrImagePull"),
+        site.refused("elsewhere", &elsewhere, "Always", &[], "ErrImagePull"),
         site.refused("by-id", id, "IfNotPresent", &[], "an image id cannot be pulled"),
         site.refused("by-short-id", short_id, "Never", &[], never),
         site.refused("never", &image, "Never", &[], never),

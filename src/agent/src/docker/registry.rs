@@ -1,6 +1,8 @@
 //! Docker's image store, as the engine of [`barque_images`].
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -97,7 +99,25 @@ pub fn pull<'a>(
         ..DockerCredentials::default()
     });
     let options = CreateImageOptionsBuilder::new().from_image(&image.to_string()).build();
-    docker.create_image(Some(options), None, credentials).boxed()
+    let steps = docker.create_image(Some(options), None, credentials.clone()).boxed();
+    if !image.has_digest() {
+        return steps;
+    }
+    // The classic image store serves a cached digest whatever the credentials are.
+    // Unless a layer was downloaded, the registry has yet to accept them.
+    let downloaded = Arc::new(AtomicBool::new(false));
+    let (seen, name) = (Arc::clone(&downloaded), image.to_string());
+    let steps = steps.map_ok(move |step| {
+        seen.fetch_or(step.status.as_deref() == Some("Pull complete"), Ordering::Relaxed);
+        step
+    });
+    let authorize = async move {
+        if !downloaded.load(Ordering::Relaxed) {
+            docker.inspect_registry_image(&name, credentials).await?;
+        }
+        Ok::<_, bollard::errors::Error>(CreateImageInfo::default())
+    };
+    steps.chain(stream::once(authorize)).boxed()
 }
 
 /// bollard writes credentials in standard base64. The engine wants the URL-safe alphabet,
