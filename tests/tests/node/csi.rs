@@ -246,10 +246,12 @@ async fn reboot_and_drain(storage: &Storage) {
 async fn crash(storage: &Storage) {
     let (node, hosts) = (&storage.node, &storage.node.hosts);
     storage.volume("orphan", json!({})).await;
-    let _publishing = storage.hang("orphan", "NodePublishVolume");
+    let publishing = storage.hang("orphan", "NodePublishVolume");
     node.create(&user("orphan", "h1", "orphan", json!({}))).await;
     storage.until_history_ends("orphan", "h1:Publish").await;
     hosts.kill("h1", Daemon::Agent).await;
+    // The next agent may repeat the call before it learns that the Pod is gone.
+    drop(publishing);
     node.kubectl().ok("delete pod orphan --force").await;
     hosts.kill("h1", Daemon::Master).await;
 
