@@ -603,10 +603,7 @@ mod tests {
     #[test]
     fn an_overwritten_status_is_repaired_without_a_loop_and_keeps_what_others_wrote() {
         let outbox = Outbox::default();
-        confirmed(
-            &outbox,
-            r#"{"conditions":[{"type":"Ready","status":"True"},{"type":"example.com/gate","status":"False"}]}"#,
-        );
+        confirmed(&outbox, r#"{"conditions":[{"type":"Ready","status":"True"}]}"#);
         let shown = |ready: &str| {
             status(json!({"conditions": [
                 {"type": "Ready", "status": ready}, {"type": "example.com/gate", "status": "True"}]}))
