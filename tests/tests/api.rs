@@ -330,22 +330,26 @@ async fn forgotten(cluster: &Cluster, clients: &[Client]) {
     let namespace = cluster.namespace("forgotten").await;
     let path = format!("/api/v1/namespaces/{namespace}/configmaps");
     let first = clients[0].post(&path, &configmap("big")).await.unwrap().expect(201).revision();
-    let mut last = first;
+    let mut revisions = Vec::new();
     // More than the 32 MiB of changes that are kept of each resource.
     for round in 0..40 {
         let mut object = configmap("big");
         object["data"] = json!({"text": format!("{round:02}").repeat(500_000)});
         let client = &clients[round % clients.len()];
-        last = client.put(&format!("{path}/big"), &object).await.unwrap().expect(200).revision();
+        revisions.push(client.put(&format!("{path}/big"), &object).await.unwrap().expect(200).revision());
     }
+    let last = revisions[39];
     for client in clients {
         let list = client.get(&format!("{path}?resourceVersion={last}")).await.unwrap().expect(200).json();
         assert_eq!(names(&list), ["big"]);
         let mut watch = client.watch(&format!("{path}?resourceVersion={first}")).await.unwrap();
         let event = watch.expect(wait::DEADLINE).await;
         assert_eq!((event.kind.as_str(), &event.object["code"]), ("ERROR", &json!(410)), "{event:?}");
-        let exact = format!("{path}?resourceVersion={first}&resourceVersionMatch=Exact");
-        client.get(&exact).await.unwrap().expect_reason(410, "Expired");
+        // The archive keeps the first versions, until the object has used its share.
+        let exact = |revision| format!("{path}?resourceVersion={revision}&resourceVersionMatch=Exact");
+        let archived = client.get(&exact(first)).await.unwrap().expect(200).json();
+        assert_eq!(archived["items"][0]["metadata"]["resourceVersion"], first.to_string());
+        client.get(&exact(revisions[4])).await.unwrap().expect_reason(410, "Expired");
     }
 }
 
