@@ -131,3 +131,13 @@ async fn an_object_at_the_size_limit_can_be_deleted() {
     let marked = cluster.delete("configmaps", "a", DeleteOptions::default()).await.unwrap();
     assert!(marked.record.bytes().len() > 4_000);
 }
+
+/// Without `float_roundtrip`, `serde_json` changes the last digit of these.
+#[tokio::test]
+async fn floats_are_stored_as_sent() {
+    let cluster = Cluster::start().await;
+    let floats = ["901.5260301538721", "30.011746787293074"].map(|text| text.parse::<f64>().unwrap());
+    let data = json!({"floats": floats});
+    cluster.post(REVISIONS, revision(data.clone())).await.expect(201);
+    assert_eq!(cluster.find("controllerrevisions.apps", "default", "odd").unwrap()["data"], data);
+}
