@@ -10,7 +10,7 @@ mod parse;
 use serde_json::Value;
 
 pub(crate) use parse::{RESERVED_PREFIX, depth, map_has_reserved_key};
-pub use parse::{from_untrusted, read};
+pub use parse::{from_untrusted, read, read_converted, read_within};
 
 /// First byte of U+2028 and U+2029, which Go escapes, and of many other characters.
 const PUNCTUATION: u8 = 0xe2;

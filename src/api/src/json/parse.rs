@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
 use serde_json::{Error, Map, Number, Value};
 
-use crate::budget::Budget;
+use crate::budget::{Budget, MAX_DECODED_BYTES, weight};
 use crate::schema::{MAX_PARSED_DEPTH, parse_json};
 
 /// Prefix of the map keys that `serde_json` gives a meaning.
@@ -52,12 +52,33 @@ fn read_nested(json: &[u8], extra_depth: usize) -> Result<Value, Error> {
     }
 }
 
+/// Parses another server's response. Every key is an ordinary key.
+///
+/// # Errors
+/// When it is not JSON, is too deep, or decodes to more than `limit_bytes`.
+pub fn read_within(json: &[u8], limit_bytes: usize) -> Result<Value, Error> {
+    Ok(parse_json(json, MAX_PARSED_DEPTH, &Budget::new(limit_bytes))?.value)
+}
+
+/// Parses a response that returns the objects of `request` in another version. The
+/// limit grows with the request, which may hold a whole list.
+///
+/// # Errors
+/// As [`read_within`].
+pub fn read_converted(json: &[u8], request: &Value) -> Result<Value, Error> {
+    if depth(request) > MAX_PARSED_DEPTH {
+        // Only an earlier version stored such an object, and it must not fail its list.
+        return read(json);
+    }
+    read_within(json, MAX_DECODED_BYTES + weight(request))
+}
+
 /// As `serde_json::from_slice`, for JSON that a client or a node controls.
 ///
 /// # Errors
 /// Also when it is too deep, exceeds the default [`Budget`] or has a reserved key.
 pub fn from_untrusted<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
-    let value = parse_json(json, MAX_PARSED_DEPTH, &Budget::default())?.value;
+    let value = read_within(json, MAX_DECODED_BYTES)?;
     if has_reserved_key(&value) {
         return Err(Error::custom(format!("map keys that begin with {RESERVED_PREFIX:?} are reserved")));
     }

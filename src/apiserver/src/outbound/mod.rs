@@ -326,7 +326,7 @@ impl Converter for Outbound {
             OutboundError::Status { .. } => error.to_string(),
             other => format!("Post {:?}: {other}", client.url()),
         })?;
-        barque_api::json::read(&answer).map_err(|error| error.to_string())
+        barque_api::json::read_converted(&answer, body).map_err(|error| error.to_string())
     }
 }
 

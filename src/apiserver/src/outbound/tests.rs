@@ -94,6 +94,11 @@ fn bomb() -> Vec<u8> {
     gzip(&vec![b' '; 1 << 20])
 }
 
+/// Counts as more than one object may decode to.
+fn small_maps() -> Value {
+    Value::Array(vec![json!({}); 80_000])
+}
+
 async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     if let Some(document) = described(request.uri().path()) {
         return Ok(Response::new(Body::from(document.to_string())));
@@ -103,6 +108,10 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible
         "/bomb" => {
             let response = Response::builder().header("content-encoding", "gzip");
             Ok(response.body(Body::from(bomb())).expect("a response"))
+        }
+        "/small-maps" => {
+            let _ = request.into_body().collect().await;
+            Ok(Response::new(Body::from(small_maps().to_string())))
         }
         "/broken" => Ok(Response::builder().status(500).body(Body::from("short and stout")).expect("a response")),
         _ => {
@@ -208,4 +217,19 @@ async fn answers_are_bounded() {
     let limits = CallLimits { timeout: SOON, max_bytes: 64 << 10 };
     let packed = outbound(&cluster).exchange(&config.peer, request, limits).await.expect("small as it is");
     assert_eq!(packed.into_body(), bomb());
+}
+
+#[tokio::test]
+async fn a_conversion_response_is_budgeted_by_its_request() {
+    let cluster = Cluster::start().await;
+    let server = server(&["localhost"], false).await;
+    let (outbound, port) = (outbound(&cluster), server.address.port());
+    let deep = (0..135).fold(json!(1), |inner, _| json!([inner]));
+    for (path, body, fits) in [("echo", small_maps(), true), ("echo", deep, true), ("small-maps", json!({}), false)] {
+        let config = json!({"url": format!("https://localhost:{port}/{path}"), "caBundle": server.bundle});
+        match crate::pipeline::Converter::post(&outbound, &config, &body).await {
+            Ok(response) => assert!(fits && response == body, "{path}"),
+            Err(error) => assert!(!fits && error.contains("too much memory"), "{path}: {error}"),
+        }
+    }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::StatusError;
+use barque_api::budget::{MAX_DECODED_BYTES, weight};
 use barque_api::hex;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
@@ -118,6 +119,8 @@ pub type Answer = Result<Arc<Value>, NoAnswer>;
 #[derive(Default)]
 struct State {
     answers: HashMap<QuestionId, Answer>,
+    /// Decoded size of `answers`.
+    answer_bytes: usize,
     open: Vec<Question>,
     salt: Option<[u8; 16]>,
     uid: Option<String>,
@@ -225,7 +228,7 @@ impl Memo {
     /// Asks, all at once, and remembers the answers.
     ///
     /// # Errors
-    /// When the request has asked too much.
+    /// When the request has asked too much, or the responses together are too large.
     pub(super) async fn resolve(&self, caller: &dyn JsonCaller, questions: Vec<Question>) -> Result<(), StatusError> {
         if self.0.lock().answers.len() + questions.len() > MAX_QUESTIONS {
             return Err(StatusError::internal(format!(
@@ -244,10 +247,12 @@ impl Memo {
                 metrics::called(*step, name, code, began.elapsed());
             }
             let answer = match reply {
-                Ok(bytes) => barque_api::json::read(&bytes).map(Arc::new).map_err(|error| NoAnswer {
-                    message: format!("couldn't get version/kind; json parse error: {error}"),
-                    timed_out: false,
-                }),
+                Ok(bytes) => {
+                    barque_api::json::read_within(&bytes, MAX_DECODED_BYTES).map(Arc::new).map_err(|error| NoAnswer {
+                        message: format!("couldn't get version/kind; json parse error: {error}"),
+                        timed_out: false,
+                    })
+                }
                 // An answer, if not a good one, is reported as such.
                 Err(error @ OutboundError::Status { .. }) => {
                     Err(NoAnswer { message: error.to_string(), timed_out: false })
@@ -264,8 +269,23 @@ impl Memo {
         }))
         .buffer_unordered(MAX_PARALLEL);
         while let Some((id, answer)) = running.next().await {
-            self.0.lock().answers.insert(id, answer);
+            self.keep(id, answer)?;
         }
+        Ok(())
+    }
+
+    /// An excess fails the request, not the call: under `failurePolicy: Ignore`, one
+    /// webhook's large response would otherwise discard another's denial.
+    fn keep(&self, id: QuestionId, answer: Answer) -> Result<(), StatusError> {
+        let bytes = answer.as_deref().map_or(0, weight);
+        let mut state = self.0.lock();
+        state.answer_bytes += bytes;
+        if state.answer_bytes > MAX_DECODED_BYTES {
+            return Err(StatusError::internal(format!(
+                "the webhook responses of this request decode to more than {MAX_DECODED_BYTES} bytes"
+            )));
+        }
+        state.answers.insert(id, answer);
         Ok(())
     }
 }

@@ -369,3 +369,14 @@ async fn a_change_is_mutated_as_it_was_sent_and_passes_its_door_afterwards() {
         assert!(world.review(0).pointer(kept).is_none() && world.review(1).pointer(kept).is_some(), "{kept}");
     }
 }
+
+#[tokio::test]
+async fn responses_are_budgeted_singly_and_together() {
+    for (maps, policy, message) in [(80_000, "Fail", "too much memory"), (40_000, "Ignore", "webhook responses")] {
+        let world = World1::start(move |_, _| Ok(json!({"allowed": true, "padding": vec![json!({}); maps]}))).await;
+        let hooks = ["a", "b"].map(|name| (name, json!({"failurePolicy": policy})));
+        world.register(VALIDATING, "v", &hooks).await;
+        let error = world.create(config_map("a")).await.expect_err("too large");
+        assert!(error.message.contains(message), "{error}");
+    }
+}
