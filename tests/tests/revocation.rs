@@ -164,6 +164,21 @@ async fn a_deleted_or_revoked_node_stays_out_until_it_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_join_replaces_the_certificates_of_a_readmitted_name() {
+    let cluster = Cluster::start(Options { masters: 1, ..Options::simulated(1) }).await;
+    await_listed(&cluster, "KIND").await;
+    let master = cluster.leader().await;
+    // As after pruning, the name has no join record.
+    let old = issue(&cluster, "old", "system:node:worker-0", "system:nodes");
+    barque(&cluster, &["cluster", "revoke", "node", "worker-0", "--force"]).await.unwrap();
+    barque(&cluster, &["cluster", "readmit", "worker-0", "--all-certificates"]).await.unwrap();
+    await_status(&client(&cluster, &master, &old), "/api/v1/services", 200).await;
+    let new = join(&cluster, "new").await;
+    await_status(&client(&cluster, &master, &new), "/api/v1/services", 200).await;
+    await_status(&client(&cluster, &master, &old), "/api/v1/services", 401).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_certificate_stays_revoked_after_restart_recover_and_restore() {
     let cluster = Cluster::start(Options { masters: 1, ..Options::default() }).await;
     await_listed(&cluster, "KIND").await;

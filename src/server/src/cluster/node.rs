@@ -42,6 +42,13 @@ fn name_taken(name: &str) -> StatusError {
     StatusError::new(Reason::Conflict, text)
 }
 
+/// Records that certificates for a name exist, so that the next join revokes them.
+/// A name that an administrator has `readmitted` does not count as pending.
+pub(super) fn put_joined(name: &str, readmitted: bool) -> Op {
+    let record = json!({"metadata": {"name": name, "uid": format!("joined-{name}")}, "readmitted": readmitted});
+    Op::Put(Key::new(JOINED, "", name), Draft::encode(&Object::from_value(record).unwrap_or_default()))
+}
+
 /// Refuses a new name if `limit` are pending. Otherwise returns deletions of the records of
 /// deleted and revoked nodes, whose revocation guards the name from then on.
 fn prune_joined(snapshot: &Snapshot, joining: &str, limit: usize) -> Result<Vec<Op>, StatusError> {
@@ -53,7 +60,9 @@ fn prune_joined(snapshot: &Snapshot, joining: &str, limit: usize) -> Result<Vec<
         }
         if RevokedNode::find(snapshot, name).is_some_and(|revoked| revoked.admitted_keys.is_empty()) {
             obsolete.push(Op::Delete(record.key().clone()));
-        } else if snapshot.find("nodes", "", name).is_none() {
+        } else if snapshot.find("nodes", "", name).is_none()
+            && record.object().get(&["readmitted"]) != Some(&Value::Bool(true))
+        {
             pending += 1;
             if pending >= limit && snapshot.find(JOINED, "", joining).is_none() {
                 return Err(forbidden(format!(
@@ -150,10 +159,8 @@ impl ClusterPaths {
         }
         let unregistered = || Precondition::Absent(Key::new("nodes", "", name));
         let key = Key::new(JOINED, "", name);
-        let record = Object::from_value(json!({"metadata": {"name": name, "uid": format!("joined-{name}")}}));
-        let put = Op::Put(key.clone(), Draft::encode(&record.unwrap_or_default()));
         let mut ops = prune_joined(&self.store.view().snapshot(), name, MAX_PENDING)?;
-        ops.push(put);
+        ops.push(put_joined(name, false));
         if self.write(vec![unregistered(), Precondition::Absent(key)], ops).await? {
             return Ok(());
         }
@@ -203,8 +210,8 @@ mod tests {
             let object = Object::from_value(json!({"metadata": {"name": name, "uid": format!("{resource}-{name}")}}));
             Op::Put(Key::new(resource, "", name), Draft::encode(&object.unwrap()))
         };
-        let mut ops = vec![put("nodes", "live"), RevokedNode::default().put("gone")];
-        ops.extend(["live", "gone", "pending"].map(|name| put(JOINED, name)));
+        let mut ops = vec![put("nodes", "live"), RevokedNode::default().put("gone"), put_joined("back", true)];
+        ops.extend(["live", "gone", "pending"].map(|name| put_joined(name, false)));
         let store = MemoryStore::default();
         let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops };
         store.propose(txn, Duration::from_secs(1)).await.unwrap();

@@ -13,6 +13,7 @@ use barque_sessions::Identity;
 use barque_store::{Key, Op, Precondition, Store};
 use tracing::info;
 
+use super::node::put_joined;
 use super::orders::{refused, report};
 use super::{CHANGE_WAIT, ClusterPaths, membership_error};
 
@@ -85,7 +86,7 @@ impl ClusterPaths {
             let text = format!("there is no node {name:?}; --force revokes the name anyway");
             return Err(StatusError::new(Reason::NotFound, text));
         }
-        self.commit_revocation(Vec::new(), RevokedNode::default().put(name)).await?;
+        self.commit_revocation(Vec::new(), vec![RevokedNode::default().put(name)]).await?;
         let mut message = format!("node {name} is revoked");
         if exists {
             message += &format!("\nIts Pods keep their tokens. Once the machine is off: kubectl delete node {name}");
@@ -145,7 +146,7 @@ impl ClusterPaths {
             return Err(self_lockout());
         }
         let message = format!("the certificate of {subject:?} is revoked (key {key})");
-        self.commit_revocation(Vec::new(), RevokedKey { subject }.put(&key)).await?;
+        self.commit_revocation(Vec::new(), vec![RevokedKey { subject }.put(&key)]).await?;
         Ok(message)
     }
 
@@ -163,7 +164,9 @@ impl ClusterPaths {
             self.readmit_joined(&node, &certificate).await?;
             format!("node {node} is readmitted with this certificate only")
         } else {
-            self.commit_revocation(Vec::new(), Op::Delete(Key::new(REVOKED_NODES, "", node.as_str()))).await?;
+            // The join record may have been pruned while the revocation guarded the name.
+            let ops = vec![Op::Delete(Key::new(REVOKED_NODES, "", node.as_str())), put_joined(&node, true)];
+            self.commit_revocation(Vec::new(), ops).await?;
             format!("node {node} is readmitted with all its certificates")
         };
         info!(user = caller.name, node, "node readmitted");
@@ -176,11 +179,11 @@ impl ClusterPaths {
         let snapshot = self.store.view().snapshot();
         let Some(record) = snapshot.find(REVOKED_NODES, "", node) else { return Ok(()) };
         let (unchanged, op) = records::admit(record, vec![parse(certificate)?.key]);
-        self.commit_revocation(vec![unchanged], op).await
+        self.commit_revocation(vec![unchanged], vec![op]).await
     }
 
-    async fn commit_revocation(&self, preconditions: Vec<Precondition>, op: Op) -> Result<(), StatusError> {
-        if self.write(preconditions, vec![op]).await? {
+    async fn commit_revocation(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<(), StatusError> {
+        if self.write(preconditions, ops).await? {
             Ok(())
         } else {
             Err(refused("the revocation was changed at the same time; try again"))
