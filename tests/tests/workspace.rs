@@ -26,10 +26,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("scheduler", &["api", "faults", "runtime", "store"]),
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
-    ("cgroups", &[]),
+    ("cgroups", &["mounts"]),
     ("dns", &[]),
     ("images", &["process"]),
-    ("csi", &["api", "process"]),
+    ("csi", &["api", "mounts", "process"]),
     (
         "agent",
         &[
@@ -54,6 +54,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "apiserver",
             "config",
             "controllers",
+            "kubelet",
+            "mounts",
             "network",
             "pki",
             "process",

@@ -193,10 +193,8 @@ impl Pressure {
         let disk = free.is_some_and(|disk| {
             disk.blocks() > 0 && disk.blocks_available() * 100 < disk.blocks() * MIN_FREE_DISK_PERCENT
         });
-        let memory = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-            let line = text.lines().find(|line| line.starts_with("MemAvailable:"))?.to_owned();
-            line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kib| kib << 10)
-        });
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let memory = barque_kubelet::procfs::memory_bytes(&meminfo, "MemAvailable");
         let memory = memory.is_some_and(|bytes| bytes < MIN_FREE_MEMORY);
         Self { memory, disk, engine: engine_silent >= ENGINE_PATIENCE, ..Self::default() }
     }

@@ -1,12 +1,14 @@
 //! Where cgroups are mounted, and access to their files.
 //!
-//! Formats: cgroups(7), proc_pid_mountinfo(5).
+//! Formats: cgroups(7).
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use barque_mounts::Mount;
 
 use crate::Error;
 
@@ -24,33 +26,6 @@ pub enum Version {
     V2,
 }
 
-#[derive(Debug)]
-struct Mount {
-    point: PathBuf,
-    /// The cgroup at the mount point; not `/` in some containers.
-    root: PathBuf,
-    /// Includes the v1 controllers. Empty for v2.
-    options: Vec<String>,
-}
-
-impl Mount {
-    fn parse(line: &str) -> Option<Self> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut kind = kind.split(' ');
-        let options = match kind.next()? {
-            "cgroup" => kind.nth(1)?.split(',').map(str::to_owned).collect(),
-            "cgroup2" => Vec::new(),
-            _ => return None,
-        };
-        let mut place = place.split(' ').skip(3);
-        Some(Self { root: place.next()?.into(), point: place.next()?.into(), options })
-    }
-
-    fn has(&self, controller: &str) -> bool {
-        self.options.iter().any(|option| option == controller)
-    }
-}
-
 /// The cgroup file systems of a machine; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Hierarchy {
@@ -61,18 +36,23 @@ pub struct Hierarchy {
 impl Hierarchy {
     /// What this process sees under `/sys/fs/cgroup`.
     pub fn detect() -> Result<Self, Error> {
-        const MOUNTS: &str = "/proc/self/mountinfo";
-        let mounts = fs::read(MOUNTS).map_err(Error::file(MOUNTS))?;
-        Self::parse(&String::from_utf8_lossy(&mounts), Path::new("/sys/fs/cgroup"))
+        let mounts = barque_mounts::mount_table().map_err(Error::file("the mount table"))?;
+        Self::under(Path::new("/sys/fs/cgroup"), mounts)
     }
 
     /// The mounts under `base` in the text of a `mountinfo` file.
     pub fn parse(mountinfo: &str, base: &Path) -> Result<Self, Error> {
+        Self::under(base, barque_mounts::parse_mount_table(mountinfo.as_bytes()))
+    }
+
+    fn under(base: &Path, mut mounts: Vec<Mount>) -> Result<Self, Error> {
         // A later mount hides an earlier one.
-        let mounts = mountinfo.lines().rev().filter_map(Mount::parse);
-        let mut mounts: Vec<_> = mounts.filter(|mount| mount.point.starts_with(base)).collect();
-        let is_v1 = mounts.iter().any(|mount| CONTROLLERS.iter().any(|name| mount.has(name)));
-        mounts.retain(|mount| is_v1 || mount.options.is_empty());
+        mounts.reverse();
+        mounts.retain(|mount| {
+            mount.point.starts_with(base) && matches!(mount.file_system.as_str(), "cgroup" | "cgroup2")
+        });
+        let is_v1 = mounts.iter().any(|mount| CONTROLLERS.iter().any(|name| mount.has_option(name)));
+        mounts.retain(|mount| is_v1 || mount.file_system == "cgroup2");
         if mounts.is_empty() {
             return Err(Error::NotMounted);
         }
@@ -99,7 +79,7 @@ impl Hierarchy {
     }
 
     fn mount(&self, controller: &str) -> Option<&Mount> {
-        self.mounts.iter().find(|mount| self.version == Version::V2 || mount.has(controller))
+        self.mounts.iter().find(|mount| self.version == Version::V2 || mount.has_option(controller))
     }
 }
 
@@ -128,18 +108,30 @@ impl Group {
 
     /// Bytes of memory in use, without inactive page cache.
     pub fn working_set(&self) -> Option<u64> {
+        self.memory_without(match self.version() {
+            Version::V1 => &["total_inactive_file"],
+            Version::V2 => &["inactive_file"],
+        })
+    }
+
+    /// Bytes of memory in use, without any cache. Caches outlive the containers that filled them.
+    pub fn unreclaimable_memory(&self) -> Option<u64> {
+        self.memory_without(match self.version() {
+            Version::V1 => &["total_inactive_file", "total_active_file"],
+            Version::V2 => &["inactive_file", "active_file", "slab_reclaimable"],
+        })
+    }
+
+    fn memory_without(&self, caches: &[&str]) -> Option<u64> {
         let stat = self.read("memory.stat")?;
         let field =
             |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok());
-        let (used, inactive) = match self.version() {
-            Version::V1 => (self.number("memory.usage_in_bytes")?, field("total_inactive_file")),
+        let used = match self.version() {
+            Version::V1 => self.number("memory.usage_in_bytes")?,
             // The machine's root has no `memory.current`.
-            Version::V2 => (
-                self.number("memory.current").or_else(|| Some(field("anon")? + field("file")?))?,
-                field("inactive_file"),
-            ),
+            Version::V2 => self.number("memory.current").or_else(|| Some(field("anon")? + field("file")?))?,
         };
-        Some(used.saturating_sub(inactive.unwrap_or(0)))
+        Some(caches.iter().copied().filter_map(field).fold(used, u64::saturating_sub))
     }
 
     /// Its own memory limit in bytes, if it has one.

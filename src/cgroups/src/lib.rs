@@ -35,7 +35,7 @@ pub enum Error {
     BelowUsage {
         /// The new limit, in bytes.
         limit: u64,
-        /// The working set, in bytes.
+        /// Bytes in use, without caches.
         used: u64,
     },
     /// The kernel refused.

@@ -190,7 +190,7 @@ impl Tree {
     fn set(&self, group: &Group, mut resources: Resources) -> Result<(), Error> {
         // v2 would accept such a limit, and kill until it holds.
         if let Some(limit) = resources.memory.filter(|limit| group.memory_limit().is_none_or(|old| *limit < old))
-            && let Some(used) = group.working_set().filter(|used| *used > limit)
+            && let Some(used) = group.unreclaimable_memory().filter(|used| *used > limit)
         {
             return Err(Error::BelowUsage { limit, used });
         }

@@ -12,7 +12,6 @@ use crate::Error;
 
 /// The kubelet's description of a volume, beside its mount point. Some drivers read it.
 const DESCRIPTION: &str = "vol_data.json";
-const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 /// Runs file operations off the async threads.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
@@ -43,13 +42,9 @@ pub fn is_mounted(path: &Path) -> Result<bool, Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         result => result.map_err(Error::file("resolve", parent))?,
     };
-    let table = fs::read(MOUNT_TABLE).map_err(Error::file("read", Path::new(MOUNT_TABLE)))?;
-    Ok(lists(&String::from_utf8_lossy(&table), &parent.join(name).to_string_lossy()))
-}
-
-fn lists(table: &str, path: &str) -> bool {
-    let escaped = path.replace('\\', "\\134").replace(' ', "\\040").replace('\t', "\\011").replace('\n', "\\012");
-    table.lines().any(|line| line.split(' ').nth(4) == Some(&escaped))
+    let point = parent.join(name);
+    let table = barque_mounts::mount_table().map_err(Error::file("read the mount table for", path))?;
+    Ok(table.iter().any(|mount| mount.point == point))
 }
 
 /// Removes a former mount point, and up to `parents` empty directories above it.
@@ -84,9 +79,8 @@ mod tests {
 
     #[test]
     fn mount_points_are_matched_whole() {
-        let table = "36 35 98:0 /source /a\\040b/mount rw - ext4 /dev/loop0 rw\n";
-        assert!(lists(table, "/a b/mount"));
-        assert!(!lists(table, "/a b") && !lists(table, "/source"));
+        assert!(is_mounted(Path::new("/proc")).unwrap());
+        assert!(!is_mounted(Path::new("/pro")).unwrap() && !is_mounted(Path::new("/proc/self")).unwrap());
     }
 
     #[test]

@@ -15,6 +15,11 @@ pub(crate) fn field(text: &str, key: &str) -> Option<u64> {
     rest.split_ascii_whitespace().next()?.parse().ok()
 }
 
+/// A value of `meminfo`, such as `MemTotal`, in bytes.
+pub fn memory_bytes(meminfo: &str, key: &str) -> Option<u64> {
+    field(meminfo, key)?.checked_mul(1024)
+}
+
 fn numbers(text: &str) -> Vec<u64> {
     text.split_ascii_whitespace().map_while(|number| number.parse().ok()).collect()
 }
@@ -35,7 +40,7 @@ pub fn machine(read: &dyn Fn(&str) -> String) -> Node {
         usage.set(Stat::CpuUser, user.checked_mul(TICK_NANOS));
         usage.set(Stat::CpuSystem, system.checked_mul(TICK_NANOS));
     }
-    let bytes = |key| field(&meminfo, key)?.checked_mul(1024);
+    let bytes = |key| memory_bytes(&meminfo, key);
     let used = |total, free| Some(bytes(total)?.saturating_sub(bytes(free)?));
     usage.set(Stat::MemoryLimit, bytes("MemTotal"));
     usage.set(Stat::Memory, used("MemTotal", "MemFree"));

@@ -7,12 +7,39 @@ use std::path::{Path, PathBuf};
 
 use crate::beneath::Handle;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+/// One line of the mount table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mount {
     id: u64,
-    path: PathBuf,
+    /// The directory of the file system that is visible at the mount point.
+    pub root: PathBuf,
+    /// Where it is mounted.
+    pub point: PathBuf,
+    /// The type of the file system, such as `tmpfs`.
+    pub file_system: String,
+    options: String,
     pub(crate) shared: bool,
-    labelled: bool,
+}
+
+impl Mount {
+    /// Whether the file system has an option, with or without a value.
+    pub fn has_option(&self, name: &str) -> bool {
+        self.options.split(',').any(|option| option.split('=').next() == Some(name))
+    }
+
+    fn is_labelled(&self) -> bool {
+        self.has_option("seclabel") && !self.has_option("context")
+    }
+}
+
+/// The mounts that this thread sees. Touches none of them, so a dead server cannot block it.
+pub fn mount_table() -> io::Result<Vec<Mount>> {
+    Ok(parse_mount_table(&std::fs::read("/proc/thread-self/mountinfo")?))
+}
+
+/// The mounts in the content of a `mountinfo` file.
+pub fn parse_mount_table(content: &[u8]) -> Vec<Mount> {
+    content.split(|byte| *byte == b'\n').filter_map(parse).collect()
 }
 
 /// The mount points strictly beneath a directory, outer ones first.
@@ -21,7 +48,7 @@ pub fn mount_points(directory: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?,
     };
-    let mut paths: Vec<PathBuf> = read()?.into_iter().map(|entry| entry.path).collect();
+    let mut paths: Vec<PathBuf> = mount_table()?.into_iter().map(|entry| entry.point).collect();
     paths.retain(|path| path.starts_with(&directory) && *path != directory);
     paths.sort();
     paths.dedup();
@@ -30,29 +57,26 @@ pub fn mount_points(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Whether the file system at a path stores SELinux labels for each file.
 pub fn supports_selinux_labels(path: &Path) -> io::Result<bool> {
-    Ok(containing(path)?.is_some_and(|entry| entry.labelled))
+    Ok(containing(path)?.is_some_and(|entry| entry.is_labelled()))
 }
 
 /// The mount that a path is on.
-pub(crate) fn containing(path: &Path) -> io::Result<Option<Entry>> {
+pub(crate) fn containing(path: &Path) -> io::Result<Option<Mount>> {
     let id = Handle::open(path)?.mount_id()?;
-    Ok(read()?.into_iter().find(|entry| entry.id == id))
+    Ok(mount_table()?.into_iter().find(|entry| entry.id == id))
 }
 
-fn read() -> io::Result<Vec<Entry>> {
-    Ok(std::fs::read("/proc/thread-self/mountinfo")?.split(|byte| *byte == b'\n').filter_map(parse).collect())
-}
-
-fn parse(line: &[u8]) -> Option<Entry> {
+fn parse(line: &[u8]) -> Option<Mount> {
     let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-    let mut tags = fields.get(6..)?.iter().take_while(|field| **field != b"-");
-    let options = || fields.last().into_iter().flat_map(|options| options.split(|byte| *byte == b','));
-    Some(Entry {
-        id: str::from_utf8(fields[0]).ok()?.parse().ok()?,
-        path: unescape(fields[4]),
-        shared: tags.any(|tag| tag.starts_with(b"shared:")),
-        labelled: options().any(|option| option == b"seclabel")
-            && !options().any(|option| option.starts_with(b"context=")),
+    let separator = 6 + fields.get(6..)?.iter().position(|field| *field == b"-")?;
+    let text = |at: usize| fields.get(at).map(|field| String::from_utf8_lossy(field).into_owned());
+    Some(Mount {
+        id: text(0)?.parse().ok()?,
+        root: unescape(fields[3]),
+        point: unescape(fields[4]),
+        file_system: text(separator + 1)?,
+        options: text(separator + 3).unwrap_or_default(),
+        shared: fields[6..separator].iter().any(|tag| tag.starts_with(b"shared:")),
     })
 }
 
@@ -74,10 +98,11 @@ mod tests {
 
     #[test]
     fn lines_are_parsed() {
-        let entry = parse(br"36 35 98:0 / /a\040b\134 rw master:1 shared:2 - ext4 /dev/a rw,seclabel");
-        assert_eq!(entry, Some(Entry { id: 36, path: r"/a b\".into(), shared: true, labelled: true }));
-        let entry = parse(b"7 1 0:9 / /b rw - nfs shared:/export rw,context=x,seclabel");
-        assert_eq!(entry, Some(Entry { id: 7, path: "/b".into(), shared: false, labelled: false }));
+        let mount = parse(br"36 35 98:0 /c /a\040b\134 rw master:1 shared:2 - ext4 /dev/a rw,seclabel").unwrap();
+        assert_eq!((mount.root.to_str(), mount.point.to_str()), (Some("/c"), Some(r"/a b\")));
+        assert_eq!((mount.id, mount.file_system.as_str(), mount.shared, mount.is_labelled()), (36, "ext4", true, true));
+        let mount = parse(b"7 1 0:9 / /b rw - nfs shared:/export rw,context=x,seclabel").unwrap();
+        assert!(!mount.shared && !mount.is_labelled() && !mount.has_option("sec"));
         assert_eq!(parse(b""), None);
     }
 }

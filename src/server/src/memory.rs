@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use barque_kubelet::procfs::memory_bytes;
+use barque_mounts::Mount;
 use barque_raft::Bounds;
 
 /// Taken by the program, watch history, caches, buffers and requests, however small the state.
@@ -32,36 +34,28 @@ pub(crate) fn bounds(memory: u64) -> Bounds {
 
 /// The machine's memory in bytes, or the lowest limit of this process's cgroup and its ancestors.
 pub(crate) fn limit() -> Option<u64> {
-    limit_from(|path| std::fs::read_to_string(path).unwrap_or_default())
+    let mounts = barque_mounts::mount_table().unwrap_or_default();
+    limit_from(&mounts, |path| std::fs::read_to_string(path).unwrap_or_default())
 }
 
-fn limit_from(read: impl Fn(&Path) -> String) -> Option<u64> {
+fn limit_from(mounts: &[Mount], read: impl Fn(&Path) -> String) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"));
-    let mounts = read(Path::new("/proc/self/mountinfo"));
-    let limits = mounts.lines().filter_map(|mount| cgroup_limit(mount, &groups, &read));
-    limits.chain(machine_memory(&read(Path::new("/proc/meminfo")))).min()
+    let limits = mounts.iter().filter_map(|mount| cgroup_limit(mount, &groups, &read));
+    limits.chain(memory_bytes(&read(Path::new("/proc/meminfo")), "MemTotal")).min()
 }
 
-fn machine_memory(meminfo: &str) -> Option<u64> {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    total.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
-}
-
-/// The limit under one line of `mountinfo`; formats: proc_pid_mountinfo(5), cgroups(7).
-fn cgroup_limit(mount: &str, groups: &str, read: &impl Fn(&Path) -> String) -> Option<u64> {
-    let (place, file_system) = mount.split_once(" - ")?;
-    let (controller, files): (&str, &[&str]) = match file_system.split(' ').next()? {
+/// The limit under one mount; format of `groups`: cgroups(7).
+fn cgroup_limit(mount: &Mount, groups: &str, read: &impl Fn(&Path) -> String) -> Option<u64> {
+    let (controller, files): (&str, &[&str]) = match mount.file_system.as_str() {
         "cgroup2" => ("", &["memory.max", "memory.high"]),
         "cgroup" => ("memory", &["memory.limit_in_bytes"]),
         _ => return None,
     };
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, group) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
-    let mut fields = place.split(' ').skip(3);
-    let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
     // A container's mount begins at its own cgroup.
-    let directories = Path::new(group).strip_prefix(root).ok()?.ancestors();
-    let paths = directories.flat_map(|directory| files.iter().map(move |file| mount_point.join(directory).join(file)));
+    let directories = Path::new(group).strip_prefix(&mount.root).ok()?.ancestors();
+    let paths = directories.flat_map(|directory| files.iter().map(move |file| mount.point.join(directory).join(file)));
     paths.filter_map(|path| read(&path).trim().parse().ok()).min()
 }
 
@@ -70,9 +64,8 @@ mod tests {
     use super::*;
 
     fn limit_with(mount: &str, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        let proc =
-            [("/proc/meminfo", "MemTotal:  8 kB\n"), ("/proc/self/mountinfo", mount), ("/proc/self/cgroup", groups)];
-        limit_from(|path| {
+        let proc = [("/proc/meminfo", "MemTotal:  8 kB\n"), ("/proc/self/cgroup", groups)];
+        limit_from(&barque_mounts::parse_mount_table(mount.as_bytes()), |path| {
             let file = proc.iter().chain(files).find(|(name, _)| Path::new(name) == path);
             file.map_or("", |(_, text)| *text).to_owned()
         })

@@ -167,6 +167,23 @@ fn a_new_reservation_waits_until_pods_fit() {
 }
 
 #[test]
+fn caches_of_ended_containers_do_not_block_a_lower_limit() {
+    for (version, usage, stat) in [
+        (Version::V1, "memory.usage_in_bytes", "active_file 0\ntotal_inactive_file 500\ntotal_active_file 2500\n"),
+        (Version::V2, "memory.current", "inactive_file 500\nactive_file 2000\nslab_reclaimable 500\n"),
+    ] {
+        let machine = Machine::new(version);
+        let pod = start(&machine.open(Driver::Cgroupfs, "/").unwrap(), Qos::Burstable, "a");
+        pod.group.write(usage, "4000\n").unwrap();
+        pod.group.write("memory.stat", stat).unwrap();
+        let lower = |bytes| pod.apply(Resources { memory: Some(bytes), ..POD });
+        assert!(matches!(lower(999), Err(Error::BelowUsage { limit: 999, used: 1000 })));
+        lower(1000).unwrap();
+        assert_eq!((pod.group.memory_limit(), pod.group.working_set()), (Some(1000), Some(3500)));
+    }
+}
+
+#[test]
 fn only_empty_unclaimed_pod_cgroups_are_removed() {
     let machine = Machine::new(Version::V1);
     let tree = machine.open(Driver::Systemd, "/").unwrap();

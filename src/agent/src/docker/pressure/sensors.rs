@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use barque_cgroups::Group;
 use barque_eviction::signals::{Observation, Signal};
+use barque_kubelet::procfs::memory_bytes;
 use bollard::models::SystemInfo;
 use nix::sys::statvfs::statvfs;
 
@@ -92,22 +93,10 @@ fn disk(dir: &Path, bytes: Signal, inodes: Signal) -> Vec<Observation> {
 /// What the machine has left, or the Pods' cgroup if that is less.
 fn memory(pods: Option<&Group>) -> Option<Observation> {
     let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let bytes = |key: &str| {
-        let kib = meminfo.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?;
-        kib.parse::<u64>().ok().map(|kib| kib << 10)
-    };
-    let of_pods = pods.and_then(|pods| {
-        let used = pods.working_set()?.saturating_sub(reclaimable(&pods.read("memory.stat")?));
-        Some(pods.memory_limit()?.saturating_sub(used))
-    });
-    let available = bytes("MemAvailable:")?.min(of_pods.unwrap_or(u64::MAX));
-    Some(Observation { signal: Signal::Memory, available, capacity: bytes("MemTotal:")? })
-}
-
-/// The caches within a working set. They outlive their Pod, so evicting for them would empty the node.
-fn reclaimable(stat: &str) -> u64 {
-    let value = |key: &str| stat.lines().find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok());
-    value("total_active_file ").or_else(|| value("active_file ")).unwrap_or(0) + value("slab_reclaimable ").unwrap_or(0)
+    // Caches outlive their Pod, so evicting for them would empty the node.
+    let of_pods = pods.and_then(|pods| Some(pods.memory_limit()?.saturating_sub(pods.unreclaimable_memory()?)));
+    let available = memory_bytes(&meminfo, "MemAvailable")?.min(of_pods.unwrap_or(u64::MAX));
+    Some(Observation { signal: Signal::Memory, available, capacity: memory_bytes(&meminfo, "MemTotal")? })
 }
 
 /// As [`memory`]. Each thread takes a process id.
@@ -119,15 +108,4 @@ fn pids(pods: Option<&Group>) -> Option<Observation> {
     let threads: u64 = line_of("/proc/loadavg").split_once('/')?.1.split(' ').next()?.parse().ok()?;
     let of_pods = pods.and_then(|pods| Some(observe(pods.read("pids.max")?.trim().parse().ok()?, pods.pids()?)));
     of_pods.into_iter().chain([observe(limit, threads)]).min_by_key(|observation| observation.available)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn caches_are_found_in_both_cgroup_versions() {
-        assert_eq!(reclaimable("inactive_file 1\nactive_file 2\ntotal_inactive_file 4\ntotal_active_file 8\n"), 8);
-        assert_eq!(reclaimable("shmem 1\ninactive_file 2\nactive_file 4\nslab_reclaimable 8\n"), 12);
-    }
 }
