@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(host.group_add, Some(vec!["3".to_owned(), "9".to_owned()]));
         assert_eq!(host.readonly_rootfs, Some(true));
         assert_eq!(host.cap_drop, Some(vec!["ALL".to_owned()]));
-        let options = ["no-new-privileges:true", "seccomp=unconfined", "label=level:s0"].map(str::to_owned);
+        let options = ["no-new-privileges=true", "seccomp=unconfined", "label=level:s0"].map(str::to_owned);
         assert_eq!(host.security_opt, Some(options.to_vec()));
     }
 }

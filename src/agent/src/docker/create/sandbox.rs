@@ -38,7 +38,7 @@ pub fn sandbox(
     let security = spec.security_context.as_ref();
     let sysctls = security.and_then(|context| context.sysctls.as_ref());
     let mut options = Context::of(spec, &Container::default()).labels();
-    options.push("no-new-privileges:true".to_owned());
+    options.push("no-new-privileges=true".to_owned());
     let host = HostConfig {
         runtime: runtime(desired),
         network_mode: Some(if desired.host_network() { "host".to_owned() } else { site.docker.network.clone() }),

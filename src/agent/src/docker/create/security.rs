@@ -220,7 +220,7 @@ pub(super) fn apply(
     (host.cap_add, host.cap_drop) = (some(added), some(dropped));
     let mut options = Vec::new();
     if context.no_new_privileges {
-        options.push("no-new-privileges:true".to_owned());
+        options.push("no-new-privileges=true".to_owned());
     }
     if *context.effective_seccomp(site.docker.seccomp_default) == Profile::Unconfined {
         options.push("seccomp=unconfined".to_owned());
