@@ -38,6 +38,10 @@ impl Worker {
             self.carry_on(true).await;
             sleep(ENGINE_PAUSE).await;
         }
+        // systemd clears this setting when it reloads, and when a container is resized.
+        for record in self.seen.containers.iter().filter(|record| record.running()) {
+            self.group_oom_kills(&record.id);
+        }
         // A recovering engine may call a dead container running for a moment.
         if !self.memory.dead.is_empty() {
             self.find_dead(false).await;
