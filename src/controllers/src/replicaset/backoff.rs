@@ -9,9 +9,8 @@ use barque_runtime::Outline;
 
 use crate::clock;
 use crate::indexes::Typed;
+use crate::pods::REJECTED;
 
-/// How agents and kubelets begin the message of a Pod that they did not admit.
-const REJECTED: &str = "Pod was rejected";
 /// Older rejections do not count.
 const WINDOW: Duration = Duration::from_hours(1);
 const MAX_DELAY: Duration = Duration::from_mins(5);

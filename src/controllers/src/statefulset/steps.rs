@@ -12,10 +12,13 @@ use serde_json::json;
 use super::{Pass, identity};
 use crate::deployment::scaled;
 use crate::indexes::Typed;
-use crate::{namespace, patch, pods};
+use crate::{clock, namespace, patch, pods};
 
 /// Pause between looks at a name that somebody else's Pod has.
 const TAKEN_PAUSE: Duration = Duration::from_secs(5);
+/// The age at which a Pod that its node rejected is replaced. It does not grow: each Pod is
+/// deleted before the next, which leaves no failures to count.
+const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
 impl Pass<'_> {
     /// Makes what is missing among the Pods that are to be, and mends what is
@@ -28,7 +31,7 @@ impl Pass<'_> {
             let ordinal = self.start().saturating_add(at as i32);
             let Some(pod) = self.replicas[at].clone() else {
                 if self.is_name_taken(ordinal) {
-                    self.reconcile.requeue_after = Some(TAKEN_PAUSE);
+                    self.requeue_within(TAKEN_PAUSE);
                 } else if !ends && !self.has_stale_claim(ordinal) {
                     missing.push(ordinal);
                 }
@@ -65,6 +68,10 @@ impl Pass<'_> {
         settled
     }
 
+    fn requeue_within(&mut self, pause: Duration) {
+        self.reconcile.requeue_after = Some(self.reconcile.requeue_after.unwrap_or(pause).min(pause));
+    }
+
     /// Whether somebody else's Pod has the name of a Pod that is to be.
     fn is_name_taken(&self, ordinal: i32) -> bool {
         self.context.snapshot.find("pods", self.namespace(), &self.pod_name(ordinal)).is_some()
@@ -72,6 +79,15 @@ impl Pass<'_> {
 
     /// A Pod that has ended, however it ended, makes room for a new one.
     fn recreate(&mut self, pod: &Typed<Pod>) {
+        if pod.record.object().text(&["status", "message"]).starts_with(pods::REJECTED)
+            && let Some(created) = &pod.value.metadata.creation_timestamp
+        {
+            let left = clock::until(self.context.now, created.0, REJECTED_PAUSE);
+            if !left.is_zero() {
+                self.requeue_within(left);
+                return;
+            }
+        }
         let (failed, name) = (pods::phase(&pod.value) == "Failed", &pod.record.key().object);
         let (kind, reason, what) = if failed {
             (EventType::Warning, "RecreatingFailedPod", "failed")
