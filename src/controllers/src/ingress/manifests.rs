@@ -1,0 +1,224 @@
+//! The objects of the Traefik add-on.
+
+use barque_api::Object;
+use serde_json::{Value, json};
+
+use super::placement::Placement;
+
+/// The pinned version. `tests/tools/traefik-image.sh` builds the same one.
+pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.1";
+
+/// The name of every object.
+pub const NAME: &str = "traefik";
+pub const NAMESPACE: &str = "kube-system";
+/// The label of objects that the controller may change and delete.
+pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "barque");
+
+pub const SERVICE_ACCOUNTS: &str = "serviceaccounts";
+pub const ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
+pub const BINDINGS: &str = "clusterrolebindings.rbac.authorization.k8s.io";
+pub const CONFIG_MAPS: &str = "configmaps";
+pub const SERVICES: &str = "services";
+pub const DEPLOYMENTS: &str = "deployments.apps";
+pub const BUDGETS: &str = "poddisruptionbudgets.policy";
+pub const INGRESS_CLASSES: &str = "ingressclasses.networking.k8s.io";
+pub const GATEWAY_CLASSES: &str = "gatewayclasses.gateway.networking.k8s.io";
+
+/// A request whose connection to a Pod fails goes to the next Pod. This covers the time until a dead
+/// node's endpoints are removed. Traefik's `nativeLB` would too, but it breaks headless Services and
+/// sticky sessions.
+const MIDDLEWARES: &str = "http:\n  middlewares:\n    retry:\n      retry:\n        attempts: 10\n";
+
+const ARGUMENTS: &[&str] = &[
+    "--global.checknewversion=false",
+    "--global.sendanonymoususage=false",
+    "--entrypoints.web.address=:80",
+    "--entrypoints.web.asdefault=true",
+    "--entrypoints.web.http.middlewares=retry@file",
+    "--entrypoints.websecure.address=:443",
+    "--entrypoints.websecure.asdefault=true",
+    "--entrypoints.websecure.http.middlewares=retry@file",
+    "--entrypoints.websecure.http.tls=true",
+    "--entrypoints.traefik.address=:8080",
+    "--ping=true",
+    "--metrics.prometheus=true",
+    "--serverstransport.forwardingtimeouts.dialtimeout=300ms",
+    "--providers.providersthrottleduration=100ms",
+    "--providers.file.filename=/config/middlewares.yaml",
+    "--providers.kubernetesingress.allowemptyservices=true",
+    "--providers.kubernetesingress.strictprefixmatching=true",
+    "--providers.kubernetesingress.ingressendpoint.publishedservice=kube-system/traefik",
+];
+
+const GATEWAY_ARGUMENTS: &[&str] = &[
+    "--providers.kubernetesgateway.statusaddress.service.namespace=kube-system",
+    "--providers.kubernetesgateway.statusaddress.service.name=traefik",
+];
+
+/// How Traefik is run.
+#[derive(Debug, Clone, Default)]
+pub struct TraefikOptions {
+    /// Its image, whose entry point takes Traefik's flags.
+    pub image: String,
+    /// Whether it serves the Gateway API too.
+    pub gateway_api: bool,
+    /// Further flags. Each replaces a built-in flag of the same name.
+    pub extra_args: Vec<String>,
+}
+
+/// The fields that the controller keeps in one object.
+pub struct Manifest {
+    pub resource: &'static str,
+    pub object: Object,
+}
+
+impl Manifest {
+    fn new(resource: &'static str, kind: &str, fields: Value) -> Self {
+        let version = resource.split_once('.').map_or_else(|| "v1".to_owned(), |(_, group)| format!("{group}/v1"));
+        let mut object = Object::from_value(fields).expect("manifests are JSON objects");
+        object.set(&["apiVersion"], json!(version));
+        object.set(&["kind"], json!(kind));
+        object.set(&["metadata"], json!({"name": NAME, "labels": labels()}));
+        Self { resource, object }
+    }
+
+    fn namespaced(mut self) -> Self {
+        self.object.set(&["metadata", "namespace"], json!(NAMESPACE));
+        self
+    }
+}
+
+fn labels() -> Value {
+    json!({"app.kubernetes.io/name": NAME, MANAGED_BY.0: MANAGED_BY.1})
+}
+
+/// All objects but the GatewayClass, in the order of creation.
+pub fn all(options: &TraefikOptions, placement: &Placement) -> Vec<Manifest> {
+    let binding = json!({
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": NAME},
+        "subjects": [{"kind": "ServiceAccount", "name": NAME, "namespace": NAMESPACE}],
+    });
+    let service = json!({"spec": {
+        "type": "LoadBalancer",
+        "ipFamilyPolicy": "PreferDualStack",
+        "selector": labels(),
+        "ports": [
+            {"name": "web", "port": 80, "targetPort": "web"},
+            {"name": "websecure", "port": 443, "targetPort": "websecure"},
+        ],
+    }});
+    // Drains leave one replica, but the only node of a cluster can be drained.
+    let budget = json!({"spec": {
+        "selector": {"matchLabels": labels()},
+        "minAvailable": u8::from(placement.replicas > 1),
+        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+    }});
+    vec![
+        Manifest::new(
+            INGRESS_CLASSES,
+            "IngressClass",
+            json!({"spec": {"controller": "traefik.io/ingress-controller"}}),
+        ),
+        Manifest::new(SERVICE_ACCOUNTS, "ServiceAccount", json!({})).namespaced(),
+        Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api)})),
+        Manifest::new(BINDINGS, "ClusterRoleBinding", binding),
+        Manifest::new(CONFIG_MAPS, "ConfigMap", json!({"data": {"middlewares.yaml": MIDDLEWARES}})).namespaced(),
+        Manifest::new(SERVICES, "Service", service).namespaced(),
+        Manifest::new(DEPLOYMENTS, "Deployment", deployment(options, placement)).namespaced(),
+        Manifest::new(BUDGETS, "PodDisruptionBudget", budget).namespaced(),
+    ]
+}
+
+pub fn gateway_class() -> Manifest {
+    Manifest::new(GATEWAY_CLASSES, "GatewayClass", json!({"spec": {"controllerName": "traefik.io/gateway-controller"}}))
+}
+
+fn rules(gateway_api: bool) -> Vec<Value> {
+    let read = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": ["get", "list", "watch"]});
+    let update_status = |group: &str, resources: &[&str]| {
+        let resources: Vec<String> = resources.iter().map(|resource| format!("{resource}/status")).collect();
+        json!({"apiGroups": [group], "resources": resources, "verbs": ["update"]})
+    };
+    let mut rules = vec![
+        read("", &["nodes", "secrets", "services"]),
+        read("discovery.k8s.io", &["endpointslices"]),
+        read("networking.k8s.io", &["ingressclasses", "ingresses"]),
+        update_status("networking.k8s.io", &["ingresses"]),
+    ];
+    if gateway_api {
+        let group = "gateway.networking.k8s.io";
+        let resources = ["backendtlspolicies", "gatewayclasses", "gateways", "grpcroutes", "httproutes", "tlsroutes"];
+        rules.extend([
+            read("", &["configmaps", "namespaces"]),
+            read(group, &["referencegrants"]),
+            read(group, &resources),
+            update_status(group, &resources),
+        ]);
+    }
+    rules
+}
+
+fn arguments(options: &TraefikOptions) -> Vec<&str> {
+    let name = |flag: &str| flag.split_once('=').map_or(flag, |(name, _)| name).to_ascii_lowercase();
+    let mut arguments = ARGUMENTS.to_vec();
+    if options.gateway_api {
+        arguments.extend(GATEWAY_ARGUMENTS);
+    }
+    arguments.retain(|flag| options.extra_args.iter().all(|extra| name(extra) != name(flag)));
+    arguments.extend(options.extra_args.iter().map(String::as_str));
+    arguments
+}
+
+fn deployment(options: &TraefikOptions, placement: &Placement) -> Value {
+    let pod = json!({
+        "serviceAccountName": NAME,
+        "priorityClassName": "system-cluster-critical",
+        "securityContext": {
+            "runAsNonRoot": true, "runAsUser": 65532, "runAsGroup": 65532,
+            "seccompProfile": {"type": "RuntimeDefault"},
+            // A Gateway's listeners must name the ports that Traefik listens on, so these are 80 and 443.
+            "sysctls": [{"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}],
+        },
+        // The replica of a lost zone waits for that zone: nothing would move it back later.
+        "topologySpreadConstraints": [{
+            "topologyKey": placement.topology_key, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": {"matchLabels": labels()}, "matchLabelKeys": ["pod-template-hash"],
+        }],
+        "containers": [container(options)],
+        "volumes": [{"name": "config", "configMap": {"name": NAME}}, {"name": "tmp", "emptyDir": {}}],
+    });
+    json!({"spec": {
+        "replicas": placement.replicas,
+        "selector": {"matchLabels": labels()},
+        "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "100%", "maxUnavailable": 0}},
+        "template": {"metadata": {"labels": labels()}, "spec": pod},
+    }})
+}
+
+fn container(options: &TraefikOptions) -> Value {
+    let ping = json!({"path": "/ping", "port": "traefik"});
+    json!({
+        "name": NAME,
+        "image": options.image,
+        "args": arguments(options),
+        // By default client-go keeps watching a master that lost power for 45 s.
+        "env": [
+            {"name": "HTTP2_READ_IDLE_TIMEOUT_SECONDS", "value": "2"},
+            {"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"},
+        ],
+        "ports": [
+            {"name": "web", "containerPort": 80},
+            {"name": "websecure", "containerPort": 443},
+            {"name": "traefik", "containerPort": 8080},
+        ],
+        // Traefik answers /ping shortly before it has loaded its routes.
+        "readinessProbe": {"httpGet": ping, "periodSeconds": 2, "timeoutSeconds": 3, "successThreshold": 3},
+        "livenessProbe": {"httpGet": ping, "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6},
+        "lifecycle": {"preStop": {"sleep": {"seconds": 3}}},
+        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
+        "securityContext": {
+            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]},
+        },
+        "volumeMounts": [{"name": "config", "mountPath": "/config"}, {"name": "tmp", "mountPath": "/tmp"}],
+    })
+}

@@ -1,0 +1,191 @@
+//! Installs Traefik as the cluster's ingress controller, restores its objects
+//! when they are changed or deleted, and removes them when it is disabled.
+//! Fields that the manifests do not set belong to users.
+
+mod manifests;
+mod placement;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use barque_runtime::{
+    Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Write, WriteKind,
+};
+use barque_store::{EventKind, Record, Snapshot};
+use serde_json::{Map, Value, json};
+
+use self::manifests::{
+    BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest, NAME,
+    NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES,
+};
+pub use self::manifests::{TRAEFIK_IMAGE, TraefikOptions};
+use self::placement::{Placement, eligible_zone};
+use crate::patch;
+
+const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
+
+/// The desired state of the add-on, and the controller that brings it about.
+#[derive(Debug, Clone)]
+pub enum IngressAddon {
+    /// Traefik runs, once the cluster has a node.
+    Installed(TraefikOptions),
+    /// Its objects are deleted.
+    Removed,
+}
+
+impl Controller for IngressAddon {
+    fn name(&self) -> &'static str {
+        "ingress"
+    }
+
+    fn source(&self) -> EventSource {
+        EventSource("ingress-addon")
+    }
+
+    fn watches(&self) -> &'static [&'static str] {
+        match self {
+            Self::Installed(_) => &[
+                "nodes",
+                BINDINGS,
+                BUDGETS,
+                CONFIG_MAPS,
+                DEFINITIONS,
+                DEPLOYMENTS,
+                GATEWAY_CLASSES,
+                INGRESS_CLASSES,
+                ROLES,
+                SERVICE_ACCOUNTS,
+                SERVICES,
+            ],
+            Self::Removed => &[INGRESS_CLASSES],
+        }
+    }
+
+    fn woken_by(&self) -> &'static [&'static str] {
+        match self {
+            Self::Installed(_) => &[
+                "nodes",
+                BINDINGS,
+                BUDGETS,
+                "configmaps/traefik",
+                DEFINITIONS,
+                "deployments.apps/traefik",
+                GATEWAY_CLASSES,
+                INGRESS_CLASSES,
+                ROLES,
+                "serviceaccounts/traefik",
+                "services/traefik",
+            ],
+            Self::Removed => self.watches(),
+        }
+    }
+
+    fn surveys(&self) -> &'static [&'static str] {
+        &[INGRESS_CLASSES]
+    }
+
+    fn always(&self) -> Vec<ObjectName> {
+        vec![ObjectName::new(NAMESPACE, NAME)]
+    }
+
+    fn keys(&self, event: &Event, _picture: &Picture) -> Vec<ObjectName> {
+        let key = event.record.key();
+        let relevant = match (&*key.resource, &event.previous) {
+            ("nodes", Some(previous)) if event.kind != EventKind::Deleted => {
+                eligible_zone(previous) != eligible_zone(&event.record)
+            }
+            ("nodes", _) => true,
+            _ => [NAME, GATEWAY_CLASSES].contains(&&*key.object.name),
+        };
+        if relevant { self.always() } else { Vec::new() }
+    }
+
+    fn reconcile(&self, context: &ReconcileContext, _key: &ObjectName) -> Reconcile {
+        let snapshot = &*context.snapshot;
+        match self {
+            Self::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
+            Self::Installed(options) => install(snapshot, options),
+            Self::Removed => {
+                let mut all = manifests::all(&TraefikOptions::default(), &Placement::default());
+                all.push(manifests::gateway_class());
+                let writes = all.iter().rev().filter_map(|manifest| remove(snapshot, manifest)).collect();
+                Reconcile { writes, ..Reconcile::done() }
+            }
+        }
+    }
+}
+
+fn install(snapshot: &Snapshot, options: &TraefikOptions) -> Reconcile {
+    let mut plan = Reconcile::done();
+    let all = manifests::all(options, &Placement::of(snapshot));
+    // Mixing with a user's own Traefik would break both, and could grant it access to all Secrets.
+    for manifest in &all {
+        if let Some(record) = stored(snapshot, manifest).filter(|record| !is_managed(record)) {
+            let message = "The ingress add-on is paused because it does not manage this object: \
+                delete the object, or set ingress.enabled to false";
+            plan.events.push(patch::note(manifest.resource, record, EventType::Warning, "AddonConflict", message));
+        }
+    }
+    if !plan.events.is_empty() {
+        return plan;
+    }
+    plan.writes.extend(all.into_iter().filter_map(|manifest| ensure(snapshot, manifest)));
+
+    let definition = snapshot.find(DEFINITIONS, "", GATEWAY_CLASSES);
+    if !options.gateway_api {
+        plan.writes.extend(remove(snapshot, &manifests::gateway_class()));
+    } else if definition.is_some_and(|record| record.object().has_condition("Established", "True")) {
+        plan.writes.extend(ensure(snapshot, manifests::gateway_class()));
+    } else if let Some(record) = snapshot.find(DEPLOYMENTS, NAMESPACE, NAME) {
+        let message = "ingress.gatewayApi is set, but the Gateway API's CRDs are not installed";
+        plan.events.push(patch::note(DEPLOYMENTS, record, EventType::Warning, "GatewayApiMissing", message));
+    }
+    plan
+}
+
+fn stored<'a>(snapshot: &'a Snapshot, manifest: &Manifest) -> Option<&'a Arc<Record>> {
+    snapshot.find(manifest.resource, manifest.object.namespace(), NAME)
+}
+
+fn is_managed(record: &Record) -> bool {
+    record.object().label(MANAGED_BY.0) == Some(MANAGED_BY.1)
+}
+
+fn ensure(snapshot: &Snapshot, mut manifest: Manifest) -> Option<Write> {
+    let Some(record) = stored(snapshot, &manifest) else {
+        // Set only at creation, so that users can choose another default.
+        let is_default = |class: &Arc<Record>| class.object().annotation(DEFAULT_CLASS) == Some("true");
+        if manifest.resource == INGRESS_CLASSES && !snapshot.list(INGRESS_CLASSES, None).any(is_default) {
+            patch::annotate(&mut manifest.object, DEFAULT_CLASS, Some("true"));
+        }
+        return Some(patch::create(manifest.resource, manifest.object));
+    };
+    if !is_managed(record) || has_fields(&record.object().0, &manifest.object.0) {
+        return None;
+    }
+    let mut fields = Value::Object(manifest.object.0);
+    fields["metadata"]["uid"] = json!(record.uid());
+    Some(patch::write_to(manifest.resource, record, WriteKind::Patch(fields)))
+}
+
+fn remove(snapshot: &Snapshot, manifest: &Manifest) -> Option<Write> {
+    let record = stored(snapshot, manifest).filter(|record| is_managed(record) && !record.object().is_terminating())?;
+    Some(patch::delete(manifest.resource, record))
+}
+
+fn has_fields(current: &Map<String, Value>, wanted: &Map<String, Value>) -> bool {
+    wanted.iter().all(|(key, wanted)| current.get(key).is_some_and(|current| satisfies(current, wanted)))
+}
+
+/// Equality, except that objects may have further fields, such as defaults.
+fn satisfies(current: &Value, wanted: &Value) -> bool {
+    match (current, wanted) {
+        (Value::Object(current), Value::Object(wanted)) => has_fields(current, wanted),
+        (Value::Array(current), Value::Array(wanted)) => {
+            current.len() == wanted.len() && current.iter().zip(wanted).all(|(left, right)| satisfies(left, right))
+        }
+        _ => current == wanted,
+    }
+}

@@ -1,0 +1,74 @@
+use barque_runtime::DeleteOptions;
+
+use super::*;
+use crate::testing::Cluster;
+
+fn cluster() -> Cluster {
+    let options = TraefikOptions { image: TRAEFIK_IMAGE.to_owned(), ..TraefikOptions::default() };
+    Cluster::with(move |_| vec![Arc::new(IngressAddon::Installed(options.clone())) as _])
+}
+
+fn add_node(cluster: &mut Cluster, name: &str, zone: &str, taint: Option<&str>) {
+    let taints: Vec<Value> = taint.iter().map(|key| json!({"key": key, "effect": "NoSchedule"})).collect();
+    let metadata = json!({"name": name, "labels": {"topology.kubernetes.io/zone": zone}});
+    cluster.create("nodes", json!({"metadata": metadata, "spec": {"taints": taints}}));
+    cluster.settle();
+}
+
+fn replicas(cluster: &Cluster) -> Option<i64> {
+    cluster.object(DEPLOYMENTS, NAMESPACE, NAME)?.integer(&["spec", "replicas"])
+}
+
+fn removals(cluster: &Cluster) -> usize {
+    IngressAddon::Removed.reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME)).writes.len()
+}
+
+#[test]
+fn replicas_follow_the_zones() {
+    let mut cluster = cluster();
+    cluster.settle();
+    assert_eq!(replicas(&cluster), None);
+    for (name, zone, taint, expected) in [
+        ("a1", "a", None, 1),
+        ("a2", "a", None, 2),
+        ("a3", "a", None, 2),
+        ("b1", "b", None, 2),
+        ("c1", "c", Some("node.kubernetes.io/unreachable"), 3),
+        ("d1", "d", Some("dedicated"), 3),
+    ] {
+        add_node(&mut cluster, name, zone, taint);
+        assert_eq!(replicas(&cluster), Some(expected), "with {name}");
+    }
+    cluster.delete("nodes", "", "c1", DeleteOptions::default());
+    cluster.settle();
+    assert_eq!(replicas(&cluster), Some(2));
+}
+
+#[test]
+fn managed_fields_are_restored_and_others_stay() {
+    let mut cluster = cluster();
+    add_node(&mut cluster, "a1", "a", None);
+    cluster.patch(DEPLOYMENTS, NAMESPACE, NAME, json!({"spec": {"replicas": 0, "minReadySeconds": 7}}));
+    cluster.delete(SERVICES, NAMESPACE, NAME, DeleteOptions::default());
+    cluster.settle();
+    assert_eq!(replicas(&cluster), Some(1));
+    assert_eq!(cluster.object(DEPLOYMENTS, NAMESPACE, NAME).unwrap().integer(&["spec", "minReadySeconds"]), Some(7));
+    assert_eq!(removals(&cluster), 8);
+}
+
+#[test]
+fn another_default_class_stays_the_default() {
+    let mut cluster = cluster();
+    cluster.create(INGRESS_CLASSES, json!({"metadata": {"name": "nginx", "annotations": {DEFAULT_CLASS: "true"}}}));
+    add_node(&mut cluster, "a1", "a", None);
+    assert_eq!(cluster.object(INGRESS_CLASSES, "", NAME).unwrap().annotation(DEFAULT_CLASS), None);
+}
+
+#[test]
+fn a_users_own_traefik_is_neither_changed_nor_removed() {
+    let mut cluster = cluster();
+    cluster.create(INGRESS_CLASSES, json!({"metadata": {"name": NAME}}));
+    add_node(&mut cluster, "a1", "a", None);
+    assert_eq!((replicas(&cluster), removals(&cluster)), (None, 0));
+    assert!(cluster.told().iter().any(|event| event.contains("add-on is paused")), "{:?}", cluster.told());
+}
