@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -67,6 +68,38 @@ pub fn kind_of(name: &str) -> &str {
         plain if PLAIN.contains(&plain) => plain,
         _ => PODS,
     }
+}
+
+/// The `status` of a quota, counted from scratch. `list` gives the objects of a
+/// resource in the quota's namespace.
+pub fn recount<'a, I>(quota: &'a Object, now: Timestamp, mut list: impl FnMut(&'a str) -> I) -> Value
+where
+    I: Iterator<Item = Arc<Object>>,
+{
+    let hard = quota.get(&["spec", "hard"]).and_then(Value::as_object);
+    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, _) in hard.into_iter().flatten() {
+        let kind = kind_of(name);
+        if uses(kind, name) {
+            names.entry(kind).or_default().push(name);
+        }
+    }
+    let mut used = Amounts::new();
+    for (kind, names) in names {
+        for name in &names {
+            used.entry((*name).to_owned()).or_default();
+        }
+        for object in list(kind).filter(|object| in_scope(quota, kind, object)) {
+            let costs = usage(kind, &object, now);
+            for name in &names {
+                if let (Some(sum), Some(amount)) = (used.get_mut(*name), costs.get(*name)) {
+                    *sum = sum.plus(*amount);
+                }
+            }
+        }
+    }
+    let used: BTreeMap<String, String> = used.into_iter().map(|(name, amount)| (name, amount.to_string())).collect();
+    serde_json::json!({"hard": hard.cloned().unwrap_or_default(), "used": used})
 }
 
 /// Whether objects of a kind can use up a name of a quota.

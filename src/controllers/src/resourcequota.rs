@@ -6,19 +6,17 @@
 //! one snapshot and writes only if the quota is still the one of that snapshot,
 //! so that no charge is ever lost.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_api::kinds::resources::Amounts;
-use barque_api::quota::{QUOTAS, UNCHARGED, charges_updates, held, in_scope, kind_of, usage, uses};
+use barque_api::quota::{QUOTAS, UNCHARGED, charges_updates, held, recount};
 use barque_api::validation::Fields as _;
 use barque_runtime::{
     Controller, Event, EventKind, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record, Write,
 };
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::patch;
 
@@ -111,42 +109,20 @@ fn matters(event: &Event) -> bool {
 
 /// Counts what a quota limits; the write that says so, if it is news.
 fn count(context: &ReconcileContext, record: &Record, counted: &mut usize) -> Option<Write> {
-    let quota = record.object();
-    let hard = quota.at("spec").map("hard").cloned().unwrap_or_default();
-    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for name in hard.keys() {
-        let kind = kind_of(name);
-        if uses(kind, name) {
-            names.entry(kind).or_default().push(name);
-        }
-    }
-    let mut used = Amounts::new();
-    for (kind, names) in names {
-        for name in &names {
-            used.entry((*name).to_owned()).or_default();
-        }
-        for item in context.snapshot.list(kind, Some(&record.key().object.namespace)) {
-            // Pods are counted often. Others may have any shape, and stay decoded only within a budget.
-            let object = &if kind == "pods" { Arc::clone(item.object()) } else { item.object_cached() };
-            *counted += 1;
-            if !in_scope(quota, kind, object) {
-                continue;
-            }
-            let costs = usage(kind, object, context.now);
-            for name in &names {
-                if let (Some(sum), Some(amount)) = (used.get_mut(*name), costs.get(*name)) {
-                    *sum = sum.plus(*amount);
-                }
-            }
-        }
-    }
-    let used: serde_json::Map<String, Value> =
-        used.into_iter().map(|(name, amount)| (name, json!(amount.to_string()))).collect();
-    patch::status_of_this_version(QUOTAS, record, &json!({"hard": hard, "used": used}))
+    let namespace = Some(&*record.key().object.namespace);
+    let status = recount(record.object(), context.now, |kind| {
+        *counted += context.snapshot.list(kind, namespace).count();
+        // Pods are counted often. Others may have any shape, and stay decoded only within a budget.
+        let items = context.snapshot.list(kind, namespace);
+        items.map(move |item| if kind == "pods" { Arc::clone(item.object()) } else { item.object_cached() })
+    });
+    patch::status_of_this_version(QUOTAS, record, &status)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::testing::Cluster;
 

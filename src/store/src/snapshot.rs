@@ -10,6 +10,7 @@ use crate::ids::Revision;
 use crate::key::{Key, ObjectName};
 pub use crate::map::ResourceMap;
 use crate::record::Record;
+use crate::txn::Op;
 
 /// The objects of one resource, and when the last of them changed.
 #[derive(Clone)]
@@ -92,6 +93,23 @@ impl Snapshot {
             key.share_texts(neighbour.key());
         }
         key
+    }
+
+    /// Shows an uncommitted op in this private copy, for planning the rest of its
+    /// transaction. An object keeps its revision, a new one has revision 0, and
+    /// [`Snapshot::changed`] does not move: so do not stage resources from which
+    /// a shared cache is built.
+    pub fn stage(&mut self, op: &Op) {
+        let resource = &op.key().resource;
+        let mut shelf = Shelf { objects: self.resource(resource), changed: self.changed(resource) };
+        match op {
+            Op::Put(key, draft) => {
+                let revision = self.get(key).map_or(Revision(0), |record| record.revision());
+                shelf.objects.insert(Arc::new(Record::seal(key.clone(), draft, revision)));
+            }
+            Op::Delete(key) => shelf.objects.remove(&key.object),
+        }
+        self.resources.insert_mut(Arc::clone(resource), shelf);
     }
 
     /// One object by the parts of its key.

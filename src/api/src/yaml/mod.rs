@@ -13,7 +13,9 @@ mod read;
 mod scalar;
 
 pub use emit::encode_yaml;
-pub use read::{decode_yaml, decode_yaml_documents, decode_yaml_within};
+pub use read::{
+    decode_yaml, decode_yaml_documents, decode_yaml_documents_within, decode_yaml_verbatim, decode_yaml_within,
+};
 
 #[cfg(test)]
 mod tests;

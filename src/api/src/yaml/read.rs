@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Tag};
+use barque_input::yaml::{STANDARD_TAGS, events};
+use granit_parser::{Event, Options, ScalarStyle, ScanError, Tag};
 use serde_json::{Map, Value};
 
 use super::scalar;
@@ -15,11 +16,8 @@ use crate::status::StatusError;
 const MAX_ALIAS_WEIGHT: usize = 16 << 20;
 /// Bytes of an anchor's entries in our table and in the parser's.
 const ANCHOR_BYTES: usize = 128;
-/// Longest key without `?`. The parser buffers this much input as tokens. YAML
-/// allows 1,024 characters, but JSON is read as YAML too.
-const MAX_KEY_CHARS: usize = 16 << 10;
-/// Namespace of the tags that begin with `!!`.
-const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
+/// Peak bytes that transcoding takes for each byte of a UTF-16 body.
+const TRANSCODING_FACTOR: usize = 8;
 
 /// Decodes a request body of one YAML document.
 ///
@@ -35,7 +33,7 @@ pub fn decode_yaml(bytes: &[u8], limits: Limits) -> Result<Decoded, StatusError>
 /// # Errors
 /// Also those of [`Budget::explain`].
 pub fn decode_yaml_within(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<Decoded, StatusError> {
-    let mut documents = read_documents(bytes, limits, budget)?;
+    let mut documents = decode_yaml_documents_within(bytes, limits, budget)?;
     match documents.len() {
         0 => Ok(Decoded { value: Value::Null, duplicates: Vec::new() }),
         1 => Ok(documents.remove(0)),
@@ -50,15 +48,44 @@ pub fn decode_yaml_within(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> 
 /// # Errors
 /// As [`decode_yaml`], several documents excepted.
 pub fn decode_yaml_documents(bytes: &[u8], limits: Limits) -> Result<Vec<Decoded>, StatusError> {
-    read_documents(bytes, limits, &Budget::default())
+    decode_yaml_documents_within(bytes, limits, &Budget::default())
 }
 
-fn read_documents(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<Vec<Decoded>, StatusError> {
+/// As [`decode_yaml_documents`], charging the given budget.
+pub fn decode_yaml_documents_within(
+    bytes: &[u8],
+    limits: Limits,
+    budget: &Budget<'_>,
+) -> Result<Vec<Decoded>, StatusError> {
+    read(bytes, limits, budget, scalar_value)
+}
+
+/// As [`decode_yaml_documents`], but every scalar other than null stays text as
+/// written (`yes`, `1.10`, `0755`).
+pub fn decode_yaml_verbatim(bytes: &[u8], limits: Limits) -> Result<Vec<Decoded>, StatusError> {
+    read(bytes, limits, &Budget::default(), |text, style, tag| match (text, style, tag) {
+        ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain, None) => Ok(Value::Null),
+        _ => Ok(Value::String(text.to_owned())),
+    })
+}
+
+/// Gives a scalar its value.
+type Resolver = fn(&str, ScalarStyle, Option<&Tag>) -> Result<Value, String>;
+
+fn read(bytes: &[u8], limits: Limits, budget: &Budget<'_>, resolve: Resolver) -> Result<Vec<Decoded>, StatusError> {
     limits.check_size(bytes.len())?;
-    let text = std::str::from_utf8(bytes)
-        .map_err(|error| refuse(None, &format!("invalid UTF-8 at byte {}", error.valid_up_to())))?;
+    let transcoded;
+    let text = if matches!(bytes, [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]) {
+        charge(budget, TRANSCODING_FACTOR * bytes.len()).map_err(|why| budget.explain(refuse(None, &why)))?;
+        transcoded = barque_input::text::decode(bytes).map_err(|error| refuse(None, &error.to_string()))?;
+        transcoded.as_str()
+    } else {
+        std::str::from_utf8(bytes)
+            .map_err(|error| refuse(None, &format!("invalid UTF-8 at byte {}", error.valid_up_to())))?
+    };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader {
+        resolve,
         limits,
         budget,
         copies: Budget::new(MAX_ALIAS_WEIGHT),
@@ -67,10 +94,7 @@ fn read_documents(bytes: &[u8], limits: Limits, budget: &Budget<'_>) -> Result<V
         duplicates: Vec::new(),
         documents: Vec::new(),
     };
-    let mut options = Options::default();
-    options.set_emit_comments(false);
-    options.simple_key_max_lookahead = MAX_KEY_CHARS;
-    for event in Parser::new_from_str_with_options(text, options) {
+    for event in events(text, Options::default()) {
         let (event, span) = event.map_err(|error: ScanError| refuse(Some(error.marker().line()), &error.info()))?;
         let line = span.start.line();
         reader.event(event, line).map_err(|why| budget.explain(refuse(Some(line), &why)))?;
@@ -107,6 +131,7 @@ enum Key {
 }
 
 struct Reader<'a> {
+    resolve: Resolver,
     limits: Limits,
     budget: &'a Budget<'a>,
     /// The part of the budget that anchors and aliases may use.
@@ -135,7 +160,7 @@ impl Reader<'_> {
             Event::Scalar(text, style, anchor, tag) => {
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let merge = plain && text == "<<";
-                let value = scalar_value(&text, style, tag.as_deref())?;
+                let value = (self.resolve)(&text, style, tag.as_deref())?;
                 charge(self.budget, weight(&value))?;
                 self.value(value, merge, Start { line, anchor })
             }

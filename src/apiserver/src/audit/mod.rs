@@ -70,6 +70,7 @@ impl Audit {
 }
 
 /// What is known of a request when it arrives.
+#[derive(Clone)]
 pub(crate) struct Request {
     pub id: String,
     /// Who asks, whomever they act as.

@@ -67,7 +67,12 @@ impl Api {
     }
 
     /// The first way in which somebody may act as another user.
-    async fn act_as(&self, asker: &Arc<User>, wanted: &User, asked: &Attributes) -> Result<ActsAs, StatusError> {
+    pub(super) async fn act_as(
+        &self,
+        asker: &Arc<User>,
+        wanted: &User,
+        asked: &Attributes,
+    ) -> Result<ActsAs, StatusError> {
         let mut first = None;
         for attempt in impersonate::attempts(asker, wanted, asked) {
             match self.attempt(&attempt).await {
@@ -102,7 +107,7 @@ impl Api {
         Ok(())
     }
 
-    async fn ask(&self, user: &User, request: &Attributes) -> Result<(), StatusError> {
+    pub(super) async fn ask(&self, user: &User, request: &Attributes) -> Result<(), StatusError> {
         judge(user, request, self.pipeline.decide_fully(user, request).await)
     }
 
@@ -119,7 +124,8 @@ impl Api {
         asked: &Arc<Attributes>,
     ) -> Result<Option<Permission>, StatusError> {
         let open = is_public(route) && matches!(asked.verb.as_str(), "get" | "head" | "options");
-        if open || self.is_open(route, method) {
+        let authorizes_each_object = super::apply::is_apply(route) && user.is_authenticated();
+        if open || authorizes_each_object || self.is_open(route, method) {
             return Ok(None);
         }
         self.require(user, asked).await?;

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tracing::error;
 
+use super::apply::{Caller, is_apply};
 use super::body::BodyError;
 use super::info::{self, method_verb};
 use super::memory::Reservation;
@@ -56,7 +57,7 @@ pub(super) struct Call {
     pub query: Query,
     pub body: Bytes,
     /// Covers the body and what it decodes to.
-    memory: Reservation,
+    pub memory: Reservation,
 }
 
 pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
@@ -209,13 +210,17 @@ impl Api {
             }
         };
         *trail = self.trail(audit_id, &user, &asked, &route, &parts).await;
+        let mut parts = parts;
+        if is_apply(&route) {
+            let request = self.audit_request(audit_id, &user, &asked, &route, &parts);
+            parts.extensions.insert(Arc::new(Caller { request }));
+        }
         if let Some(acts_as) = self.impersonate(&user, &asked, &parts).await? {
             if let Some(trail) = trail {
                 trail.acts_as(&acts_as.user, acts_as.constraint);
             }
             user = acts_as.user;
         }
-        let mut parts = parts;
         if let Some(proxy) = &self.front_proxy {
             proxy.clear(&mut parts.headers);
         }
@@ -263,6 +268,7 @@ impl Api {
         subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
+        let caller = if is_apply(&route) { parts.extensions.remove::<Arc<Caller>>() } else { None };
         let Parts { method, uri, version, headers, .. } = parts;
         let call = Call { user, permission, method, uri, version, headers, query, body: bytes, memory };
         let private = matches!(route, Route::Own(_));
@@ -277,7 +283,10 @@ impl Api {
                 Box::pin(self.review(call, &path)).await?
             }
             Route::Resource(path) => Box::pin(self.resource(&call, path, subject)).await?,
-            Route::Own(path) => Box::pin(self.answer_own(&call, path)).await?,
+            Route::Own(path) => match &caller {
+                Some(caller) => Box::pin(self.apply(&call, caller)).await?,
+                None => Box::pin(self.answer_own(&call, path)).await?,
+            },
             other => Box::pin(self.document(&call, other)).await?,
         };
         Ok(match listener {

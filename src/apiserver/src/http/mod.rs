@@ -2,6 +2,7 @@
 //! are is looked up in the registry, never spelled out here.
 
 mod access;
+mod apply;
 mod body;
 mod console;
 pub mod decoders;
@@ -49,6 +50,7 @@ use http::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use console::console_asset;
 pub use health::HealthCheck;
 pub use logs::{LogRequest, LogStream, NodeProxy};
 pub(crate) use metrics::Counted;

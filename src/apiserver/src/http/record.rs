@@ -163,7 +163,18 @@ impl Api {
         route: &Route,
         parts: &Parts,
     ) -> Option<Arc<Trail>> {
-        let audit = self.audit.as_ref()?;
+        self.audit.as_ref()?.trail(self.audit_request(id, user, asked, route, parts))
+    }
+
+    /// What the audit log knows of a request when it arrives.
+    pub(super) fn audit_request(
+        &self,
+        id: &str,
+        user: &Arc<User>,
+        asked: &Attributes,
+        route: &Route,
+        parts: &Parts,
+    ) -> audit::Request {
         let mut agent = recorded(&parts.headers, USER_AGENT.as_str()).to_owned();
         if parts.headers.get(USER_AGENT).is_some_and(|whole| whole.len() > MAX_RECORDED_HEADER) {
             agent.push_str(CUT_OFF);
@@ -172,7 +183,7 @@ impl Api {
             Route::Resource(path) => path.version.clone(),
             _ => String::new(),
         };
-        audit.trail(audit::Request {
+        audit::Request {
             id: id.to_owned(),
             user: Arc::clone(user),
             attributes: asked.clone(),
@@ -181,7 +192,7 @@ impl Api {
             agent,
             source: sources(parts),
             received: self.pipeline.world().now(),
-        })
+        }
     }
 
     /// The body as the audit log shows it.

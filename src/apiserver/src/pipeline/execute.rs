@@ -102,9 +102,9 @@ impl Plan {
 
 /// Request ids of the attempts at one request: attempt n of a repeated
 /// request has the id of attempt n of the first one.
-struct Attempts {
-    base: Option<RequestId>,
-    number: u64,
+pub(super) struct Attempts {
+    pub base: Option<RequestId>,
+    pub number: u64,
 }
 
 impl Attempts {
@@ -112,7 +112,7 @@ impl Attempts {
     /// another but by chance.
     const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 
-    fn id(&self) -> Option<RequestId> {
+    pub(super) fn id(&self) -> Option<RequestId> {
         self.base.map(|base| RequestId(base.0.wrapping_add(Self::STEP.wrapping_mul(u128::from(self.number)))))
     }
 }
@@ -262,7 +262,7 @@ impl Pipeline {
         }
     }
 
-    fn verify_retry(&self, context: &RequestContext, request: RequestId) -> Result<(), StatusError> {
+    pub(super) fn verify_retry(&self, context: &RequestContext, request: RequestId) -> Result<(), StatusError> {
         context.fingerprint.map_or(Ok(()), |fingerprint| fingerprint.verify(self.store.view(), request))
     }
 
@@ -275,7 +275,7 @@ impl Pipeline {
             .ok_or_else(|| StatusError::expired("the request was applied before, but its answer is no longer kept"))
     }
 
-    fn check_size(&self, plan: &Plan) -> Result<(), StatusError> {
+    pub(super) fn check_size(&self, plan: &Plan) -> Result<(), StatusError> {
         let margin = if plan.terminating || plan.removed { DELETION_MARGIN_BYTES } else { 0 };
         let limit = self.options.max_object_bytes.saturating_add(margin);
         for op in &plan.ops {
@@ -312,7 +312,7 @@ fn rehearse(snapshot: &Snapshot, plan: Plan, target: &Target, notes: &Notes) -> 
     Ok(Written { created: plan.created, removed: plan.removed, ..Written::new(record, notes) })
 }
 
-fn remaining(deadline: Instant) -> Result<Duration, StatusError> {
+pub(super) fn remaining(deadline: Instant) -> Result<Duration, StatusError> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() {
         let message = "the request's deadline was exceeded while other writes kept changing the same object; \

@@ -8,6 +8,7 @@
 
 mod accounts;
 mod admission;
+pub(crate) mod atomic;
 mod bootstrap;
 mod client;
 mod context;

@@ -68,36 +68,54 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         let mut intent = read_intent(context, target, &change.body)?;
         let mut warnings = model::check_intent(context, &target.resource, &mut intent)?;
+        let is_named = change.body["metadata"]["name"].as_str().is_some_and(|name| !name.is_empty());
         let storage = self.storage_target(target);
         let written = self
-            .execute(context, &storage, &mut |snapshot, notes| match snapshot.get(&storage.key()) {
-                Some(record) => {
-                    meta::check_patch_lock(context, target, &intent, record)?;
-                    self.plan_apply(context, target, &storage, door, snapshot, notes, record, &intent)
-                }
-                None if door == Door::Main => {
-                    self.authorize_target(context, "create", target, "")?;
-                    if change.body["metadata"]["name"].as_str().is_none_or(str::is_empty) {
-                        // Only what is there has a name that need not be said.
-                        return Err(meta::unnamed(target));
-                    }
-                    if !intent.uid().is_empty() {
-                        return Err(target.conflict(&format!(
-                            "uid mismatch: the provided object specified uid {}, and no existing object was found",
-                            intent.uid()
-                        )));
-                    }
-                    let new =
-                        model::apply(context, &target.resource, None, &intent, door, context.memo.now(&self.world))?;
-                    let new = stored(&target.resource, new);
-                    self.plan_create(context, &storage, snapshot, notes, new, Ownership::Settled)
-                }
-                None => Err(target.not_found()),
+            .execute(context, &storage, &mut |snapshot, notes| {
+                self.plan_intent(context, target, door, snapshot, notes, &intent, is_named)
             })
             .await;
         let mut written = written.map_err(|error| error.after_warnings(&warnings))?;
         warnings.append(&mut written.warnings);
         self.shown_written(target, Written { warnings, ..written }).await
+    }
+
+    /// The transaction of a server-side apply. `is_named`: the body itself, not only
+    /// the path, names the object.
+    pub(super) fn plan_intent(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        door: Door,
+        snapshot: &Snapshot,
+        notes: &Notes,
+        intent: &Object,
+        is_named: bool,
+    ) -> Result<Planned, StatusError> {
+        let storage = self.storage_target(target);
+        match snapshot.get(&storage.key()) {
+            Some(record) => {
+                meta::check_patch_lock(context, target, intent, record)?;
+                self.plan_apply(context, target, &storage, door, snapshot, notes, record, intent)
+            }
+            None if door == Door::Main => {
+                self.authorize_target(context, "create", target, "")?;
+                if !is_named {
+                    // Only what is there has a name that need not be said.
+                    return Err(meta::unnamed(target));
+                }
+                if !intent.uid().is_empty() {
+                    return Err(target.conflict(&format!(
+                        "uid mismatch: the provided object specified uid {}, and no existing object was found",
+                        intent.uid()
+                    )));
+                }
+                let new = model::apply(context, &target.resource, None, intent, door, context.memo.now(&self.world))?;
+                let new = stored(&target.resource, new);
+                self.plan_create(context, &storage, snapshot, notes, new, Ownership::Settled)
+            }
+            None => Err(target.not_found()),
+        }
     }
 
     fn plan_apply(

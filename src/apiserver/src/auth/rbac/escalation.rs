@@ -9,6 +9,7 @@ use barque_store::Snapshot;
 use super::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RbacAuthorizer, RoleRef, Rule};
 use super::{describe, missing, quoted};
 use crate::auth::{Attributes, Decision, MASTERS, User};
+use crate::pipeline::atomic::uncommitted;
 use crate::pipeline::{AdmissionRequest, Operation, Target};
 
 /// Asks the authorizer about a request.
@@ -56,6 +57,11 @@ pub fn check(
         };
         if allowed("bind", plural, &role.name) {
             return Ok(());
+        }
+        // The role may be part of the same atomic apply.
+        let (roles, namespace) = if plural == "roles" { (ROLES, &*target.namespace) } else { (CLUSTER_ROLES, "") };
+        if let Some(record) = snapshot.find(&uncommitted(roles), namespace, &role.name) {
+            return confirm(rbac, user, &target, &Rule::of_role(record.object()), snapshot);
         }
         let rules = rbac
             .index(snapshot)

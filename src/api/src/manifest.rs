@@ -1,0 +1,44 @@
+//! Several objects in one file or request: what the client and the server of an
+//! atomic apply have in common.
+
+use serde_json::{Value, json};
+
+/// The route that applies several objects in one transaction.
+pub const APPLY_PATH: &str = "/barque/v1/apply";
+/// Objects in one request to that route.
+pub const MAX_OBJECTS: usize = 500;
+
+/// The objects of a document: the items of a `List`, at any depth, or else the
+/// document itself. Items of a typed list (`PodList`) inherit its version and kind.
+pub fn objects(mut document: Value) -> Vec<Value> {
+    let kind = document["kind"].as_str().and_then(|kind| kind.strip_suffix("List")).map(str::to_owned);
+    // A custom kind may be called `AllowList`, but its objects have names.
+    let Some(kind) = kind.filter(|kind| kind.is_empty() || document["metadata"]["name"].is_null()) else {
+        return vec![document];
+    };
+    let mut items = match document.get_mut("items") {
+        Some(Value::Array(items)) => std::mem::take(items),
+        Some(Value::Null) => Vec::new(),
+        _ => return vec![document],
+    };
+    // The copies are outside the decoder's budget: bound their size and number.
+    let version = document["apiVersion"].as_str().unwrap_or_default();
+    if !kind.is_empty() && kind.len() + version.len() <= MAX_TYPE_BYTES {
+        for item in items.iter_mut().take(MAX_OBJECTS).filter_map(Value::as_object_mut) {
+            item.entry("apiVersion").or_insert_with(|| json!(version));
+            item.entry("kind").or_insert_with(|| json!(kind));
+        }
+    }
+    items.into_iter().flat_map(objects).collect()
+}
+
+/// A group, a version and a kind of the greatest valid lengths.
+const MAX_TYPE_BYTES: usize = 253 + 1 + 63 + 63;
+
+/// An object as kubectl names it: `deployment.apps/web`.
+pub fn describe(api_version: &str, kind: &str, name: &str) -> String {
+    let (group, _) = crate::resource::split_api_version(api_version);
+    let kind =
+        if kind.is_empty() { "object".to_owned() } else { crate::status::qualified(group, &kind.to_lowercase()) };
+    if name.is_empty() { kind } else { format!("{kind}/{name}") }
+}

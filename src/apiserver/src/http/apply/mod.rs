@@ -1,0 +1,216 @@
+//! `POST /barque/v1/apply`: several objects, all or nothing.
+//!
+//! The route needs no permission of its own and grants none: each object is
+//! authorized and audited as if it were applied alone.
+
+mod trails;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use barque_api::budget::{Budget, no_memory};
+use barque_api::manifest::{self, MAX_OBJECTS};
+use barque_api::schema::{Faults, Limits};
+use barque_api::status::Cause;
+use barque_api::yaml::decode_yaml_documents_within;
+use barque_api::{Reason, StatusError};
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+
+use super::Api;
+use super::handle::{Call, method_not_allowed};
+use super::negotiate::{BodyFormat, Offer, accepted, media_type, unsupported};
+use super::path::Route;
+use super::present::encode;
+use super::respond::json_response;
+use crate::audit::{self, Trail};
+use crate::auth::{Attributes, User, impersonate};
+use crate::pipeline::atomic::{self, Applied, Change, Item, Outcome};
+use crate::pipeline::{Consistency, Permission};
+use trails::Trails;
+
+/// A misspelt `dryRun` must not commit, so other parameters are refused.
+const PARAMETERS: [&str; 7] = ["fieldManager", "namespace", "dryRun", "force", "fieldValidation", "timeout", "pretty"];
+/// Characters of one object's error.
+const MAX_MESSAGE_CHARS: usize = 4_096;
+/// Errors that the message of a `Status` repeats from its causes.
+const SUMMARIZED_ERRORS: usize = 10;
+
+/// The request as it was authenticated, before any impersonation.
+pub(super) struct Caller {
+    pub request: audit::Request,
+}
+
+pub(super) fn is_apply(route: &Route) -> bool {
+    matches!(route, Route::Own(path) if *path == ["v1", "apply"])
+}
+
+impl Api {
+    pub(super) async fn apply(&self, call: &Call, caller: &Caller) -> Result<Response<Body>, StatusError> {
+        if call.method != Method::POST {
+            return Err(method_not_allowed());
+        }
+        if let Some((name, _)) = call.query.pairs().iter().find(|(name, _)| !PARAMETERS.contains(&name.as_str())) {
+            let known = PARAMETERS.join(", ");
+            return Err(StatusError::bad_request(format!("unknown query parameter {name:?}; supported: {known}")));
+        }
+        let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
+        let request = call.writer("PatchOptions", true)?;
+        if request.field_manager.is_empty() {
+            return Err(StatusError::bad_request("the query parameter fieldManager is required"));
+        }
+        let (documents, faults) = self.read_objects(call)?;
+        let namespace = call.query.get("namespace").filter(|name| !name.is_empty()).unwrap_or("default");
+        let addresses = {
+            let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
+            atomic::resolve(&documents, namespace, &self.pipeline.registry(), &snapshot)
+        };
+        let mut items = Vec::with_capacity(documents.len());
+        for ((document, address), faults) in documents.into_iter().zip(addresses).zip(faults) {
+            let mut item = Item::new(&request, document, address);
+            item.context.faults = faults;
+            items.push(item);
+        }
+
+        let impersonated = impersonate::wanted(&call.headers)?;
+        let mut trails = Trails::begin(self, caller, &items).await;
+        for (index, item) in items.iter_mut().enumerate() {
+            let Ok(address) = &item.address else { continue };
+            let asked = Arc::clone(&address.attributes);
+            match self.authorize_item(caller, impersonated.as_ref(), asked, trails.get(index)).await {
+                Ok(permission) => {
+                    item.context.user = Arc::clone(&permission.user);
+                    item.context.permission = Some(permission);
+                }
+                Err(error) => item.address = Err(error),
+            }
+        }
+
+        let (error, of_others) = match self.pipeline.apply_atomically(&request, &mut items).await {
+            Ok(Outcome::Applied(results)) => {
+                let body = self.results(&items, &results, request.dry_run, &mut trails).await;
+                return json_response(StatusCode::OK, &accepted, self.options.gzip_threshold_bytes, body.into());
+            }
+            Ok(Outcome::Rejected) => {
+                let message = "not applied: another object of the request was rejected";
+                let status = json!({"code": 424, "reason": "FailedDependency", "message": message});
+                (rejection(&items), StatusError::of_status(status))
+            }
+            Err(error) => (error.clone(), error),
+        };
+        for (index, item) in items.iter().enumerate() {
+            let own = item.error().unwrap_or(&of_others);
+            trails.finish(index, item, own.code(), Some(&own.to_value())).await;
+        }
+        Err(error)
+    }
+
+    /// The objects of the body, and the duplicate keys of each. All documents
+    /// share one decoding budget.
+    fn read_objects(&self, call: &Call) -> Result<(Vec<Value>, Vec<Faults>), StatusError> {
+        let (documents, is_json) = match media_type(&call.headers).as_str() {
+            "application/json" => (vec![call.decode(BodyFormat::Json, self)?], true),
+            "" | "application/yaml" | "application/apply-patch+yaml" => {
+                let reserve = |bytes: usize| call.memory.grow(bytes);
+                let limits = Limits { max_bytes: self.options.body_limit_bytes, ..Limits::default() };
+                (decode_yaml_documents_within(&call.body, limits, &Budget::pooled(&reserve))?, false)
+            }
+            _ => return Err(unsupported("application/json, application/yaml")),
+        };
+        let (mut objects, mut faults) = (Vec::new(), Vec::new());
+        for mut document in documents {
+            for object in manifest::objects(document.value) {
+                if objects.len() == MAX_OBJECTS {
+                    let why = format!("a request may hold at most {MAX_OBJECTS} objects; nothing was changed");
+                    return Err(StatusError::new(Reason::RequestEntityTooLarge, why));
+                }
+                // Those of a List are reported once, with its first item.
+                let twice = std::mem::take(&mut document.duplicates);
+                faults.push(if is_json { Faults::of_merge_patch(&twice) } else { Faults::of_configuration(twice) });
+                objects.push(object);
+            }
+        }
+        if objects.is_empty() {
+            return Err(StatusError::bad_request("the request holds no objects"));
+        }
+        // For the staged objects and the transaction.
+        if !call.memory.grow(2 * call.body.len()) {
+            return Err(no_memory());
+        }
+        Ok((objects, faults))
+    }
+
+    /// The right to impersonate may be limited to some resources, so it is
+    /// checked for each object too.
+    async fn authorize_item(
+        &self,
+        caller: &Caller,
+        impersonated: Option<&User>,
+        asked: Arc<Attributes>,
+        trail: Option<Arc<Trail>>,
+    ) -> Result<Permission, StatusError> {
+        let mut user = Arc::clone(&caller.request.user);
+        if let Some(wanted) = impersonated {
+            let acts_as = self.act_as(&user, wanted, &asked).await?;
+            if let Some(trail) = &trail {
+                trail.acts_as(&acts_as.user, acts_as.constraint);
+            }
+            user = acts_as.user;
+        }
+        audit::within(trail, self.ask(&user, &asked)).await?;
+        Ok(Permission { user, asked })
+    }
+
+    /// The response as JSON. Only one object is decoded at a time.
+    async fn results(&self, items: &[Item], results: &[Applied], dry_run: bool, trails: &mut Trails) -> Vec<u8> {
+        let mut body = format!(r#"{{"dryRun":{dry_run},"items":["#).into_bytes();
+        for (index, (item, applied)) in items.iter().zip(results).enumerate() {
+            let (result, code) = match applied.change {
+                Change::Created => ("created", StatusCode::CREATED),
+                Change::Configured => ("configured", StatusCode::OK),
+                Change::Unchanged => ("unchanged", StatusCode::OK),
+                Change::Deleted => ("deleted", StatusCode::OK),
+            };
+            let mut entry = json!({"name": describe(item), "result": result});
+            if applied.revision.0 > 0 {
+                entry["resourceVersion"] = json!(applied.revision.to_string());
+            }
+            if !item.report.warnings.is_empty() {
+                entry["warnings"] = json!(item.report.warnings);
+            }
+            if let Some(object) = self.pipeline.applied_object(applied).await {
+                entry["object"] = Value::Object(object.0);
+            }
+            trails.finish(index, item, code.as_u16(), entry.get("object")).await;
+            if index > 0 {
+                body.push(b',');
+            }
+            body.extend_from_slice(&encode(&entry));
+        }
+        body.extend_from_slice(b"]}");
+        body
+    }
+}
+
+fn describe(item: &Item) -> String {
+    let text = |path: &str| item.document.pointer(path).and_then(Value::as_str).unwrap_or_default();
+    manifest::describe(text("/apiVersion"), text("/kind"), text("/metadata/name"))
+}
+
+/// One `Status` with a cause for each rejected object. It has their reason if they
+/// agree, and otherwise `Invalid`.
+fn rejection(items: &[Item]) -> StatusError {
+    let (mut causes, mut reasons) = (Vec::new(), Vec::new());
+    for (index, item) in items.iter().enumerate() {
+        let Some(error) = item.error() else { continue };
+        let message = format!("{}: {}", describe(item), error.message).chars().take(MAX_MESSAGE_CHARS).collect();
+        causes.push(Cause { reason: error.reason.as_str().to_owned(), message, field: format!("items[{index}]") });
+        reasons.push(error.reason);
+    }
+    reasons.dedup();
+    let reason = if let [only] = reasons[..] { only } else { Reason::Invalid };
+    let first: Vec<&str> = causes.iter().take(SUMMARIZED_ERRORS).map(|cause| cause.message.as_str()).collect();
+    let message =
+        format!("{} of {} objects rejected, nothing was changed: {}", causes.len(), items.len(), first.join("; "));
+    StatusError { causes, ..StatusError::new(reason, message) }
+}
