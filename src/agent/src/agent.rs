@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::address::Selector;
 use crate::assignments::Assignments;
 use crate::docker::create::Site;
 use crate::docker::engine::{self, Engine};
@@ -60,7 +61,7 @@ impl Agent {
         let shutdown = shutdown.child_token();
         let _all = shutdown.clone().drop_guard();
         let result = match options.runtime.clone() {
-            RuntimeOptions::Docker(docker) => run_docker(&options, docker, &shutdown).await,
+            RuntimeOptions::Docker(docker) => follow_address(&options, &docker, &shutdown).await,
             RuntimeOptions::Simulated(simulated) => run_simulated(&options, simulated, &shutdown).await,
         };
         shutdown.cancel();
@@ -94,7 +95,34 @@ fn fence_after(options: &Options) -> Option<Duration> {
     options.fence_after_seconds.map(Duration::from_secs)
 }
 
-async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &CancellationToken) -> Result<(), AgentError> {
+/// Runs the agent, and restarts it when the node's address changes. Containers are adopted, as after any restart.
+async fn follow_address(
+    options: &Options,
+    docker: &DockerOptions,
+    shutdown: &CancellationToken,
+) -> Result<(), AgentError> {
+    let selector = Selector::new(options);
+    let mut address = selector.initial().await;
+    while !shutdown.is_cancelled() {
+        let (restart, old) = (shutdown.child_token(), address.ip);
+        let mut running = Box::pin(run_docker(options, docker.clone(), old, &restart));
+        address = tokio::select! {
+            result = &mut running => return result,
+            changed = selector.changed(address) => changed,
+        };
+        tracing::warn!(%old, new = %address.ip, "the node's address changed; restarting the agent");
+        restart.cancel();
+        running.await?;
+    }
+    Ok(())
+}
+
+async fn run_docker(
+    options: &Options,
+    docker: DockerOptions,
+    address: IpAddr,
+    shutdown: &CancellationToken,
+) -> Result<(), AgentError> {
     let stop = Shutdown::after(shutdown.clone());
     let shutdown = &stop.token;
     let world = World::system();
@@ -102,7 +130,6 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     let failed = |source| AgentError::Engine { socket: docker.socket.clone(), source: Box::new(source) };
     let info = client.info().await.map_err(failed)?;
     let architecture = info.architecture.clone().unwrap_or_else(|| std::env::consts::ARCH.to_owned());
-    let address = options.address.unwrap_or_else(|| node::own_address(&options.masters));
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
     let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?;
@@ -140,6 +167,7 @@ async fn run_docker(options: &Options, docker: DockerOptions, shutdown: &Cancell
     runtime.encrypt_with(state.key());
     runtime.start_csi(options, &mut object)?;
     let network = runtime.network(options, address);
+    masters.follow_peers(network.dead_peers());
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");
     let pressure = Manager::new(&runtime, options, &info, &mut object).await;
@@ -193,7 +221,7 @@ async fn run_simulated(
 ) -> Result<(), AgentError> {
     let world = World::system();
     let (listener, port) = listen(options).await?;
-    let address = options.address.unwrap_or_else(|| node::own_address(&options.masters)).to_string();
+    let address = Selector::new(options).initial().await.ip.to_string();
     let runtime = SimulatedRuntime::new(simulated.clone(), world.clone());
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     let tasks = TaskTracker::new();

@@ -7,6 +7,7 @@
 //! task for thousands of nodes. [`member`] is one node as the cluster sees it;
 //! [`session`] is its conversation with the leader.
 
+mod address;
 mod agent;
 mod allowed_masters;
 mod api_client;
@@ -43,4 +44,5 @@ pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,
 };
 pub use error::AgentError;
+pub use network::stored_topology;
 pub use options::Options;

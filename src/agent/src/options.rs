@@ -42,6 +42,9 @@ pub struct Options {
     pub region: Option<String>,
     /// The node's own address; found from the routing table when absent.
     pub address: Option<IpAddr>,
+    /// A DNS name that selects among this machine's addresses when `address` is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address_name: Option<String>,
     /// Where log streams are served. Port 0 lets the system choose; the port
     /// is reported in the Node object.
     pub logs_listen: SocketAddr,
@@ -100,6 +103,7 @@ impl Default for Options {
             zones: Vec::new(),
             region: None,
             address: None,
+            address_name: None,
             logs_listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
@@ -295,15 +299,15 @@ impl Options {
     pub fn check(&self) -> Result<(), AgentError> {
         let bad = |option, problem: &str| Err(AgentError::Options { option, problem: problem.to_owned() });
         if self.node_name.is_empty() {
-            return bad("node_name", "must not be empty");
+            return bad("nodeName", "must not be empty");
         }
         if self.masters.is_empty() {
             return bad("masters", "must name at least one master");
         }
         if self.sessions_per_connection == 0 {
-            return bad("sessions_per_connection", "must be at least 1");
+            return bad("sessionsPerConnection", "must be at least 1");
         }
-        for (option, value) in [("reserved_cpu", &self.reserved_cpu), ("reserved_memory", &self.reserved_memory)] {
+        for (option, value) in [("reservedCpu", &self.reserved_cpu), ("reservedMemory", &self.reserved_memory)] {
             if value.as_deref().is_some_and(|text| crate::quantity::parse(text).is_none()) {
                 return bad(option, "must be a quantity");
             }
@@ -329,14 +333,14 @@ impl Options {
             RuntimeOptions::Simulated(simulated) => &simulated.allowed_unsafe_sysctls,
         };
         if sysctls.iter().any(|pattern| namespace(pattern).is_none()) {
-            return bad("runtime.allowed_unsafe_sysctls", "must be parameters that the kernel keeps for each Pod");
+            return bad("runtime.allowedUnsafeSysctls", "must be parameters that the kernel keeps for each Pod");
         }
         if let RuntimeOptions::Simulated(simulated) = &self.runtime {
             if simulated.count == 0 {
                 return bad("runtime.simulated.count", "must be at least 1");
             }
             if simulated.start_delay_min_ms > simulated.start_delay_max_ms {
-                return bad("runtime.simulated.start_delay_min_ms", "must not exceed start_delay_max_ms");
+                return bad("runtime.simulated.startDelayMinMs", "must not exceed startDelayMaxMs");
             }
             let rates = [simulated.crash_rate, simulated.image_failure_rate];
             if rates.iter().any(|rate| !(0.0..=1.0).contains(rate)) {
@@ -344,7 +348,7 @@ impl Options {
             }
             let amounts = [&simulated.cpu, &simulated.memory, &simulated.ephemeral_storage];
             if amounts.iter().any(|text| crate::quantity::parse(text).is_none()) {
-                return bad("runtime.simulated", "cpu, memory and ephemeral_storage must be quantities");
+                return bad("runtime.simulated", "cpu, memory and ephemeralStorage must be quantities");
             }
         }
         Ok(())

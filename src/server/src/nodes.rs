@@ -62,7 +62,7 @@ impl NodeStreams {
             let record =
                 snapshot.find("nodes", "", node).ok_or_else(|| unreachable_node(node, "the node does not exist"))?;
             stream_address(record.object())
-                .ok_or_else(|| unreachable_node(node, "its agent has not said where it listens"))?
+                .ok_or_else(|| unreachable_node(node, "its agent has not reported an address and port"))?
         };
         self.connect(node, &host, port).await.map_err(|error| unreachable_node(node, &error))
     }
@@ -197,6 +197,7 @@ impl NodeStreams {
             }
             text
         };
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         Endpoint::from_shared(format!("https://{host}:{port}"))
             .and_then(|endpoint| {
                 endpoint

@@ -2,10 +2,13 @@
 
 mod application;
 mod echo;
+mod failover;
 mod faults;
+mod load_balancers;
 mod migration;
 mod pods;
 mod policy;
+mod readdress;
 mod services;
 
 use std::net::IpAddr;

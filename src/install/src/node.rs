@@ -1,0 +1,127 @@
+//! Joins a cluster as a node, and writes the agent's credentials and configuration.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use barque_admin::bootstrap::{self, RequestError};
+use barque_admin::join::{NodeAdmitted, NodeAsked};
+use barque_agent::Options;
+use barque_agent::options::{ShutdownOptions, Tls};
+use barque_config::{AgentConfig, LogConfig};
+use barque_pki::{CertificatePaths, Subject};
+use barque_process::files;
+use tokio::time::{Instant, sleep};
+
+use crate::config_file::{self, Detail};
+use crate::error::Error;
+use crate::installed::NODE_CONFIG;
+use crate::invitation::Invitation;
+use crate::master::Identity;
+
+/// The default of [`Spec::logs_listen`].
+pub const LOGS_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 10250);
+/// Between two polls for approval.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A node to set up.
+#[derive(Debug)]
+pub struct Spec {
+    /// Who it is.
+    pub identity: Identity,
+    /// Whether the address is configured. Otherwise the agent detects it at each start.
+    pub pin_address: bool,
+    /// For credentials and configuration.
+    pub dir: PathBuf,
+    /// For the agent's data.
+    pub data_dir: PathBuf,
+    /// Where masters fetch logs and reach into containers.
+    pub logs_listen: SocketAddr,
+    /// How long to wait, if the token requires approval.
+    pub approval_timeout: Duration,
+}
+
+/// A node that has joined.
+#[derive(Debug)]
+pub struct Joined {
+    /// The configuration file.
+    pub path: PathBuf,
+    pub(crate) options: Options,
+    /// Names that were requested and are not in the certificate.
+    withheld: Vec<String>,
+}
+
+impl Joined {
+    /// Reports withheld names on standard error.
+    pub fn print_notes(&self) {
+        for name in &self.withheld {
+            eprintln!("note: {name} is reserved for masters and was left out of the node's certificate");
+        }
+    }
+}
+
+/// Fails if the directory holds a node's configuration.
+pub fn check_absent(dir: &Path) -> Result<(), Error> {
+    let config = dir.join(NODE_CONFIG);
+    if config.exists() {
+        return Err(Error::NodeExists { name: AgentConfig::read(&config, &[])?.options.node_name, config });
+    }
+    Ok(())
+}
+
+/// Joins, after approval if the token requires it.
+pub async fn join(spec: &Spec, Invitation { token, server }: &Invitation, detail: Detail) -> Result<Joined, Error> {
+    let identity = &spec.identity;
+    check_absent(&spec.dir)?;
+    files::create_dir(&spec.dir)?;
+    let dir = std::path::absolute(&spec.dir).map_err(Error::file("find", &spec.dir))?;
+    let names: Vec<String> = std::iter::once(identity.address.clone()).chain(identity.also.iter().cloned()).collect();
+    let (key, request) = barque_pki::request_for(&Subject::node(&identity.name, &names))?;
+    let asked = NodeAsked {
+        token_id: token.id.clone(),
+        token_secret: token.secret.clone(),
+        name: identity.name.clone(),
+        names,
+        request,
+    };
+    let client = bootstrap::client(server, token).await?;
+    let start = Instant::now();
+    let mut told = false;
+    let admitted: NodeAdmitted = loop {
+        let answer = bootstrap::post(&client, server, "/barque/v1/join/node", &asked).await?;
+        let Some(waits_for) = answer["waitsFor"].as_str() else {
+            break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
+        };
+        if !told {
+            println!("{} is waiting for approval: kubectl certificate approve {waits_for}", identity.name);
+            told = true;
+        }
+        if start.elapsed() > spec.approval_timeout {
+            return Err(RequestError::Refused(format!("timed out waiting for approval of {waits_for}")).into());
+        }
+        sleep(PAUSE).await;
+    };
+    let paths = CertificatePaths::new(&dir, "agent");
+    let ca = dir.join("ca.crt");
+    files::write_secret(&paths.key, key.as_bytes())?;
+    files::write(&paths.certificate, admitted.certificate.as_bytes())?;
+    files::write(&ca, admitted.authority.as_bytes())?;
+    let options = Options {
+        node_name: identity.name.clone(),
+        masters: admitted.masters,
+        data_dir: spec.data_dir.clone(),
+        tls: Tls { ca, cert: paths.certificate, key: paths.key, ..Tls::default() },
+        zones: Some(identity.zone.clone()).filter(|zone| !zone.is_empty()).into_iter().collect(),
+        address: identity.address.parse().ok().filter(|_| spec.pin_address),
+        address_name: Some(identity.address.clone()).filter(|address| address.parse::<IpAddr>().is_err()),
+        logs_listen: spec.logs_listen,
+        shutdown: ShutdownOptions::recommended(),
+        ..Options::default()
+    };
+    let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
+    config_file::write(&path, &config.to_document(), detail, |document| AgentConfig::from_document(document).ok())?;
+    let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
+    let requested =
+        asked.names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
+    Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })
+}
