@@ -15,7 +15,9 @@ $(error PROFILE must be dev, optimized or release, not "$(PROFILE)")
 endif
 bench instructions: PROFILE := optimized
 bench-%: PROFILE := optimized
-install: override PROFILE := release
+install dist: override PROFILE := release
+# Unlike other builds, these also mark uncommitted changes in `barque --version`.
+install dist: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
 OUT     = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
 BARQUE  = $(OUT)/barque
 BENCH   = $(OUT)/barque-bench
@@ -53,7 +55,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install clients dev test test-docker-current lint check fix bench bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability drill drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current lint check fix bench bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -90,8 +92,19 @@ install: packages ## Build the program as for a release, and install it (PREFIX=
 	$(call compile,--bin barque)
 	$(SUDO) install -D -m 755 $(BARQUE) $(DESTDIR)$(PREFIX)/bin/barque
 
+dist: packages ## Build the release tarball and .deb, with checksums (DIST=dist; see docs/releasing.md)
+	$(call compile,--bin barque)
+	packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
+
+cli-docs: build ## Regenerate docs/cli.md from the help texts
+	$(BARQUE) generate markdown >docs/cli.md
+
 dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
-	exec $(BARQUE) dev $(ARGS)
+	@image=$${BARQUE_INGRESS_IMAGE:-$$(sh tests/tools/traefik-image.sh --existing)}; \
+	  exec env $${image:+BARQUE_INGRESS_IMAGE=$$image} $(BARQUE) dev $(ARGS)
+
+ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
+	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
 clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, HAProxy, nginx, promtool, Chromium, CNI plugins
 	@$(call need,curl python3)
@@ -107,7 +120,7 @@ test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
 test-docker-current: ## Run the node and agent tests on Debian sid's Docker with the containerd image store, as root
 	sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
 	$(MAKE) test ARGS="-E 'package(barque-tests) & test(/^node::/)'"
-	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --base-port 25443 --run \
+	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 
 lint: packages ## Check formatting, and lint Rust, Python and shell
@@ -133,7 +146,7 @@ conformance: HOSTS ?= 3
 # The suite needs two nodes.
 conformance: NODES = $(if $(filter 1,$(HOSTS)),2,$(HOSTS))
 conformance: build conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1), as root
-	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --hosts $(HOSTS) --agents $(NODES) --base-port 27443 \
+	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --hosts $(HOSTS) --agents $(NODES) --disable ingress --base-port 27443 \
 	  --run 'xargs $(BARQUE) dev load <$(CONFORMANCE)/images && NODES=$(NODES) python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
 
 commands: build ## Run Kubernetes' own tests of kubectl against a cluster without nodes (FOCUS="apply|diff")
@@ -168,7 +181,8 @@ drill: HOSTS ?= 5
 # Fewer than three hosts survive neither a partition nor the loss of a zone.
 drill: FAULTS = $(if $(filter 1 2,$(HOSTS)),$(PROCESS_FAULTS),$(DRILL_FAULTS))
 drill: build ## Drill five hosts in three zones, with real partitions and containers (ARGS="--faults cut-zone --rounds 10" HOSTS=3), as root
-	$(SUDO) sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) $(HOSTS) --pods 12 $(or $(ARGS),--rounds 3 --faults $(FAULTS))
+	@$(MAKE) -s ingress-image || echo "warning: the drill runs without an Ingress"
+	$(SUDO) sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) $(HOSTS) --pods 12 $(or $(ARGS),--rounds 3 --faults $(FAULTS) --html $(DRILL).html)
 
 drill-docker: build ## The same with masters in Docker containers, and simulated nodes
 	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
@@ -176,6 +190,10 @@ drill-docker: build ## The same with masters in Docker containers, and simulated
 drill-dev: build ## The same in network namespaces, without Docker: a zone is cut off as a whole, and its nodes fall with it
 	$(SUDO) $(BARQUE) dev --dir $(DRILL) --fresh --masters 5 --zones zone-a,zone-b,zone-c --isolated --agents 0 --simulated-nodes 6 \
 	  --base-port 26443 --run '$(BARQUE) drill --dir $$BARQUE_DEV_DIR --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))'
+
+drill-power: build ingress-image ## Power off the leader's host of three, and measure requests, the virtual IP and Pod replacement (ROUNDS=10), as root
+	$(SUDO) env VIRTUAL_IPS=1 sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) 3 \
+	  --faults power-off-leader --rounds $(or $(ROUNDS),10) --clients 3 --html $(DRILL).html $(ARGS)
 
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.

@@ -1,0 +1,40 @@
+//! Sets `BARQUE_VERSION` to the package version and the commit. Only this crate is
+//! rebuilt for it, and only when `HEAD` moves. `BARQUE_COMMIT` overrides the commit.
+
+use std::path::Path;
+use std::process::Command;
+
+const ROOT: &str = "../..";
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-env-changed=BARQUE_COMMIT");
+    let given = std::env::var("BARQUE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let commit = given.or_else(head).or_else(cargo_checkout).unwrap_or_else(|| "unknown commit".to_owned());
+    println!("cargo::rustc-env=BARQUE_VERSION={} ({commit})", env!("CARGO_PKG_VERSION"));
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
+
+fn head() -> Option<String> {
+    // An unpacked source archive may lie inside an unrelated repository.
+    if !Path::new(ROOT).join(".git").exists() {
+        return None;
+    }
+    for name in ["HEAD".to_owned()].into_iter().chain(git(&["symbolic-ref", "--quiet", "HEAD"])) {
+        let file = git(&["rev-parse", "--git-path", &name])?;
+        // A packed ref has no file until it moves, and Cargo always reruns for a missing path.
+        let watched = Path::new(&file).ancestors().find(|path| path.exists())?;
+        println!("cargo::rerun-if-changed={}", watched.display());
+    }
+    git(&["rev-parse", "--short=12", "HEAD"])
+}
+
+/// `cargo install --git` works without the git program, and names its checkout after the commit.
+fn cargo_checkout() -> Option<String> {
+    let root = Path::new(ROOT).canonicalize().ok().filter(|root| root.join(".cargo-ok").exists())?;
+    Some(root.file_name()?.to_str()?.to_owned())
+}
