@@ -210,7 +210,7 @@ async fn backup_elsewhere_and_recovery_of_a_lost_quorum() {
     damaged[middle] ^= 1;
     let bad = cluster.scratch().join("damaged.backup");
     std::fs::write(&bad, damaged).unwrap();
-    assert!(fail(&["cluster", "backup", "verify", path(&bad)]).await.contains("damaged"));
+    assert!(fail(&["cluster", "backup", "verify", path(&bad)]).await.contains("corrupt"));
     // Every master made its own by the clock.
     for master in cluster.masters() {
         let directory = master.data_dir.join("backups");

@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod api;
+mod apply;
 mod backup;
 mod balancer;
 mod bootstrap;
 mod certificates;
+mod cli;
 mod clients;
 mod commands;
 mod console;
@@ -18,6 +20,8 @@ mod dns;
 mod extensions;
 mod failover;
 mod identities;
+mod ingress;
+mod install;
 mod kube_rs;
 mod kubectl;
 mod lives;
@@ -25,11 +29,13 @@ mod members;
 mod monitoring;
 mod network;
 mod node;
+mod packages;
 mod reach;
 mod releases;
 mod revocation;
 mod scheduling;
 mod storage_quota;
 mod upgrade;
+mod user_files;
 mod workloads;
 mod workspace;

@@ -267,7 +267,7 @@ async fn keys_are_rotated_by_one_command() {
 
     let away = cluster.follower().await;
     cluster.kill(&away).await;
-    let hint = format!("leave it out (--without {})", away.name);
+    let hint = format!("leave it out (--skip {})", away.name);
     eventually("only the dead one stands in the way", || async {
         let refused = operate(&kubeconfig, &["rotate-keys"]).await.unwrap_err();
         if refused.contains(&hint) { Ok(()) } else { Err(refused) }
@@ -307,9 +307,9 @@ async fn the_authority_is_replaced_by_one_command() {
 
     let mut rounds = Vec::new();
     for end in [
-        "masters, agents and witnesses trust the next authority",
-        "masters, agents and witnesses have certificates of the new authority",
-        "only the new authority is trusted",
+        "masters, agents and witnesses trust the new CA",
+        "masters, agents and witnesses have certificates from the new CA",
+        "only the new CA is trusted",
     ] {
         rounds.push((cluster.namespace("authority").await, end));
     }
@@ -327,7 +327,7 @@ async fn the_authority_is_replaced_by_one_command() {
         load.progress(20).await;
         if round == 1 {
             let refused = operate(&former, &["replace-authority"]).await.unwrap_err();
-            assert!(refused.contains("your own kubeconfig knows the former authority only"), "{refused}");
+            assert!(refused.contains("your kubeconfig uses only the old CA"), "{refused}");
         }
         let said = operate(&current, &["replace-authority"]).await.unwrap();
         assert!(said.contains(*end), "{said}");
@@ -612,7 +612,7 @@ async fn nodes_join_by_token_or_by_approval() {
     };
     let (joined, ()) = tokio::join!(join("worker-2", token.clone()), answer("Approved", "worker-2"));
     let (said, config) = joined.unwrap();
-    assert!(said.contains("waits until somebody lets it in: kubectl certificate approve node-worker-2-"), "{said}");
+    assert!(said.contains("is waiting for approval: kubectl certificate approve node-worker-2-"), "{said}");
     let _second = Server::start_as("agent", &["--config", &config], cluster.scratch().join("worker-2.log"));
     cluster.await_nodes(2).await;
     let (refused, ()) = tokio::join!(join("worker-3", token), answer("Denied", "worker-3"));

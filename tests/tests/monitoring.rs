@@ -260,7 +260,7 @@ async fn what_happens_is_counted_and_logged() {
         let found = entries.iter().find(|entry| entry["fields"]["message"] == message);
         found.unwrap_or_else(|| panic!("nobody says {message:?}"))["fields"].clone()
     };
-    assert!(fields("leadership established, duties start")["term"].is_string());
+    assert!(fields("leadership established, starting controllers")["term"].is_string());
     assert_eq!(fields("simulated nodes start")["nodes"], 2);
 }
 

@@ -184,7 +184,7 @@ async fn a_revoked_certificate_stays_revoked_after_restart_recover_and_restore()
     await_listed(&cluster, "KIND").await;
     let master = cluster.leader().await;
     expect_refusal(&cluster, "certificate", text(&cluster.kubeconfig()), "that you are using").await;
-    expect_refusal(&cluster, "certificate", text(&cluster.dir().join("pki/ca.crt")), "replace-authority").await;
+    expect_refusal(&cluster, "certificate", text(&cluster.dir().join("pki/ca.crt")), "rotate-ca").await;
     expect_refusal(&cluster, "certificate", text(&cluster.dir().join("pki/ca.key")), "neither a PEM").await;
     expect_refusal(&cluster, "member", &master.name, "the only voter").await;
 

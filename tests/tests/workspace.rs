@@ -10,11 +10,13 @@ use serde_json::Value;
 
 /// Who may depend on which other members; see `docs/ARCHITECTURE.md`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
-    ("api", &["cel"]),
+    ("api", &["cel", "input"]),
     ("cel", &[]),
+    ("compose", &["api", "cel", "input"]),
     ("faults", &[]),
     ("history", &[]),
     ("eviction", &["api"]),
+    ("input", &[]),
     ("mounts", &[]),
     ("netns", &[]),
     ("proto", &[]),
@@ -22,29 +24,31 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("raft", &["api", "faults", "store", "proto"]),
     ("revocation", &["api", "store"]),
     ("runtime", &["api", "faults", "store"]),
-    ("apiserver", &["api", "cel", "faults", "kubeconfig", "revocation", "runtime", "store"]),
-    ("scheduler", &["api", "faults", "runtime", "store"]),
+    ("apiserver", &["api", "cel", "faults", "input", "kubeconfig", "revocation", "runtime", "store"]),
+    ("scheduler", &["api", "faults", "input", "runtime", "store"]),
     ("controllers", &["api", "faults", "runtime", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
     ("cgroups", &["mounts"]),
     ("dns", &[]),
-    ("images", &["process"]),
+    ("images", &["input", "process"]),
     ("csi", &["api", "mounts", "process"]),
     (
         "agent",
         &[
-            "api", "cgroups", "csi", "dns", "eviction", "images", "kubelet", "mounts", "network", "process", "proto",
-            "tls",
+            "api", "cgroups", "csi", "dns", "eviction", "images", "input", "kubelet", "mounts", "network", "process",
+            "proto", "tls",
         ],
     ),
-    ("network", &["api"]),
-    ("kubeconfig", &[]),
+    ("network", &["api", "input"]),
+    ("kubeconfig", &["input"]),
     ("kubelet", &[]),
-    ("process", &[]),
+    ("process", &["input"]),
     ("tls", &[]),
-    ("config", &["agent", "api", "apiserver", "controllers", "network", "process", "raft", "scheduler"]),
+    ("config", &["agent", "api", "apiserver", "controllers", "input", "network", "process", "raft", "scheduler"]),
+    ("balancer", &["api", "config", "network", "runtime"]),
     ("pki", &["api", "apiserver", "config", "process", "raft", "tls"]),
     ("admin", &["api", "apiserver", "config", "kubeconfig", "network", "pki", "process", "raft", "tls"]),
+    ("console", &["admin", "api", "apiserver", "process"]),
     (
         "server",
         &[
@@ -52,6 +56,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "agent",
             "api",
             "apiserver",
+            "balancer",
             "config",
             "controllers",
             "kubelet",
@@ -76,16 +81,21 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
+    ("install", &["admin", "agent", "api", "config", "mounts", "network", "pki", "process", "raft", "server", "store"]),
     (
         "barque",
         &[
             "admin",
             "agent",
             "api",
+            "compose",
             "config",
+            "console",
             "devtools",
             "dns",
             "faults",
+            "install",
+            "input",
             "network",
             "pki",
             "process",
@@ -133,13 +143,14 @@ const ONLY: &[(&str, &[&str])] = &[
 ];
 
 /// Crates in which sibling modules must not import each other in a cycle.
-const LAYERED: &[&str] = &["process", "config", "pki", "admin", "server", "devtools", "barque"];
+const LAYERED: &[&str] = &["process", "config", "pki", "admin", "server", "devtools", "install", "barque"];
 
 /// What may lie at the top of the repository.
 const TOP_LEVEL: &[&str] = &[
     ".cargo",
     ".ci",
     ".config",
+    ".github",
     ".gitignore",
     "CHANGELOG.md",
     "Cargo.lock",
@@ -153,6 +164,7 @@ const TOP_LEVEL: &[&str] = &[
     "deny.toml",
     "docs",
     "jepsen",
+    "packaging",
     "proto",
     "rust-toolchain.toml",
     "rustfmt.toml",
@@ -167,7 +179,9 @@ const README_LINES: usize = 80;
 /// Duties that scenarios do not show: the first objects are there before they
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
-const NOT_IN_SCENARIOS: &[&str] = &["bootstrap", "apiservice", "leader-events", "sessions"];
+/// Simulated nodes serve no load balancers and run no Traefik.
+const NOT_IN_SCENARIOS: &[&str] =
+    &["bootstrap", "apiservice", "ingress", "leader-events", "service-lb-controller", "sessions"];
 
 fn metadata() -> Value {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
@@ -403,11 +417,12 @@ fn documents_are_short_and_linked() {
 /// Keeps out pictures that nobody gets to see.
 #[test]
 fn pictures_are_linked() {
-    let operations = std::fs::read_to_string(workspace_root().join("docs/operations.md")).unwrap();
-    let links = links(&operations);
+    let pages = std::fs::read_dir(workspace_root().join("docs")).unwrap().flatten();
+    let links: Vec<_> =
+        pages.filter_map(|page| std::fs::read_to_string(page.path()).ok()).flat_map(|text| links(&text)).collect();
     for picture in std::fs::read_dir(workspace_root().join("docs/images")).unwrap().flatten() {
         let link = format!("images/{}", picture.file_name().to_string_lossy());
-        assert!(links.contains(&link), "docs/operations.md does not show {link}");
+        assert!(links.contains(&link), "no page of docs/ shows {link}");
     }
 }
 
@@ -486,7 +501,7 @@ fn every_duty_has_a_scenario() {
     let mut check = Command::new(process::barque());
     let output = check.args(["server", "--check", "--duties", "none", "--config"]).arg(sample).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
-    let (_, known) = text.split_once("known are: ").unwrap_or_else(|| panic!("duties are not told: {text}"));
+    let (_, known) = text.split_once("expected one of: ").unwrap_or_else(|| panic!("duties are not told: {text}"));
     let known: BTreeSet<&str> = known.trim().split(", ").collect();
 
     let mut shown: BTreeSet<String> = NOT_IN_SCENARIOS.iter().map(|duty| (*duty).to_owned()).collect();

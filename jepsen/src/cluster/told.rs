@@ -11,8 +11,8 @@ use super::{Cluster, Role};
 /// So much of a log is looked at to find out who leads, in bytes.
 const LOG_END: u64 = 1 << 20;
 
-/// What a master says when it finds its data damaged.
-const DAMAGED: &str = "this replica is damaged: it is built anew";
+/// What a master says when it finds its data damaged: now, and in 0.1.0.
+const DAMAGED: [&str; 2] = ["this replica is corrupt; rebuilding it", "this replica is damaged: it is built anew"];
 
 /// The end of a log, which may have become long.
 fn end_of(path: &Path) -> std::io::Result<String> {
@@ -81,7 +81,7 @@ impl Cluster {
 
     /// What masters say about their own data.
     pub fn damages(&self) -> Vec<String> {
-        self.said(DAMAGED)
+        DAMAGED.iter().flat_map(|text| self.said(text)).collect()
     }
 
     /// How much a member has said so far, in bytes.
@@ -91,7 +91,7 @@ impl Cluster {
 
     /// Whether a master has found its data damaged since it had said so much.
     pub fn reports_damage(&self, name: &str, since: u64) -> bool {
-        self.has_logged(name, since, DAMAGED)
+        DAMAGED.iter().any(|text| self.has_logged(name, since, text))
     }
 
     /// Whether a member's log contains a text after a byte offset.

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthorityStep {
-    /// Make the next authority, and trust both.
+    /// Create the new CA and trust both.
     Prepare,
-    /// Let the next authority sign.
+    /// Sign with the new CA.
     Switch,
-    /// Trust the new authority alone.
+    /// Stop trusting the old CA.
     Finish,
 }

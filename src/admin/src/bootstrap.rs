@@ -8,6 +8,7 @@ use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::address::{CLUSTER_PORT_HINT, completed, is_cluster_port};
 use crate::token::Token;
 
 /// For a connection.
@@ -20,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The server is not reached.
-    #[error("cannot ask {server}")]
+    #[error("cannot reach {server}")]
     Http {
         /// Whom.
         server: String,
@@ -30,7 +31,7 @@ pub enum RequestError {
     },
     /// It is not the cluster of the token.
     #[error(
-        "{server} does not belong to the cluster that made the token, or somebody sits in between: nothing was sent"
+        "{server} does not belong to the cluster that made the token, or the connection is intercepted: nothing was sent"
     )]
     Authority {
         /// Whom we asked.
@@ -40,7 +41,7 @@ pub enum RequestError {
     #[error("the cluster refused: {0}")]
     Refused(String),
     /// It answered with something else.
-    #[error("{server} gave an answer that cannot be read: {problem}")]
+    #[error("{server} sent an invalid response: {problem}")]
     Answer {
         /// Who.
         server: String,
@@ -60,7 +61,13 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
         .tls_danger_accept_invalid_certs(true)
         .build()
         .map_err(http)?;
-    let answer = unsure.get(format!("{server}/barque/v1/ca")).send().await.map_err(http)?;
+    let answer = unsure.get(format!("{server}/barque/v1/ca")).send().await.map_err(|error| {
+        if is_cluster_port(server, &error) {
+            RequestError::Refused(format!("{server}: {CLUSTER_PORT_HINT}"))
+        } else {
+            http(error)
+        }
+    })?;
     let answer = answer.error_for_status().map_err(http)?;
     let trusted = token.trusted(&answer.text().await.map_err(http)?);
     if trusted.is_empty() {
@@ -71,7 +78,7 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
 
 /// A client that talks to the token's cluster and to nobody else.
 pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
-    let tls = Verifier::control_plane(authority(server, token).await?).client();
+    let tls = Verifier::control_plane(authority(&completed(server), token).await?).client();
     let tls = tls.map_err(|error| RequestError::Answer { server: server.to_owned(), problem: error.to_string() })?;
     reqwest::Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
@@ -90,7 +97,7 @@ pub async fn post<T: Serialize + Sync>(
     asked: &T,
 ) -> Result<Value, RequestError> {
     let http = |source| RequestError::Http { server: server.to_owned(), source };
-    let answer = client.post(format!("{server}{path}")).json(asked).send().await.map_err(http)?;
+    let answer = client.post(format!("{}{path}", completed(server))).json(asked).send().await.map_err(http)?;
     let code = answer.status();
     let text = answer.text().await.map_err(http)?;
     if !code.is_success() {

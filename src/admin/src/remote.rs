@@ -8,6 +8,7 @@ use clap::Args;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
+use crate::address::server_url;
 use crate::context::{self, Context, ContextError};
 use crate::masters::{Masters, url_of};
 use crate::transport::{Transport, TransportError};
@@ -29,14 +30,14 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteArgs {
     /// Kubeconfig file; without it the files of $KUBECONFIG, merged, or
-    /// ~/.kube/config.
-    #[arg(long, global = true)]
+    /// ~/.kube/config, or on a master /etc/barque/kubeconfig.
+    #[arg(long, global = true, help_heading = "Connection options")]
     pub kubeconfig: Option<PathBuf>,
     /// Context of the kubeconfig.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Connection options")]
     pub context: Option<String>,
-    /// Another address than the context's cluster has.
-    #[arg(long, short = 's', global = true)]
+    /// Server address, overriding the kubeconfig.
+    #[arg(long, short = 's', global = true, help_heading = "Connection options", value_parser = server_url)]
     pub server: Option<String>,
 }
 
@@ -55,7 +56,7 @@ pub enum RemoteError {
     #[error(transparent)]
     Kubeconfig(#[from] ContextError),
     /// The request failed.
-    #[error("cannot ask {server}")]
+    #[error("cannot reach {server}")]
     Http {
         /// Whom.
         server: String,
@@ -72,7 +73,7 @@ pub enum RemoteError {
         message: String,
     },
     /// The answer is not what was expected.
-    #[error("{server} gave an answer that cannot be read: {problem}")]
+    #[error("{server} sent an invalid response: {problem}")]
     Answer {
         /// Who.
         server: String,
@@ -114,8 +115,8 @@ impl Remote {
         let context = args.load()?;
         let selected = &context.selected;
         let server = args.server.as_ref().or(selected.cluster.server.as_ref());
-        let server =
-            server.ok_or_else(|| context.invalid("its cluster has no server"))?.trim_end_matches('/').to_owned();
+        let server = server.ok_or_else(|| context.invalid("its cluster has no server"))?;
+        let server = server_url(server).map_err(|error| context.invalid(error))?;
         // Who names an address means that one.
         let masters = selected.ca.as_deref().filter(|_| args.server.is_none()).and_then(Masters::of);
         let client = context.transport(CONNECT_TIMEOUT)?;
@@ -146,6 +147,24 @@ impl Remote {
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
+    }
+
+    /// The other masters that earlier commands have seen.
+    #[must_use]
+    pub fn fallbacks(&self) -> &[String] {
+        &self.others
+    }
+
+    /// Sends a request with an absolute URL once, with the user's credentials.
+    ///
+    /// # Errors
+    /// When there is no response; a refusal is a response.
+    pub async fn forward(
+        &self,
+        request: http::Request<Vec<u8>>,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, TransportError> {
+        self.client.forward(request, timeout).await
     }
 
     /// The namespace that a command is about unless it names one.
@@ -205,7 +224,7 @@ impl Remote {
     /// What to say of a server that does not answer.
     #[must_use]
     pub fn silent(&self) -> RemoteError {
-        RemoteError::Answer { server: self.server.clone(), problem: "none came in time".to_owned() }
+        RemoteError::Answer { server: self.server.clone(), problem: "timed out".to_owned() }
     }
 
     /// What went wrong while an answer arrived.
@@ -261,6 +280,43 @@ impl Remote {
             Ok(bytes) => Attempt::Answered(code, serde_json::from_slice(&bytes).unwrap_or_default()),
             Err(_) => Attempt::Unanswered,
         }
+    }
+
+    /// Posts under an `Idempotency-Key`, and returns the status code and body. A lost
+    /// response or an unavailable master is retried on the other masters.
+    ///
+    /// # Errors
+    /// When no master was reached, so that nothing was sent.
+    pub async fn post_idempotent(&self, path: &str, body: &Value, key: &str) -> Result<Attempt, RemoteError> {
+        let mut client = self.client.clone();
+        client.idempotency_key = Some(key.to_owned());
+        let servers: Vec<&String> = std::iter::once(&self.server).chain(&self.others).collect();
+        let (mut last, mut may_have_committed) = (Ok(Attempt::Unsent), false);
+        for attempt in 0..ATTEMPTS.max(2 * servers.len()) {
+            tokio::time::sleep(PAUSE * attempt as u32).await;
+            let url = format!("{}{path}", servers[attempt % servers.len()]);
+            match client.send(Method::POST, &url, Some(body), ANSWER_TIMEOUT).await {
+                Ok(response) => match (response.status().as_u16(), response.bytes().await) {
+                    (502 | 504, _) | (_, Err(_)) => may_have_committed = true,
+                    (code, Ok(bytes)) => {
+                        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+                        // A master of an earlier version may not have the route.
+                        let is_unrouted = code == 404 && body["details"]["causes"].is_null();
+                        last = Ok(Attempt::Answered(code, body));
+                        if !is_unrouted && !matches!(code, 429 | 503) {
+                            return last;
+                        }
+                    }
+                },
+                Err(source) if source.is_connect() || matches!(source, TransportError::Request(_)) => {
+                    if matches!(last, Ok(Attempt::Unsent)) {
+                        last = Err(RemoteError::Http { server: self.server.clone(), source });
+                    }
+                }
+                Err(_) => may_have_committed = true,
+            }
+        }
+        if may_have_committed { Ok(Attempt::Unanswered) } else { last }
     }
 
     /// Asks for JSON.

@@ -35,7 +35,7 @@ pub enum RenewalError {
     #[error("cannot make a certificate request")]
     Request(#[from] rcgen::Error),
     /// What a master sent is no certificate.
-    #[error("a master sent something that is no certificate")]
+    #[error("a master sent an invalid certificate")]
     Answer,
     /// A file cannot be written.
     #[error("cannot write {path}")]
@@ -59,7 +59,7 @@ pub async fn keep(masters: Arc<Masters>, tls: Tls, period: Duration, shutdown: C
         }
         if let Err(error) = look(&masters, &tls).await {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-            warn!("certificates were not looked after: {error}{cause}");
+            warn!("certificate renewal failed: {error}{cause}");
         }
     }
 }
@@ -104,7 +104,7 @@ fn is_certificate(pem: &str) -> bool {
 }
 
 fn read(file: &Path) -> String {
-    std::fs::read_to_string(file).unwrap_or_default()
+    barque_input::text::read(file).unwrap_or_default()
 }
 
 /// Takes over whom to trust; true if that was news. `held` is what the file said
@@ -119,7 +119,7 @@ fn trust(file: &Path, held: &str, authorities: &str) -> Result<bool, RenewalErro
         return Ok(false);
     }
     replace(file, authorities.as_bytes(), 0o644)?;
-    info!(file = %file.display(), "the authorities to trust have changed");
+    info!(file = %file.display(), "the trusted CAs changed");
     Ok(true)
 }
 

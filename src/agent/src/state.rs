@@ -50,6 +50,12 @@ struct Entry<'a> {
     json: &'a RawValue,
 }
 
+/// The cluster's id in a node's state file. Needs no key, and writes nothing.
+pub fn stored_cluster_id(data_dir: &Path, node: &str) -> Option<String> {
+    let text = fs::read(data_dir.join("agent").join(format!("{node}.json"))).ok()?;
+    Some(serde_json::from_slice::<Envelope<'_>>(&text).ok()?.cluster_id).filter(|id| !id.is_empty())
+}
+
 /// Where one node's assignments are kept.
 #[derive(Debug)]
 pub struct StateFile {
@@ -129,7 +135,7 @@ impl StateFile {
     fn set_aside(&self, problem: &str) -> Result<(), AgentError> {
         let aside = self.path.with_extension("damaged");
         tracing::error!(path = %self.path.display(), problem, aside = %aside.display(),
-            "kept assignments are damaged and were set aside");
+            "saved assignments are corrupt and were set aside");
         fs::rename(&self.path, &aside).map_err(AgentError::file("set aside", &self.path))
     }
 

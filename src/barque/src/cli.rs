@@ -1,26 +1,29 @@
 //! The command line.
 
 use barque_devtools::dev::args::DevArgs;
-use barque_devtools::drill::DrillArgs;
 use clap::{Parser, Subcommand};
 
 use crate::cmd::agent::AgentArgs;
-use crate::cmd::certs::CertsCommand;
+use crate::cmd::apply::ApplyArgs;
+use crate::cmd::certs::CertsArgs;
 use crate::cmd::cluster::ClusterArgs;
+use crate::cmd::console::ConsoleArgs;
 use crate::cmd::dns_server::DnsServerArgs;
+use crate::cmd::doctor::DoctorArgs;
+use crate::cmd::drill::DrillCommand;
+use crate::cmd::generate::Document;
 use crate::cmd::init::InitArgs;
+use crate::cmd::install::InstallArgs;
 use crate::cmd::join::JoinArgs;
 use crate::cmd::join_node::JoinNodeArgs;
 use crate::cmd::recovery::{RecoverArgs, RestoreArgs};
+use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
 
 /// A binary that was made to be tested says so.
-const VERSION: &str = if barque_faults::is_armed() {
-    concat!(env!("CARGO_PKG_VERSION"), " with faults")
-} else {
-    env!("CARGO_PKG_VERSION")
-};
+const VERSION: &str =
+    if barque_faults::is_armed() { concat!(env!("BARQUE_VERSION"), " with faults") } else { env!("BARQUE_VERSION") };
 
 /// A highly available control plane for containers, with the Kubernetes API.
 #[derive(Debug, Parser)]
@@ -34,34 +37,51 @@ pub struct Cli {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a whole cluster on this machine: masters, agents, kubeconfig.
+    /// Start a local development cluster.
     Dev(DevArgs),
-    /// Run one master.
+    /// Make this machine a master, a node or both, and start its services.
+    Install(Box<InstallArgs>),
+    /// Check this machine and its connections, and suggest remedies.
+    Doctor(DoctorArgs),
+    /// Remove this machine from its cluster, and uninstall its services.
+    Reset(ResetArgs),
+    /// Run a master.
     Server(Box<ServerArgs>),
-    /// Run the agent of one node, or of many simulated ones.
+    /// Run a node agent.
     Agent(AgentArgs),
     /// Serve DNS for a node's Pods. Started by the agent.
     #[command(name = barque_dns::process::SUBCOMMAND, hide = true)]
     DnsServer(DnsServerArgs),
-    /// Found a certificate authority and issue certificates from it.
-    #[command(subcommand)]
-    Certs(CertsCommand),
-    /// Found a cluster: its authority, and its first master on this machine.
+    /// Manage a CA and its certificates manually.
+    Certs(CertsArgs),
+    /// Initialize a cluster: create its CA and configure the first master.
     Init(InitArgs),
-    /// Let this machine join a cluster as a master.
+    /// Join a cluster as a master.
     Join(JoinArgs),
-    /// Let this machine join a cluster as a node that runs Pods.
+    /// Join a cluster as a worker node.
     JoinNode(JoinNodeArgs),
-    /// Look at a running cluster, and operate it.
+    /// Inspect and operate a running cluster.
     Cluster(ClusterArgs),
-    /// Look into the scheduler's decisions: explain, replay, rebalance.
+    /// Open the web console, logged in with the kubeconfig's credentials.
+    Console(ConsoleArgs),
+    /// Apply manifests or a Compose file: all objects or none.
+    Apply(Box<ApplyArgs>),
+    /// Explain and replay scheduling decisions, and rebalance Pods.
     Schedule(Box<ScheduleArgs>),
-    /// Bring faults upon a running cluster, and measure what clients feel.
-    Drill(DrillArgs),
-    /// Make a new cluster out of a backup, on this master.
+    /// Inject faults and measure client impact.
+    Drill(DrillCommand),
+    /// Restore a cluster from a backup.
     Restore(Box<RestoreArgs>),
-    /// Go on with this master alone when a majority is lost for good.
+    /// Recover from permanent quorum loss.
     Recover(Box<RecoverArgs>),
+    /// Print a shell completion script.
+    Completion {
+        /// The shell to complete for.
+        shell: clap_complete::Shell,
+    },
+    /// Generate manual pages or the command reference.
+    #[command(subcommand)]
+    Generate(Document),
 }
 
 #[cfg(test)]
@@ -126,6 +146,24 @@ mod tests {
             }
         }
         assert!(understood > 80, "only {understood} commands were found");
+    }
+
+    #[test]
+    fn every_released_command_and_flag_parses() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/releases/2d83ae1/commands.txt");
+        let (mut cli, mut parsed) = (Cli::command(), 0);
+        for section in std::fs::read_to_string(path).unwrap().split("$ barque").skip(1) {
+            let (command, help) = section.split_once('\n').unwrap();
+            for line in help.lines() {
+                for flag in line.split_whitespace().take_while(|word| word.starts_with('-')) {
+                    let call = format!("barque{command} {}", flag.trim_end_matches(','));
+                    let kind = cli.try_get_matches_from_mut(call.split(' ')).err().map(|error| error.kind());
+                    assert!(!matches!(kind, Some(UnknownArgument | InvalidSubcommand | ArgumentConflict)), "{call}");
+                    parsed += 1;
+                }
+            }
+        }
+        assert!(parsed > 400, "only {parsed} flags were found");
     }
 
     #[test]

@@ -7,13 +7,16 @@ mod logging;
 use std::error::Error;
 use std::process::ExitCode;
 
-use barque_devtools::{dev, drill};
+use barque_devtools::dev;
 use barque_pki::tls;
 use barque_process::errors;
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 use crate::cli::{Cli, Command};
-use crate::cmd::{agent, certs, cluster, dns_server, init, join, join_node, recovery, schedule, server};
+use crate::cmd::{
+    agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, init, install, join, join_node,
+    recovery, reset, schedule, server,
+};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -35,15 +38,26 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Server(args) => server::run(&args),
         Command::Agent(args) => {
             let config = agent::configuration(&args)?;
+            if args.check {
+                println!("ok");
+                return Ok(());
+            }
             logging::install(&config.log)?;
             Ok(runtime()?.block_on(agent::run(config))?)
         }
         Command::DnsServer(args) => dns_server::run(&args),
-        Command::Certs(command) => Ok(certs::run(command)?),
+        Command::Certs(args) => Ok(certs::run(args)?),
+        Command::Completion { shell } => Ok(generate::completion(shell, Cli::command())?),
+        Command::Generate(document) => generate::run(document, Cli::command()),
         Command::Init(args) => Ok(runtime()?.block_on(init::run(&args))?),
+        Command::Install(args) => Ok(runtime()?.block_on(install::run(*args))?),
+        Command::Doctor(args) => runtime()?.block_on(doctor::run(args)),
+        Command::Reset(args) => runtime()?.block_on(reset::run(args)),
         Command::Join(args) => Ok(runtime()?.block_on(join::run(args))?),
         Command::JoinNode(args) => Ok(runtime()?.block_on(join_node::run(args))?),
         Command::Schedule(args) => Ok(runtime()?.block_on(schedule::run(*args))?),
+        Command::Apply(args) => Ok(runtime()?.block_on(apply::run(*args))?),
+        Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => Ok(runtime()?.block_on(drill::run(args))?),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),
         Command::Restore(args) => Ok(runtime()?.block_on(recovery::restore(*args))?),

@@ -259,7 +259,7 @@ impl RequestHeaderConfig {
         let lists = [&self.username_headers, &self.uid_headers, &self.group_headers, &self.extra_header_prefixes];
         let is_name = |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
         match lists.into_iter().flatten().find(|name| !is_name(name)) {
-            Some(name) => Err(format!("{name:?} is no name of a header")),
+            Some(name) => Err(format!("{name:?} is not a valid header name")),
             None => Ok(()),
         }
     }

@@ -36,7 +36,7 @@ pub struct MemberConfig {
 
 /// An address that others cannot reach anything at.
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is no host name or address: give it without port, as in 10.0.0.1 or m1.example.com")]
+#[error("{0:?} is not a host name or address: give it without a port, as in 10.0.0.1 or m1.example.com")]
 pub struct AdvertisedError(String);
 
 /// `host:port` of a host name or address.

@@ -36,6 +36,7 @@ pub const NAMES: &[&str] = &[
     "endpointslice",
     "endpointslicemirroring",
     "endpoints",
+    "service-lb-controller",
     "service-cidr-controller",
     "ipallocator-repair-controller",
     "portallocator-repair-controller",
@@ -59,6 +60,7 @@ pub const NAMES: &[&str] = &[
     "csrsigning",
     "csrcleaner",
     "apiservice",
+    "ingress",
     "sessions",
     "leader-events",
 ];
@@ -80,7 +82,7 @@ pub fn switched_off(duties: &[String]) -> Result<HashSet<String>, ConfigError> {
             let known = NAMES.join(", ");
             return Err(ConfigError::Option {
                 option: "duties",
-                problem: format!("there is no duty {name:?}; known are: {known}"),
+                problem: format!("unknown controller {name:?}; expected one of: {known}"),
             });
         }
         if duty.starts_with('-') {

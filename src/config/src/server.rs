@@ -1,6 +1,7 @@
 //! A master's configuration file, and the checks across its sections.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use barque_raft::{FEATURE_LEVEL, MemberRole};
@@ -14,9 +15,13 @@ use crate::autoscaling::AutoscalingConfig;
 use crate::backup::BackupConfig;
 use crate::cluster::{ClusterConfig, MemberConfig};
 use crate::connections::ConnectionsConfig;
+use crate::defaults::Defaults;
 use crate::duties::{all_duties, switched_off};
 use crate::error::ConfigError;
+use crate::failover::FailoverConfig;
+use crate::ingress::IngressConfig;
 use crate::leadership::LeadershipConfig;
+use crate::load_balancers::LoadBalancersConfig;
 use crate::pod_networks::PodNetworksConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::services::ServicesConfig;
@@ -90,12 +95,27 @@ pub struct ServerConfig {
     /// Time limits of Raft and of failure detection.
     #[serde(default)]
     pub timings: TimingsConfig,
+    /// The generation of default settings.
+    #[serde(default, skip_serializing_if = "Defaults::is_implied")]
+    pub defaults: Defaults,
+    /// How traffic and Pods leave a dead node.
+    #[serde(default, skip_serializing_if = "FailoverConfig::is_unset")]
+    pub failover: FailoverConfig,
     /// Addresses that Services get.
     #[serde(default)]
     pub services: ServicesConfig,
     /// Addresses that nodes get for their Pods.
     #[serde(default)]
     pub pod_networks: PodNetworksConfig,
+    /// Addresses of LoadBalancer Services.
+    #[serde(default, skip_serializing_if = "LoadBalancersConfig::is_default")]
+    pub load_balancers: LoadBalancersConfig,
+    /// The API's virtual IP, which one ready master holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip: Option<IpAddr>,
+    /// The Traefik add-on.
+    #[serde(default, skip_serializing_if = "IngressConfig::is_default")]
+    pub ingress: IngressConfig,
     /// How horizontal autoscalers judge.
     #[serde(default)]
     pub autoscaling: AutoscalingConfig,
@@ -141,8 +161,13 @@ impl ServerConfig {
             log: LogConfig::default(),
             tracing: TracingConfig::default(),
             timings: TimingsConfig::default(),
+            defaults: Defaults::default(),
+            failover: FailoverConfig::default(),
             services: ServicesConfig::default(),
             pod_networks: PodNetworksConfig::default(),
+            load_balancers: LoadBalancersConfig::default(),
+            vip: None,
+            ingress: IngressConfig::default(),
             autoscaling: AutoscalingConfig::default(),
             storage: StorageConfig::default(),
             audit: None,
@@ -154,6 +179,12 @@ impl ServerConfig {
     #[must_use]
     pub fn role(&self) -> MemberRole {
         self.role.unwrap_or_default()
+    }
+
+    /// Whether LoadBalancer Services get addresses from Barque.
+    #[must_use]
+    pub fn serves_load_balancers(&self) -> bool {
+        self.load_balancers.is_enabled(self.defaults)
     }
 
     /// The file with the authority's key, if this master has it.
@@ -270,15 +301,15 @@ impl ServerConfig {
             }
         }
         if authorization.modes.iter().any(|mode| mode == "Webhook") != authorization.webhook.is_some() {
-            return fail("auth.authorization.webhook", "goes together with the mode Webhook".into());
+            return fail("auth.authorization.webhook", "must be set together with the mode Webhook".into());
         }
         let alone =
             AuthorizationConfig { config_file: None, ..authorization.clone() } == AuthorizationConfig::default();
         if authorization.config_file.is_some() && !alone {
-            return fail("auth.authorization.configFile", "stands in place of modes and webhook".into());
+            return fail("auth.authorization.configFile", "cannot be combined with modes and webhook".into());
         }
         if self.auth.authentication_config.is_some() && (self.auth.oidc.is_some() || self.auth.anonymous) {
-            return fail("auth.authenticationConfig", "stands in place of auth.oidc and auth.anonymous".into());
+            return fail("auth.authenticationConfig", "cannot be combined with auth.oidc and auth.anonymous".into());
         }
         if let Some(headers) = &self.auth.request_header {
             headers.check().map_err(|problem| ConfigError::Option { option: "auth.requestHeader", problem })?;
@@ -299,7 +330,11 @@ impl ServerConfig {
         }
         switched_off(&self.duties)?;
         self.scheduler.options()?;
-        self.pod_networks.settings(&self.services)?;
+        self.failover.check()?;
+        self.ingress.check()?;
+        let network = self.pod_networks.settings(&self.services)?;
+        let advertise = self.cluster.advertise.as_deref().unwrap_or_default();
+        self.load_balancers.check(self.vip, &network, advertise, self.api.listen)?;
         let own = self.cluster.advertise.iter().map(|address| (&self.name, address));
         for (name, address) in self.members.iter().map(|member| (&member.name, &member.address)).chain(own) {
             self.pod_networks.check_host(name, address)?;

@@ -15,7 +15,7 @@ fn duties_are_switched_off_by_name() {
     let only = switched_off(&list(&["scheduler"])).unwrap();
     assert!(!only.contains("scheduler") && only.contains("deployment"));
     let error = switched_off(&list(&["-shceduler"])).unwrap_err();
-    assert!(error.to_string().contains("there is no duty \"shceduler\""), "{error}");
+    assert!(error.to_string().contains("unknown controller \"shceduler\""), "{error}");
 }
 
 fn server(members: &str, rest: &str) -> Result<ServerConfig, ConfigError> {
@@ -89,10 +89,10 @@ fn ways_to_say_who_asks_do_not_contradict_each_other() {
         assert_eq!(check(fine), Ok(()), "{fine}");
     }
     for (wrong, told) in [
-        (r#"{"authenticationConfig": "a", "anonymous": true}"#, "in place of auth.oidc and auth.anonymous"),
-        (r#"{"authorization": {"configFile": "b", "modes": ["RBAC"]}}"#, "in place of modes and webhook"),
+        (r#"{"authenticationConfig": "a", "anonymous": true}"#, "combined with auth.oidc and auth.anonymous"),
+        (r#"{"authorization": {"configFile": "b", "modes": ["RBAC"]}}"#, "combined with modes and webhook"),
         (r#"{"requestHeader": {"ca": "a", "usernameHeaders": []}}"#, "must name at least one header"),
-        (r#"{"requestHeader": {"ca": "a", "groupHeaders": ["X Y"]}}"#, "is no name of a header"),
+        (r#"{"requestHeader": {"ca": "a", "groupHeaders": ["X Y"]}}"#, "is not a valid header name"),
     ] {
         let error = check(wrong).unwrap_err();
         assert!(error.contains(told), "{wrong}: {error}");

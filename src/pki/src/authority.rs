@@ -56,7 +56,7 @@ pub enum PkiError {
         path: PathBuf,
     },
     /// There is none where it should be.
-    #[error("there is no authority in {}; `barque certs init` founds one", path.display())]
+    #[error("there is no CA in {}; create one with `barque certs init`", path.display())]
     NoAuthority {
         /// The directory.
         path: PathBuf,
@@ -384,7 +384,7 @@ pub fn prepare_next(directory: &Path, now: Timestamp) -> Result<String, PkiError
     let (certificate, key) = match next_authority(directory) {
         Some(begun) => begun,
         None if inspect::certificates(&old).len() > 1 => {
-            return Err(PkiError::Step("the authority is being replaced already: go on with `switch` or `finish`"));
+            return Err(PkiError::Step("a CA rotation is already in progress: continue with `switch` or `finish`"));
         }
         None => {
             let name = format!("barque-ca-{}", now.strftime("%Y%m%d%H%M%S"));
@@ -440,7 +440,7 @@ pub fn take_next(directory: &Path, certificate: &str, key: &str) -> Result<(), P
 pub fn switch_to_next(directory: &Path) -> Result<(), PkiError> {
     let (paths, next) = (CertificatePaths::new(directory, "ca"), CertificatePaths::new(directory, "ca-next"));
     let Some((new, key)) = next_authority(directory) else {
-        return Err(PkiError::Step("there is no next authority: begin with `prepare`"));
+        return Err(PkiError::Step("no CA rotation is in progress: begin with `prepare`"));
     };
     let old = files::read_text(&paths.certificate)?;
     let rest = old.replace(new.trim(), "");
@@ -458,12 +458,12 @@ pub fn switch_to_next(directory: &Path) -> Result<(), PkiError> {
 /// When another one signs yet, or files cannot be read or written.
 pub fn forget_former(directory: &Path) -> Result<(), PkiError> {
     if next_authority(directory).is_some() {
-        return Err(PkiError::Step("the old authority signs yet: `switch` comes first"));
+        return Err(PkiError::Step("the old CA is still signing: run `switch` first"));
     }
     let certificate = directory.join("ca.crt");
     let both = files::read_text(&certificate)?;
     if inspect::certificates(&both).len() < 2 {
-        return Err(PkiError::Step("only one authority is trusted: there is nothing to finish"));
+        return Err(PkiError::Step("only one CA is trusted: there is nothing to finish"));
     }
     files::write(&certificate, format!("{}\n", first_certificate(&both).trim()).as_bytes())?;
     Ok(())

@@ -160,7 +160,7 @@ pub async fn keep(
                 // do not fit. What stays so is told once.
                 let text = errors::chain(&error);
                 if text != complaint && !complaint.is_empty() {
-                    warn!(error = text, "changed certificate files cannot be used, the old ones stay");
+                    warn!(error = text, "certificate reload failed; keeping the previous certificates");
                 }
                 complaint = text;
             }
@@ -188,7 +188,7 @@ pub async fn keep(
 pub fn take_changes(certificates: &Certificates, config: &ServerConfig) -> Result<bool, TlsError> {
     let changed = certificates.refresh()?;
     if changed && let Err(error) = trust::cluster_id(&config.data_dir, &certificates.current().authority) {
-        warn!(error = errors::chain(&error), "the trusted authorities cannot be remembered");
+        warn!(error = errors::chain(&error), "cannot save the trusted CAs");
     }
     Ok(changed)
 }
@@ -217,7 +217,7 @@ fn renew_if_due(paths: &CertificatePaths, authority: &Path, now: Timestamp) {
         if due {
             warn!(
                 certificate = %paths.certificate.display(), expires = %old.not_after,
-                "two thirds of a certificate's life are over and there is no authority's key here to renew it"
+                "a certificate is due for renewal, but this master does not have the CA key"
             );
         }
         return;

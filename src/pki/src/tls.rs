@@ -59,16 +59,16 @@ pub enum TlsError {
     #[error("certificate and key cannot be used")]
     Rustls(#[from] rustls::Error),
     /// The authority cannot be used to check clients.
-    #[error("the authority's certificate cannot be used")]
+    #[error("invalid CA certificate")]
     Verifier(#[from] rustls::client::VerifierBuilderError),
     /// The trusted authorities are quite others than before.
-    #[error("none of the authorities was trusted before: trust the old and the new ones together for a while")]
+    #[error("none of these CAs was trusted before: trust the old and the new ones together for a while")]
     OtherAuthorities,
     /// Certificates for peers.
     #[error(transparent)]
     Peers(#[from] barque_raft::TlsError),
     /// Whoever has a certificate of the cluster could speak for everybody.
-    #[error("auth.requestHeader.ca is the cluster's own authority: allowedNames must say who the proxies are")]
+    #[error("auth.requestHeader.ca is the cluster CA: allowedNames must list the proxies")]
     AnybodyIsProxy,
     /// gRPC transport.
     #[error("gRPC transport")]
@@ -115,7 +115,7 @@ pub fn front_proxy(config: &barque_config::ServerConfig) -> Result<Option<Arc<Fr
     let (own, proxies) = (files::read_text(&config.tls.ca)?, files::read_text(&headers.ca)?);
     if headers.allowed_names.is_empty() {
         let own = certificates(&own, "authority")?;
-        if certificates(&proxies, "front proxy's authority")?.iter().any(|authority| own.contains(authority)) {
+        if certificates(&proxies, "front proxy CA")?.iter().any(|authority| own.contains(authority)) {
             return Err(TlsError::AnybodyIsProxy);
         }
     }

@@ -31,11 +31,11 @@ pub enum TrustError {
         source: serde_json::Error,
     },
     /// The authority file holds no certificate.
-    #[error("the file of the authority holds no certificate")]
+    #[error("the CA file contains no certificate")]
     NoAuthority,
     /// None of the authorities was trusted before.
     #[error(
-        "the data in {} are those of cluster {cluster}, which trusted other authorities: when the authority is replaced, \
+        "the data in {} are those of cluster {cluster}, which trusted other CAs: during a CA rotation, \
          trust the old and the new one together for a while", path.display()
     )]
     Foreign {

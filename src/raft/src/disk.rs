@@ -97,7 +97,7 @@ impl DiskGuard {
         let space = match (self.probe)(&self.dir) {
             Ok(space) => space,
             Err(error) => {
-                error!(%error, dir = %self.dir.display(), "cannot ask for free disk space");
+                error!(%error, dir = %self.dir.display(), "cannot read free disk space");
                 return;
             }
         };
@@ -131,12 +131,12 @@ impl DiskGuard {
         if is_held && (space.free < reserve / 4 || self.failed.load(Ordering::Relaxed)) {
             match shorten_ballast(&self.dir, for_elections) {
                 Ok(()) => *ballast = for_elections,
-                Err(error) => error!(%error, "cannot give the disk reserve back"),
+                Err(error) => error!(%error, "cannot release the disk reserve"),
             }
         } else if !is_held && reserve >= MIN_RESERVE && space.free > reserve.saturating_mul(2) {
             match take_ballast(&self.dir, *ballast, reserve / 2) {
                 Ok(()) => *ballast = reserve / 2,
-                Err(error) => warn!(%error, "cannot set the disk reserve aside"),
+                Err(error) => warn!(%error, "cannot allocate the disk reserve"),
             }
         }
     }

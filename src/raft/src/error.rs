@@ -24,7 +24,7 @@ const ROCKSDB_FORMAT_ERRORS: &[&str] = &[
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// What is on disk is not what was acknowledged.
-    #[error("the replica is damaged: {what} in {}", path.display())]
+    #[error("the replica is corrupt: {what} in {}", path.display())]
     Damaged {
         /// What was found.
         what: String,
@@ -32,7 +32,7 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// A sealed value cannot be used.
-    #[error("the replica is damaged: {what} in {}", path.display())]
+    #[error("the replica is corrupt: {what} in {}", path.display())]
     DamagedValue {
         /// Which value.
         what: String,

@@ -130,7 +130,7 @@ pub async fn run_duties(
                 token: token.clone(),
                 world: world.clone(),
             };
-            info!(term = %current.term, "leadership established, duties start");
+            info!(term = %current.term, "leadership established, starting controllers");
             let running = async {
                 read_ahead(store.view()).await;
                 let mut tasks = JoinSet::new();
@@ -158,7 +158,7 @@ pub async fn run_duties(
             }
             // Dropping `running` has aborted the tasks; tell clones as well.
             token.revoked.cancel();
-            info!(term = %current.term, "leadership lost, duties stopped");
+            info!(term = %current.term, "leadership lost, controllers stopped");
             if shutdown.is_cancelled() {
                 return;
             }
@@ -218,9 +218,9 @@ async fn supervise(duty: Arc<dyn Duty>, context: DutyContext) {
         let (runner, its_context) = (Arc::clone(&duty), context.clone());
         attempt.spawn(async move { runner.run(its_context).await });
         match attempt.join_next().await {
-            Some(Err(error)) => warn!(duty = duty.name(), %error, "duty failed and is started again"),
+            Some(Err(error)) => warn!(duty = duty.name(), %error, "controller failed; restarting it"),
             _ if context.token.is_revoked() => return,
-            _ => warn!(duty = duty.name(), "duty ended early and is started again"),
+            _ => warn!(duty = duty.name(), "controller exited early; restarting it"),
         }
         tokio::time::sleep(RESTART_PAUSE).await;
     }

@@ -434,7 +434,7 @@ fn rebalancing_moves_what_its_node_would_not_take_and_what_crowds() {
     let moves = crate::rebalance::rebalance(&mut state, crate::rebalance::Limits::default());
     let stranded = moves.iter().find(|step| step.pod == "stranded").expect("it has to go");
     assert!(stranded.reason.contains("node(s) were unschedulable"), "{stranded:?}");
-    assert!(moves.iter().all(|step| step.pod != "alone"), "nobody would make it anew");
+    assert!(moves.iter().all(|step| step.pod != "alone"), "no controller would recreate it");
     assert!(moves.iter().filter(|step| step.from == "a").all(|step| step.to == "c"));
     assert!((1..4).contains(&moves.iter().filter(|step| step.from == "a").count()), "{moves:?}");
     assert!(

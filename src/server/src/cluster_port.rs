@@ -82,7 +82,7 @@ pub async fn serve(
         match move_to(&raft, stream.get_mut().0) {
             // Nobody takes it only when all ends.
             Ok(()) => drop(to_raft.unbounded_send(io::Result::Ok(monitor.watch(stream, credential)))),
-            Err(error) => warn!(%error, "a master's connection was not taken"),
+            Err(error) => warn!(%error, "a peer connection was dropped"),
         }
         future::ready(None)
     });

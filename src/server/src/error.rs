@@ -87,7 +87,7 @@ pub enum ServerError {
     #[error("cannot open the replica")]
     Open(#[from] OpenError),
     /// The group cannot be formed.
-    #[error("cannot form the group")]
+    #[error("cannot bootstrap the Raft group")]
     Form(#[from] MembershipError),
     /// There is a group of a later epoch.
     #[error("master {} is in the later epoch {}: this master joins it", .0.by, .0.epoch)]
@@ -102,7 +102,7 @@ pub enum ServerError {
     #[error("the cluster port failed")]
     ClusterPort(#[from] tonic::transport::Error),
     /// Signals cannot be received.
-    #[error("cannot wait for signals")]
+    #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
     /// It was told to begin again.
     #[error("this master restarts")]

@@ -43,13 +43,13 @@ pub fn register(
     barque_scheduler::metrics::register(&mut registry);
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("barque_build", "What runs here", build);
-    registry.register("barque_backup_failures", "Backups by the clock that failed", backup::FAILURES.clone());
+    registry.register("barque_backup_failures", "Scheduled backups that failed", backup::FAILURES.clone());
     if let Some(scheduled) = &config.backup {
         let name = "barque_backup_newest_timestamp_seconds";
-        registry.register(name, "Unix time of the newest backup by the clock, in seconds", backup::NEWEST.clone());
+        registry.register(name, "Unix time of the newest scheduled backup, in seconds", backup::NEWEST.clone());
         let period: Gauge = Gauge::default();
         period.set(i64::try_from(scheduled.every_minutes * 60).unwrap_or(i64::MAX));
-        registry.register("barque_backup_period_seconds", "Time from one backup by the clock to the next", period);
+        registry.register("barque_backup_period_seconds", "Interval between scheduled backups", period);
     }
     registry.register_collector(Box::new(Process { started: world.now().as_second() }));
     registry.register_collector(Box::new(Objects(store.clone())));

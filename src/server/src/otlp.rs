@@ -56,9 +56,9 @@ async fn send(endpoint: String, master: String, mut spans: mpsc::Receiver<Finish
             let sent = client.post(&endpoint).json(&body).send().await.and_then(reqwest::Response::error_for_status);
             match sent {
                 Ok(_) => fails = false,
-                Err(error) if fails => debug!(%error, count, "spans were not taken"),
+                Err(error) if fails => debug!(%error, count, "span export failed"),
                 Err(error) => {
-                    warn!(endpoint, %error, count, "the collector of traces does not take spans, they are dropped");
+                    warn!(endpoint, %error, count, "trace export failed; dropping spans");
                     fails = true;
                 }
             }

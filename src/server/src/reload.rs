@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::auth::TokenFile;
 use barque_apiserver::auth::token::Issuers;
 use barque_apiserver::{Authenticator, Pipeline};
 use barque_config::ServerConfig;
-use barque_process::{errors, files};
+use barque_process::errors;
 use barque_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -19,21 +18,21 @@ use crate::access::{self, AccessError};
 /// Pause between looks at a file.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Calls a function with the content of a file whenever it has changed.
-async fn watch(path: &Path, token: &CancellationToken, mut take: impl FnMut(&str) -> Result<(), String>) {
-    let mut last = files::read_text(path).ok();
+/// Calls a function whenever a file has changed.
+async fn watch(path: &Path, token: &CancellationToken, mut take: impl FnMut() -> Result<(), String>) {
+    let mut last = std::fs::read(path).ok();
     loop {
         tokio::select! {
             () = tokio::time::sleep(PERIOD) => {}
             () = token.cancelled() => return,
         }
-        let Ok(text) = files::read_text(path) else { continue };
+        let Ok(text) = std::fs::read(path) else { continue };
         if last.as_ref() == Some(&text) {
             continue;
         }
-        match take(&text) {
+        match take() {
             Ok(()) => info!(path = %path.display(), "reloaded"),
-            Err(error) => warn!(path = %path.display(), error, "the file is broken, what was read before stays"),
+            Err(error) => warn!(path = %path.display(), error, "reload failed; keeping the previous configuration"),
         }
         last = Some(text);
     }
@@ -42,8 +41,8 @@ async fn watch(path: &Path, token: &CancellationToken, mut take: impl FnMut(&str
 /// Takes changes of the token file.
 pub async fn tokens(config: ServerConfig, identity: Arc<Authenticator>, token: CancellationToken) {
     let Some(path) = &config.auth.token_file else { return };
-    let take = |text: &str| {
-        identity.set_tokens(TokenFile::parse(text).map_err(|error| error.to_string())?);
+    let take = || {
+        identity.set_tokens(crate::policy_files::tokens(path).map_err(|error| errors::chain(&error))?);
         Ok(())
     };
     watch(path, &token, take).await;
@@ -70,12 +69,12 @@ impl Structured {
     pub async fn watch(self, token: CancellationToken) {
         let authentication = async {
             if let Some(path) = &self.config.auth.authentication_config {
-                watch(path, &token, |_| self.authentication(path).map_err(|error| errors::chain(&error))).await;
+                watch(path, &token, || self.authentication(path).map_err(|error| errors::chain(&error))).await;
             }
         };
         let authorization = async {
             if let Some(path) = &self.config.auth.authorization.config_file {
-                watch(path, &token, |_| self.authorization().map_err(|error| errors::chain(&error))).await;
+                watch(path, &token, || self.authorization().map_err(|error| errors::chain(&error))).await;
             }
         };
         tokio::join!(authentication, authorization);

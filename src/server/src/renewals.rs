@@ -71,10 +71,10 @@ impl Issuer {
         }
         let authority = &self.config.tls.ca;
         let key = authority_key(authority)
-            .ok_or_else(|| Status::failed_precondition("the key of the authority is not on this master"))?;
+            .ok_or_else(|| Status::failed_precondition("this master does not have the CA key"))?;
         let subject = Subject::again(&old)
             .map(|subject| reserved.strip(subject))
-            .ok_or_else(|| Status::permission_denied(format!("{:?} has no certificate of ours", old.name)))?;
+            .ok_or_else(|| Status::permission_denied(format!("{:?} has no certificate from this cluster", old.name)))?;
         let signed = Authority::open(authority, &key).and_then(|authority| authority.sign(request, &subject, now));
         let certificate_pem = signed.map_err(|error| Status::invalid_argument(errors::chain(&error)))?;
         info!(subject = old.name, "a certificate was renewed");

@@ -42,7 +42,7 @@ pub(crate) async fn open(options: barque_raft::Options) -> Result<RaftStore, Ope
     };
     let kept = kept.unwrap_or(options.data_dir.clone());
     let damage = errors::chain(&damage);
-    error!(damage, kept = %kept.display(), "this replica is damaged: it is built anew from its peers");
+    error!(damage, kept = %kept.display(), "this replica is corrupt; rebuilding it from its peers");
     RaftStore::open(options).await
 }
 
@@ -81,6 +81,7 @@ pub fn members(config: &ServerConfig) -> Vec<Member> {
 /// # Errors
 /// When a file cannot be used.
 pub fn replica_options(config: &ServerConfig) -> Result<barque_raft::Options, ServerError> {
+    crate::policy_files::check_pem(config)?;
     let authority = files::read_text(&config.tls.ca)?;
     let certificate = files::read_text(&config.tls.certificate)?;
     let key = files::read_text(&config.tls.key)?;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_apiserver::audit::{Audit, FileOptions, FileSink, Policy};
+use barque_apiserver::audit::{Audit, FileOptions, FileSink};
 use barque_apiserver::http::SharedRegistry;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, ServerOptions, serve};
-use barque_config::{ConfigError, ServerConfig, overrides, switched_off};
+use barque_config::{ServerConfig, overrides, switched_off};
 use barque_pki::certificates::{self, Certificates};
 use barque_pki::tls;
 use barque_process::pidfile::PidFile;
-use barque_process::{files, parent, shutdown};
+use barque_process::{parent, shutdown};
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
 use barque_store::Store;
@@ -37,6 +37,7 @@ use crate::replica::{check_certificate, form, open, replica_options_with};
 use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
+use crate::vip::{self, VirtualIp};
 use crate::{access, announce, cluster_port, duties, master_names, metrics, otlp, reload, sessions, witness};
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
@@ -95,6 +96,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     shutdown::on_signal(&token).map_err(ServerError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
 
+    vip::ensure_in_certificate(&config, &World::system())?;
+    crate::policy_files::check_pem(&config)?;
     let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
@@ -126,7 +129,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
-    let network = config.pod_networks.settings(&config.services)?;
+    let mut network = config.pod_networks.settings(&config.services)?;
+    network.failover = config.failover.for_nodes(config.defaults);
     // A route that somebody added to the machine must not keep a master from restarting.
     if let Err(error) = config.pod_networks.check_this_machine().await {
         warn!(%error, "pod network check failed");
@@ -155,9 +159,12 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         members.filter(|member| member.connected).map(|member| member.member.name).collect()
     });
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
-    let heard = duties::Heard { liveness: agents.liveness(), usage: agents.usage(), live_masters: live };
+    let machines = barque_sessions::MachineMonitor::new(agents.liveness());
+    tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
+    let heard = duties::Heard { liveness: machines, usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
+    all.push(duties::load_balancers(&config, store.clone(), agents.liveness()));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;
@@ -201,12 +208,13 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
     tokio::spawn(Arc::clone(&readiness).follow(Arc::clone(pipeline.quorum()), token.clone()));
+    let vip = config.vip.map(|ip| VirtualIp::start(ip, store.clone(), readiness.clone(), World::system(), &for_agents));
     let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))
         .identity(identity)
         .service_accounts(tokens)
-        .check(readiness)
+        .check(readiness.clone())
         .own_paths(Arc::new(ClusterPaths::new(
             store.clone(),
             joined,
@@ -217,7 +225,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
             restart.clone(),
         )?))
         .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
-        .own_paths(Arc::new(LeadershipPage::new(store.clone())))
+        .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))
         .proxy(node_streams);
     let mut api = api.proxy_identity(front_proxy.clone());
@@ -257,7 +265,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 
     if let Err(ServerError::Superseded(superseded)) = &result {
         // Nothing here counts any more: clients and agents look elsewhere.
-        warn!(epoch = %superseded.epoch, by = %superseded.by, "this master begins anew, in a later epoch");
+        warn!(epoch = %superseded.epoch, by = %superseded.by, "restarting in a later epoch");
         duty_token.cancel();
         api_token.cancel();
         store.halt().await;
@@ -270,6 +278,9 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     api.begin_drain();
     let delay = Duration::from_millis(if result.is_ok() { config.connections.drain_delay_ms } else { 0 });
     tokio::join!(hand_over(&store), tokio::time::sleep(delay));
+    if let Some(vip) = vip {
+        vip.hand_over(|| api_token.cancel()).await;
+    }
     duty_token.cancel();
     api_token.cancel();
     if !serving.is_finished() {
@@ -295,13 +306,7 @@ fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
 }
 
 fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerError> {
-    let problem = |option, problem: String| ServerError::Config(ConfigError::Option { option, problem });
-    let range = &config.services.node_port_range;
-    let ports = range
-        .split_once('-')
-        .and_then(|(from, to)| Some(from.trim().parse().ok()?..=to.trim().parse().ok()?))
-        .filter(|ports: &std::ops::RangeInclusive<u16>| !ports.is_empty() && *ports.start() > 0)
-        .ok_or_else(|| problem("services.nodePortRange", format!("{range:?} is not a range such as 30000-32767")))?;
+    let ports = config.services.node_ports()?;
     let (service_cidr, second_service_cidr) = config.services.blocks()?;
     Ok(PipelineOptions {
         write_timeout: Duration::from_millis(config.timings.request_timeout_ms),
@@ -327,7 +332,7 @@ fn api_options(config: &ServerConfig) -> ServerOptions {
 
 fn audit(config: &ServerConfig, registry: &SharedRegistry) -> Result<Option<Audit>, ServerError> {
     let Some(audit) = &config.audit else { return Ok(None) };
-    let policy = Policy::parse(&files::read_text(&audit.policy_file)?)?;
+    let policy = crate::policy_files::audit(&barque_config::Source::read(&audit.policy_file, &[])?)?;
     let options = FileOptions {
         path: audit.log_file.clone(),
         max_bytes: audit.max_size_mib.max(1) << 20,
@@ -350,6 +355,6 @@ async fn hand_over(store: &RaftStore) {
         return;
     }
     if let Err(error) = store.hand_over(None, HAND_OVER_TIMEOUT).await {
-        warn!(%error, "leadership was not handed over");
+        warn!(%error, "leadership transfer failed");
     }
 }

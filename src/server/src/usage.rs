@@ -107,7 +107,7 @@ impl Measurements for UsageMetrics {
             let snapshot = self.store.view().snapshot();
             let measured = figures.iter().find(|usage| usage.node_name == node);
             measured.and_then(|usage| summary(usage, &snapshot)).ok_or_else(|| {
-                let text = format!("metrics not available: node {node:?} has not told any lately");
+                let text = format!("metrics not available: node {node:?} has not reported any recently");
                 StatusError::new(Reason::ServiceUnavailable, text)
             })
         }

@@ -77,12 +77,12 @@ async fn keep_certificate(
         masters.learn(None, &sessions::serving(&store));
         let looked = renewal::look(&masters, &tls).await;
         if let Err(error) = &looked {
-            warn!(error = errors::chain(error), "the certificate was not looked after");
+            warn!(error = errors::chain(error), "certificate renewal failed");
         }
         match certificates::take_changes(&certificates, &config) {
             Ok(false) => {}
             Ok(true) => info!("certificates were replaced, new connections use them"),
-            Err(error) => warn!(error = errors::chain(&error), "changed certificate files cannot be used"),
+            Err(error) => warn!(error = errors::chain(&error), "certificate reload failed"),
         }
         tokio::select! {
             () = tokio::time::sleep(if looked.is_ok() { ASK_PERIOD } else { ASK_AGAIN }) => {}

@@ -51,7 +51,7 @@ pub enum StoreError {
     #[error("{}", no_room(.0))]
     DiskFull(String),
     /// This replica found its data damaged and refuses to serve.
-    #[error("this replica is damaged: {0}")]
+    #[error("this replica is corrupt: {0}")]
     Damaged(String),
     /// The master is stopping.
     #[error("the master is shutting down")]

@@ -14,6 +14,7 @@ use super::{barque, entries, read, releases};
 fn promises(help: &str) -> BTreeSet<String> {
     let argument = Regex::new(r"^ {2,6}(?:(-\w), )?(--[\w-]+|[<\[][A-Z_]+[>\]])( <)?").unwrap();
     let detail = Regex::new(r"\[(env|default|possible values): ([^\]]*)\]").unwrap();
+    let (alias, mut aliases) = (Regex::new(r"\[alias(?:es)?: (--[\w-]+)\]").unwrap(), Vec::new());
     let (mut promises, mut name) = (BTreeSet::new(), String::new());
     for line in help.lines() {
         if let Some(found) = argument.captures(line) {
@@ -24,6 +25,13 @@ fn promises(help: &str) -> BTreeSet<String> {
         for found in detail.captures_iter(line) {
             promises.extend(found[2].split(", ").map(|value| format!("{name} {}: {value}", &found[1])));
         }
+        aliases.extend(alias.captures(line).map(|found| (name.clone(), found[1].to_owned())));
+    }
+    // An alias promises what its flag does.
+    for (name, alias) in aliases {
+        let of_flag = promises.iter().filter(|promise| promise.split(' ').next() == Some(name.as_str()));
+        let inherited: Vec<String> = of_flag.map(|promise| promise.replacen(&name, &alias, 1)).collect();
+        promises.extend(inherited);
     }
     promises
 }

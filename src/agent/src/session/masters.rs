@@ -2,11 +2,13 @@
 //! and the connections that the sessions share.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use barque_network::dead_peers::DeadPeers;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::transport::Channel;
 
 use crate::allowed_masters::AllowedMasters;
@@ -33,6 +35,7 @@ pub struct Masters {
     inner: Mutex<Inner>,
     memory: Option<Memory>,
     opening: Semaphore,
+    dead_peers: OnceLock<watch::Receiver<Arc<DeadPeers>>>,
     pub(crate) allowed: Arc<AllowedMasters>,
 }
 
@@ -84,6 +87,7 @@ impl Masters {
             configured,
             inner: Mutex::new(inner),
             memory: None,
+            dead_peers: OnceLock::new(),
             opening: Semaphore::new(MAX_OPENING),
             allowed: Arc::default(),
         }
@@ -99,6 +103,23 @@ impl Masters {
         self.memory = Some(memory);
         self.allowed = Arc::new(AllowedMasters::open(data_dir));
         self
+    }
+
+    /// Lets sessions notice that a master's machine has died, if it is also a node.
+    pub(crate) fn follow_peers(&self, dead: watch::Receiver<Arc<DeadPeers>>) {
+        let _ = self.dead_peers.set(dead);
+    }
+
+    /// Completes when the machine at an address stops answering probes.
+    pub(super) async fn machine_lost(&self, address: &str) {
+        if let (Some(mut dead), Ok(address)) = (self.dead_peers.get().cloned(), address.parse::<SocketAddr>()) {
+            // Only a change counts: a master may be reachable while its tunnel is not.
+            let _ = dead.wait_for(|dead| !dead.has_address(address.ip())).await;
+            if dead.wait_for(|dead| dead.has_address(address.ip())).await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Waits for leave to open a session; it is to be given back when that is done.
@@ -185,12 +206,18 @@ impl Masters {
     }
 }
 
+/// The masters that an agent last heard of, or else the configured ones.
+pub fn last_known(options: &crate::Options) -> Vec<String> {
+    let kept = Memory::open(options.data_dir.join(FILE)).kept.into_inner();
+    if kept.is_empty() { options.masters.clone() } else { kept }
+}
+
 impl Memory {
     /// A file that cannot be read is of no use, and no reason not to start.
     fn open(path: PathBuf) -> Self {
         let kept = match std::fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|error| {
-                tracing::warn!(path = %path.display(), %error, "the remembered masters are damaged and were ignored");
+                tracing::warn!(path = %path.display(), %error, "ignoring the corrupt list of saved masters");
                 Vec::new()
             }),
             Err(error) => {

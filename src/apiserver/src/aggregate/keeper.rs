@@ -85,7 +85,7 @@ impl Keeper {
             let snapshot = self.pipeline.store().view().snapshot();
             seen.clone_from(&stamps(&snapshot));
             if let Err(error) = self.pass(term, &snapshot).await {
-                warn!(%error, "API services could not be looked after, will retry");
+                warn!(%error, "reconciling API services failed, will retry");
             }
             let changed = async {
                 while changes.changed().await.is_ok() {

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use barque_agent::options::{RuntimeOptions, SimulatedOptions};
 use barque_agent::{Agent, AgentError};
-use barque_config::overrides::{read_with, shape};
-use barque_config::{AgentConfig, ConfigError};
+use barque_config::{AgentConfig, ConfigError, Source};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
 use clap::Args;
@@ -17,6 +16,9 @@ pub struct AgentArgs {
     /// Configuration file (sample: cluster-configs/agent.yaml).
     #[arg(long, env = "BARQUE_CONFIG")]
     pub config: PathBuf,
+    /// Validate the configuration and exit.
+    #[arg(long)]
+    pub check: bool,
     /// Overrides `runtime`.
     #[arg(long, env = "BARQUE_RUNTIME")]
     pub runtime: Option<RuntimeKind>,
@@ -33,7 +35,7 @@ pub struct AgentArgs {
 pub enum RuntimeKind {
     /// The Docker engine of this machine.
     Docker,
-    /// Nothing runs; Pods only seem to.
+    /// Simulate Pods without running containers.
     Simulated,
 }
 
@@ -47,7 +49,7 @@ pub enum AgentCommandError {
     #[error(transparent)]
     Agent(#[from] AgentError),
     /// Signals cannot be received.
-    #[error("cannot wait for signals")]
+    #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
 }
 
@@ -71,8 +73,16 @@ pub async fn run(config: AgentConfig) -> Result<(), AgentCommandError> {
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &AgentArgs) -> Result<AgentConfig, ConfigError> {
-    let mut config = AgentConfig::from_document(read_with(&args.config, &args.set)?)
-        .map_err(|source| shape(&args.config, source))?;
+    let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(args.count.map(|_| "count"));
+    let config = AgentConfig::parse_with(source, |config| apply_flags(config, args))?;
+    for master in config.options.masters.iter().filter(|master| master.ends_with(":6443") || !master.contains(':')) {
+        let message = format!("option masters: check {master}: agents use the cluster port, 6444 by default");
+        barque_config::source::warn(&args.config, message);
+    }
+    Ok(config)
+}
+
+fn apply_flags(config: &mut AgentConfig, args: &AgentArgs) -> Result<(), ConfigError> {
     let runtime = &mut config.options.runtime;
     match (args.runtime, &*runtime) {
         (Some(RuntimeKind::Simulated), RuntimeOptions::Docker(_)) => {
@@ -85,13 +95,12 @@ pub fn configuration(args: &AgentArgs) -> Result<AgentConfig, ConfigError> {
         match runtime {
             RuntimeOptions::Simulated(simulated) => simulated.count = count,
             RuntimeOptions::Docker(_) => {
-                let problem = "only simulated nodes can be several".to_owned();
+                let problem = "requires the simulated runtime".to_owned();
                 return Err(ConfigError::Option { option: "count", problem });
             }
         }
     }
-    config.options.check()?;
-    Ok(config)
+    Ok(config.options.check()?)
 }
 
 #[cfg(test)]
@@ -101,7 +110,7 @@ mod tests {
     #[test]
     fn the_sample_for_agents_is_valid() {
         let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs/agent.yaml");
-        let args = AgentArgs { config, runtime: None, count: None, set: Vec::new() };
+        let args = AgentArgs { config, check: true, runtime: None, count: None, set: Vec::new() };
         let options = configuration(&args).unwrap().options;
         assert_eq!((options.node_name.as_str(), options.masters.len()), ("worker-1", 3));
         assert!(matches!(options.runtime, RuntimeOptions::Docker(_)));

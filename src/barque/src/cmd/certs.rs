@@ -7,70 +7,83 @@ use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_pki::{Authority, CertificatePaths, PkiError, Subject};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::cmd::output::Output;
+
+/// Options of `barque certs`.
+#[derive(Debug, Args)]
+pub struct CertsArgs {
+    /// Output format.
+    // No long form: `kubeconfig --output` names a file.
+    #[arg(short = 'o', value_enum, default_value = "text", global = true)]
+    format: Output,
+    #[command(subcommand)]
+    command: CertsCommand,
+}
 
 /// What `barque certs` does.
 #[derive(Debug, Subcommand)]
 pub enum CertsCommand {
-    /// Found an authority in a directory, unless there is one.
+    /// Create a CA, unless the directory has one.
     Init {
-        /// The directory.
+        /// CA directory.
         #[arg(long)]
         dir: PathBuf,
     },
-    /// Replace the authority in three steps, between which both are trusted.
+    /// Rotate the CA manually, in three steps.
+    #[command(name = "rotate-ca", visible_alias = "authority")]
     Authority {
-        /// The authority's directory.
+        /// CA directory.
         #[arg(long)]
         dir: PathBuf,
-        /// Which step; see docs/operations.md for what to do in between.
+        /// Rotation step; see docs/operations.md for what to do between steps.
         #[arg(value_enum)]
         step: AuthorityStep,
     },
     /// Issue a master's certificate.
     Master {
-        /// The authority's directory; the files are written there.
+        /// CA directory, which also receives the certificate and key.
         #[arg(long)]
         dir: PathBuf,
         /// The master's id.
         #[arg(long)]
         id: u64,
-        /// Names and addresses under which it is reached.
+        /// DNS names and IP addresses (subject alternative names).
         #[arg(long, value_delimiter = ',', required = true)]
         address: Vec<String>,
     },
     /// Issue the certificate of a node's agent.
     Node {
-        /// The authority's directory; the files are written there.
+        /// CA directory, which also receives the certificate and key.
         #[arg(long)]
         dir: PathBuf,
         /// The node's name.
         #[arg(long)]
         name: String,
-        /// Addresses under which masters reach it.
+        /// DNS names and IP addresses (subject alternative names).
         #[arg(long, value_delimiter = ',', required = true)]
         address: Vec<String>,
-        /// Let it pose as the simulated nodes `<name>-<n>` instead.
+        /// Issue one certificate for the simulated nodes `<name>-<n>`.
         #[arg(long)]
         group: bool,
     },
-    /// Issue the certificate with which masters vouch for their users towards
-    /// extension API servers.
+    /// Issue the front proxy client certificate for API aggregation.
     FrontProxy {
-        /// The directory of an authority of its own, not the cluster's; the
-        /// files are written there.
+        /// Directory of the front proxy CA, which must not be the cluster CA.
         #[arg(long)]
         dir: PathBuf,
     },
     /// Write a kubeconfig for an administrator.
     Kubeconfig {
-        /// The authority's directory.
+        /// CA directory.
         #[arg(long)]
         dir: PathBuf,
-        /// URL of a master or of a load balancer over all of them.
-        #[arg(long)]
+        /// URL of a master or load balancer.
+        #[arg(long, value_parser = barque_admin::address::server_url)]
         server: String,
-        /// Where to write it.
+        /// Output file.
         #[arg(long, default_value = "kubeconfig")]
         output: PathBuf,
     },
@@ -89,12 +102,19 @@ fn authority(dir: &Path, now: Timestamp) -> Result<Authority, PkiError> {
 ///
 /// # Errors
 /// When files cannot be read or written.
-pub fn run(command: CertsCommand) -> Result<(), PkiError> {
+pub fn run(args: CertsArgs) -> Result<(), PkiError> {
+    let file = write(args.command)?.display().to_string();
+    args.format.print(&json!({"file": file}), &file);
+    Ok(())
+}
+
+/// Returns the certificate or kubeconfig that was written.
+fn write(command: CertsCommand) -> Result<PathBuf, PkiError> {
     let now = World::system().now();
     match command {
         CertsCommand::Init { dir } => {
             Authority::open_or_create(&dir, now)?;
-            println!("{}", dir.join("ca.crt").display());
+            Ok(dir.join("ca.crt"))
         }
         CertsCommand::Authority { dir, step } => {
             match step {
@@ -102,23 +122,23 @@ pub fn run(command: CertsCommand) -> Result<(), PkiError> {
                 AuthorityStep::Switch => barque_pki::switch_to_next(&dir)?,
                 AuthorityStep::Finish => barque_pki::forget_former(&dir)?,
             }
-            println!("{}", dir.join("ca.crt").display());
+            Ok(dir.join("ca.crt"))
         }
         CertsCommand::Master { dir, id, address } => {
             let paths = CertificatePaths::new(&dir, &format!("master-{id}"));
             authority(&dir, now)?.ensure(&paths, &Subject::master(id, &address), now)?;
-            println!("{}", paths.certificate.display());
+            Ok(paths.certificate)
         }
         CertsCommand::Node { dir, name, address, group } => {
             let paths = CertificatePaths::new(&dir, &name);
             let subject = if group { Subject::node_group(&name, &address) } else { Subject::node(&name, &address) };
             authority(&dir, now)?.ensure(&paths, &subject, now)?;
-            println!("{}", paths.certificate.display());
+            Ok(paths.certificate)
         }
         CertsCommand::FrontProxy { dir } => {
             let paths = CertificatePaths::new(&dir, "front-proxy");
             Authority::open_or_create(&dir, now)?.ensure(&paths, &Subject::front_proxy(), now)?;
-            println!("{}", paths.certificate.display());
+            Ok(paths.certificate)
         }
         CertsCommand::Kubeconfig { dir, server, output } => {
             let authority = authority(&dir, now)?;
@@ -126,10 +146,9 @@ pub fn run(command: CertsCommand) -> Result<(), PkiError> {
             authority.ensure(&paths, &Subject::administrator(), now)?;
             let endpoint = Endpoint { context: "barque".into(), url: server };
             kubeconfig::write(&output, &[endpoint], &authority.certificate_pem, &paths)?;
-            println!("{}", output.display());
+            Ok(output)
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -143,12 +162,12 @@ mod tests {
         let dir = directory.path().to_owned();
         let kubeconfig = || {
             let (server, output) = ("https://10.0.0.1:6443".to_owned(), dir.join("kubeconfig"));
-            run(CertsCommand::Kubeconfig { dir: dir.clone(), server, output })
+            write(CertsCommand::Kubeconfig { dir: dir.clone(), server, output })
         };
         let refused = kubeconfig().unwrap_err();
         assert!(matches!(refused, PkiError::NoAuthority { .. }), "{refused}");
         assert!(!dir.join("ca.crt").exists());
-        run(CertsCommand::Init { dir: dir.clone() }).unwrap();
+        write(CertsCommand::Init { dir: dir.clone() }).unwrap();
         kubeconfig().unwrap();
     }
 }

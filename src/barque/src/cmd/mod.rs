@@ -2,14 +2,22 @@
 //! `barque-devtools`.
 
 pub mod agent;
+pub mod apply;
 pub mod certs;
 pub mod cluster;
+pub mod console;
 pub mod dns_server;
+pub mod doctor;
+pub mod drill;
+pub mod generate;
 pub mod init;
+mod init_addresses;
 mod init_network;
+pub mod install;
 pub mod join;
 pub mod join_node;
 mod output;
 pub mod recovery;
+pub mod reset;
 pub mod schedule;
 pub mod server;

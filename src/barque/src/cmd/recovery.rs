@@ -12,8 +12,10 @@ use barque_raft::{Epoch, Superseded};
 use barque_server::{ServerError, replica};
 use barque_store::{EventKind, Revision};
 use clap::Args;
+use serde_json::{Value, json};
 
 use crate::cmd::cluster::data::{self, CommandError};
+use crate::cmd::output::Output;
 use crate::cmd::server::{self, ServerArgs};
 
 /// Entries that are printed at most.
@@ -23,18 +25,21 @@ const MAX_PRINTED: usize = 100;
 /// who the others are, where the data go and how they are encrypted.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup; `-` is the standard input.
+    /// Backup file, or `-` for standard input.
     #[arg(long)]
     pub from: String,
-    /// File with the key to the backup; by default `storage.encryptionKeys`.
+    /// Key file to decrypt the backup; by default `storage.encryptionKeys`.
     #[arg(long)]
     pub backup_keys: Option<PathBuf>,
-    /// Set data that are in the data directory aside.
+    /// Move existing data aside instead of failing.
     #[arg(long)]
     pub set_aside: bool,
-    /// Go on although masters of this cluster run: they will give way.
+    /// Proceed even if other masters are running; their data is superseded.
     #[arg(long)]
     pub force: bool,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    pub output: Output,
     /// The master's configuration.
     #[command(flatten)]
     pub server: ServerArgs,
@@ -43,24 +48,25 @@ pub struct RestoreArgs {
 /// Options of `barque recover`.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// Only tell what this master has.
+    /// Show this master's log position without changing anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// Only list what this master had stored after a revision when it found the
-    /// recovered group and set its data aside: what that group may lack. The
-    /// master may run.
+    /// List the writes after a revision that this master set aside when it joined the recovered cluster.
+    /// Works while it runs.
     #[arg(long, value_name = "REVISION", conflicts_with_all = ["dry_run", "survivors", "force"])]
     pub lost_after: Option<u64>,
-    /// List them as events of a watch, with the objects.
+    /// With --lost-after, same as `-o json`: one watch event per line.
     #[arg(long, requires = "lost_after")]
     pub json: bool,
-    /// Members that stay in the group, by name; by default all. They vote
-    /// again when they have caught up.
+    /// Names of the members to keep; by default all. They vote again after catching up.
     #[arg(long, value_delimiter = ',')]
     pub survivors: Option<Vec<String>>,
-    /// Go on although masters of this cluster run: they will give way.
+    /// Proceed even if other masters are running; their data is superseded.
     #[arg(long)]
     pub force: bool,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    pub output: Output,
     /// The master's configuration.
     #[command(flatten)]
     pub server: ServerArgs,
@@ -86,7 +92,7 @@ pub enum CommandFailure {
     Recovery(#[from] RecoveryError),
     /// Others of the cluster are there.
     #[error(
-        "master {} of this cluster runs, in epoch {}: it and its group would give way; stop it, or say --force",
+        "master {} of this cluster runs, in epoch {}: its Raft group would be superseded; stop it, or use --force",
         .0.by, .0.epoch
     )]
     Alive(Superseded),
@@ -119,6 +125,15 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     let known = others(&options, args.force).await?;
     let plan = plan(&config, known);
     let restored = recovery::restore(data::open(&args.from)?, &key, &options, &plan, args.set_aside)?;
+    if args.output == Output::Json {
+        let document = json!({
+            "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
+            "epoch": restored.epoch, "revision": restored.revision.0, "rejoining": restored.others,
+            "setAside": restored.set_aside.map(|path| path.display().to_string()),
+        });
+        println!("{document:#}");
+        return Ok(());
+    }
     println!(
         "restored {} objects of revision {} ({}) into {}",
         restored.objects,
@@ -129,7 +144,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     if let Some(path) = restored.set_aside {
         println!("the data that were there are in {}", path.display());
     }
-    println!("epoch {}, revision {}: clients will list anew", restored.epoch, restored.revision);
+    println!("epoch {}, revision {}: clients will relist", restored.epoch, restored.revision);
     if restored.header.cluster_id != options.cluster_id {
         println!(
             "the backup is of cluster {}, this is {}: agents of the old one need new certificates and empty state",
@@ -151,18 +166,30 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
     let config = server::configuration(&args.server)?;
     if let Some(revision) = args.lost_after {
         let later = recovery::stored_after(&replica::replica_options(&config)?, Revision(revision))?;
-        print!("{}", if args.json { events(&later) } else { listed(&later, &config.name) });
+        print!(
+            "{}",
+            if args.json || args.output == Output::Json { events(&later) } else { listed(&later, &config.name) }
+        );
         return Ok(());
     }
     let _held = PidFile::take(&config.data_dir)?;
     let options = replica::replica_options(&config)?;
     if args.dry_run {
-        print!("{}", told(&recovery::inspect(&options)?, &config.name));
+        let found = recovery::inspect(&options)?;
+        args.output.print(&describe(&found), told(&found, &config.name).trim_end());
         return Ok(());
     }
     let known = others(&options, args.force).await?;
     let survivors: Option<BTreeSet<String>> = args.survivors.map(|names| names.into_iter().collect());
     let recovered = recovery::recover(&options, &plan(&config, known), survivors.as_ref())?;
+    if args.output == Output::Json {
+        let document = json!({
+            "before": describe(&recovered.before), "epoch": recovered.epoch, "revision": recovered.revision.0,
+            "rejoining": recovered.rejoining, "setAside": recovered.set_aside.map(|path| path.display().to_string()),
+        });
+        println!("{document:#}");
+        return Ok(());
+    }
     print!("{}", told(&recovered.before, &config.name));
     println!();
     println!("{} is now the only voter of epoch {}, at revision {}", config.name, recovered.epoch, recovered.revision);
@@ -238,6 +265,19 @@ fn told(found: &Inspection, name: &str) -> String {
     line(format!("there are such writes only if another master's log goes beyond index {index} of term {term}:"));
     line("`barque recover --dry-run` tells on each; recover the one with the highest term, then index".to_owned());
     text
+}
+
+/// A master's log position, for `-o json`.
+fn describe(found: &Inspection) -> Value {
+    let members = found.members.iter().map(|(member, voter)| json!({"name": member.name, "voter": voter}));
+    let entries = found.unconfirmed.iter();
+    let entries = entries.map(|entry| json!({"index": entry.index, "term": entry.term, "changes": entry.changes}));
+    json!({
+        "clusterId": found.cluster_id, "epoch": found.epoch, "members": members.collect::<Vec<_>>(),
+        "lastTerm": found.last.0, "lastIndex": found.last.1, "revision": found.revision.0,
+        "committedIndex": found.committed, "committedRevision": found.committed_revision.0,
+        "unconfirmed": entries.collect::<Vec<_>>(), "unconfirmedCount": found.unconfirmed_count,
+    })
 }
 
 #[cfg(test)]

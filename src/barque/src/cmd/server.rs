@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
-use barque_config::overrides::{read_with, shape};
-use barque_config::{ConfigError, ServerConfig};
+use barque_config::{ConfigError, ServerConfig, Source, from_value};
 use barque_server::ServerError;
 use clap::Args;
 
@@ -18,7 +17,7 @@ pub struct ServerArgs {
     /// Configuration file (samples: cluster-configs/).
     #[arg(long, env = "BARQUE_CONFIG")]
     pub config: PathBuf,
-    /// Only check the configuration.
+    /// Validate the configuration and exit.
     #[arg(long)]
     pub check: bool,
     /// Overrides `id` and `name`: which of the members this one is.
@@ -54,8 +53,15 @@ pub struct ServerArgs {
     /// Overrides `auth.tokenFile`.
     #[arg(long, env = "BARQUE_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
-    /// Overrides `duties`.
-    #[arg(long, env = "BARQUE_DUTIES", value_delimiter = ',', allow_hyphen_values = true)]
+    /// Controllers to run while leader: `*` for all, `-NAME` disables one. Overrides `duties`.
+    #[arg(
+        long = "controllers",
+        visible_alias = "duties",
+        value_name = "NAME",
+        env = "BARQUE_DUTIES",
+        value_delimiter = ',',
+        allow_hyphen_values = true
+    )]
     pub duties: Option<Vec<String>>,
     /// Overrides `log.level`.
     #[arg(long, env = "BARQUE_LOG")]
@@ -73,8 +79,30 @@ pub struct ServerArgs {
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
-    let mut config: ServerConfig =
-        serde_json::from_value(read_with(&args.config, &args.set)?).map_err(|source| shape(&args.config, source))?;
+    let flags = [
+        ("member", args.member.is_some()),
+        ("member-address", !args.member_address.is_empty()),
+        ("zone", args.zone.is_some()),
+        ("cluster.advertise", args.cluster_advertise.is_some()),
+        ("auth.tokenFile", args.token_file.is_some()),
+        ("tls.ca", args.tls_ca.is_some()),
+        ("tls.certificate", args.tls_certificate.is_some()),
+        ("tls.key", args.tls_key.is_some()),
+        ("duties", args.duties.is_some()),
+    ];
+    let given = flags.into_iter().filter_map(|(option, given)| given.then_some(option));
+    let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(given);
+    source.parse_with(|document| {
+        let config = with_flags(from_value(document)?, args)?;
+        // A block that earlier releases ignored may name a file that is gone.
+        if args.check || source.has_repeats() {
+            barque_server::policy_files::check(&config, args.check)?;
+        }
+        Ok(config)
+    })
+}
+
+fn with_flags(mut config: ServerConfig, args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
     if let Some(name) = &args.member {
         let member = config
             .members

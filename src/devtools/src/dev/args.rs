@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use barque_agent::options::SESSIONS_PER_CONNECTION;
 use clap::{Args, Subcommand};
 
+use crate::addons::AddonArgs;
+
 /// Options of `barque dev`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -13,21 +15,20 @@ pub struct DevArgs {
     /// Something other than starting.
     #[command(subcommand)]
     pub action: Option<DevAction>,
-    /// Where everything is kept.
+    /// Directory for data, certificates and logs.
     #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
     pub dir: PathBuf,
     /// Number of masters.
     #[arg(long, env = "BARQUE_DEV_MASTERS", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub masters: u16,
-    /// Number of learners beside them: they serve reads and watches and have no
-    /// vote.
+    /// Number of learners: non-voting members that serve reads and watches.
     #[arg(long, env = "BARQUE_DEV_LEARNERS", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=4))]
     pub learners: u16,
-    /// Number of witnesses beside them: they vote and keep no objects.
+    /// Number of witnesses: voting members that store no objects.
     #[arg(long, env = "BARQUE_DEV_WITNESSES", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=2))]
     pub witnesses: u16,
-    /// Zones of the masters in turn, then of learners and witnesses; and of the
-    /// nodes in turn. With --hosts: zones of the hosts in turn, each a routed subnet.
+    /// Zones, assigned round-robin to members and nodes. With --hosts they are assigned to hosts, and each
+    /// is a routed subnet.
     #[arg(long, env = "BARQUE_DEV_ZONES", value_delimiter = ',')]
     pub zones: Vec<String>,
     /// Number of agents on Docker; with --hosts, one for each host [default: 1]
@@ -37,11 +38,10 @@ pub struct DevArgs {
     /// processes and Docker engine. Needs root.
     #[arg(long, env = "BARQUE_DEV_HOSTS", conflicts_with = "isolated", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub hosts: Option<u16>,
-    /// Number of simulated nodes, all in one further process, or in one for each
-    /// zone.
+    /// Number of simulated nodes; those of a zone share a process.
     #[arg(long, env = "BARQUE_DEV_SIMULATED_NODES", default_value_t = 0)]
     pub simulated_nodes: u32,
-    /// Pods that each simulated node takes.
+    /// Pod capacity of each simulated node.
     #[arg(long, env = "BARQUE_DEV_SIMULATED_MAX_PODS", default_value_t = 110)]
     pub simulated_max_pods: u32,
     /// Simulated nodes that share a connection to the leader; real ones have their own.
@@ -52,24 +52,28 @@ pub struct DevArgs {
         value_parser = clap::value_parser!(u16).range(1..=i64::from(SESSIONS_PER_CONNECTION))
     )]
     pub simulated_sharing: u16,
-    /// First of the ports to use: one that goes over all masters, then one
-    /// for clients of each master, then one for peers and agents of each.
+    /// First port of the range: the load balancer, then each master's API port, then their cluster ports.
     #[arg(long, env = "BARQUE_DEV_BASE_PORT", default_value_t = 6443)]
     pub base_port: u16,
-    /// Forget an earlier cluster in the directory.
+    /// Delete an existing cluster in the directory first.
     #[arg(long)]
     pub fresh: bool,
     /// Settings for each of the masters (see docs/configuration.md).
     #[arg(long, env = "BARQUE_DEV_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Give each master a network of its own, so that its cable can be pulled:
-    /// `barque dev unplug m1`. As root, with iproute2.
+    /// Run each master in its own network namespace, for `barque dev partition`. Needs root and iproute2.
     #[arg(long)]
     pub isolated: bool,
     /// Run this shell command as soon as the cluster is ready, with its
     /// KUBECONFIG and BARQUE_DEV_DIR, and stop everything when it ends.
     #[arg(long)]
     pub run: Option<String>,
+    /// Give LoadBalancer Services virtual IPs from the hosts' subnet.
+    #[arg(long, requires = "hosts", conflicts_with = "zones")]
+    pub virtual_ips: bool,
+    /// Add-ons.
+    #[command(flatten)]
+    pub addons: AddonArgs,
 }
 
 impl DevArgs {
@@ -82,9 +86,9 @@ impl DevArgs {
 /// What `barque dev` does besides starting.
 #[derive(Debug, Subcommand)]
 pub enum DevAction {
-    /// Start a dead master or agent of a running `barque dev` again.
+    /// Restart a stopped master or agent.
     Restart {
-        /// Its name, as in cluster.json.
+        /// Member name, as in cluster.json.
         name: String,
         /// The directory of the running cluster.
         #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
@@ -103,26 +107,45 @@ pub enum DevAction {
     },
     /// Copy images from this machine's Docker to the hosts of a running `barque dev --hosts`.
     Load {
-        /// Their names.
+        /// Image names.
         #[arg(required = true)]
         images: Vec<String>,
         /// The directory of the running cluster.
         #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
         dir: PathBuf,
     },
-    /// Pull the cable of masters: they reach each other, nothing else reaches
-    /// them, and nobody is told. With --hosts this partitions the members' hosts.
+    /// Cut the power of hosts of a running `barque dev --hosts`.
+    PowerOff {
+        /// The hosts: h1, h2, ...
+        #[arg(required = true)]
+        hosts: Vec<String>,
+        /// The directory of the running cluster.
+        #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
+        dir: PathBuf,
+    },
+    /// Boot hosts that were powered off, and start their members.
+    PowerOn {
+        /// The hosts: h1, h2, ...
+        #[arg(required = true)]
+        hosts: Vec<String>,
+        /// The directory of the running cluster.
+        #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
+        dir: PathBuf,
+    },
+    /// Partition masters from the rest of the network; with --hosts, their whole hosts.
+    #[command(name = "partition", visible_alias = "unplug")]
     Unplug {
-        /// Their names, as in cluster.json.
+        /// Member names, as in cluster.json.
         #[arg(required = true)]
         names: Vec<String>,
         /// The directory of the running cluster.
         #[arg(long, env = "BARQUE_DEV_DIR", default_value = ".barque")]
         dir: PathBuf,
     },
-    /// Put the cables of masters back.
+    /// Heal a network partition.
+    #[command(name = "heal", visible_alias = "plug")]
     Plug {
-        /// Their names, as in cluster.json.
+        /// Member names, as in cluster.json.
         #[arg(required = true)]
         names: Vec<String>,
         /// The directory of the running cluster.

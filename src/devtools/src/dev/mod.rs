@@ -3,12 +3,14 @@
 
 pub mod args;
 mod control;
+mod exposure;
 mod host_commands;
 mod hosts;
 mod layout;
 mod network;
 mod observe;
 mod pod_network;
+mod power;
 mod process;
 mod proxy;
 mod remembered;
@@ -33,7 +35,7 @@ use self::observe::Observer;
 use self::process::Processes;
 use crate::dev::args::{DevAction, DevArgs};
 
-pub use self::control::{plug, restart, unplug};
+pub use self::control::{plug, power_off, power_on, restart, unplug};
 
 /// How long the cluster may take until it is ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -152,7 +154,7 @@ pub enum DevError {
     #[error(transparent)]
     Tls(#[from] barque_pki::tls::TlsError),
     /// Signals cannot be received.
-    #[error("cannot wait for signals")]
+    #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
 }
 
@@ -169,6 +171,8 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         }
         Some(DevAction::Exec { host, command, dir }) => return host_commands::exec(dir, host, command).await,
         Some(DevAction::Load { images, dir }) => return host_commands::load(dir, images).await,
+        Some(DevAction::PowerOff { hosts, dir }) => return control::power_off(dir, hosts).await,
+        Some(DevAction::PowerOn { hosts, dir }) => return control::power_on(dir, hosts).await,
         Some(DevAction::Unplug { names, dir }) => return control::unplug(dir, names).await,
         Some(DevAction::Plug { names, dir }) => return control::plug(dir, names).await,
     }
@@ -286,6 +290,7 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     println!("  kubectl create configmap hello --from-literal=a=1 && kubectl get configmap hello -o yaml");
     println!("  kill -9 the leader's pid, write again, then: barque dev restart NAME --dir {}", layout.dir.display());
     println!();
+    layout.exposure.introduce(!layout.hosts.is_empty());
     println!("Ctrl-C stops everything and removes the containers; the state stays in {}.", layout.dir.display());
     println!("barque dev: ready");
 }
@@ -313,8 +318,12 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
     let of = |program| layout.members.iter().filter(|m| m.program == program).collect::<Vec<_>>();
     let mut processes = processes.lock().await;
     processes.stop(&of(Program::Agent)).await;
-    let mut engines: Vec<PathBuf> =
-        layout.hosts.iter().filter(|host| host.docker).map(|host| host.handle().docker_socket()).collect();
+    let mut engines: Vec<PathBuf> = layout
+        .hosts
+        .iter()
+        .filter(|host| host.docker && host.is_on())
+        .map(|host| host.handle().docker_socket())
+        .collect();
     if layout.has_docker && layout.hosts.is_empty() {
         engines.push(DOCKER_SOCKET.into());
         // On a host, the DNS process ends with the host.

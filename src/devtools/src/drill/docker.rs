@@ -52,6 +52,9 @@ impl Docker {
     /// When one is missing, or one of the faults cannot be brought on.
     pub async fn open(label: Option<&str>, faults: &[Fault], members: &[Master]) -> Result<Self, DrillError> {
         let wanted = |means: Means| faults.iter().any(|fault| fault.means() == means);
+        if wanted(Means::PowerOff) {
+            return Err(DrillError::Fault("--docker cannot power machines off: use a kill or cut fault".to_owned()));
+        }
         // As the docker command does.
         let socket = std::env::var("DOCKER_HOST").unwrap_or_else(|_| DEFAULT_DOCKER_SOCKET.to_owned());
         let engine = Containers::open(&socket).await.map_err(failed)?;
@@ -62,7 +65,7 @@ impl Docker {
             let settings = engine.settings(&container.id).await.map_err(failed)?;
             let refused = |why: &str| Err(DrillError::Fault(format!("the container {} {why}", container.name)));
             if wanted(Means::Cut) && !settings.has_cable() {
-                return refused("has no network of its own: its cable cannot be pulled");
+                return refused("has no network of its own and cannot be partitioned");
             }
             if (wanted(Means::Kill) || wanted(Means::Stop)) && settings.vanishes {
                 return refused("was started with --rm: it could not be started again");
@@ -109,7 +112,7 @@ impl Docker {
             // Who is slow stands still again and again, and begins with it.
             Means::Pause | Means::Slow => self.engine.pause(id).await,
             Means::Cut => self.engine.disconnect(id, settings).await,
-            Means::Transfer | Means::Command => Ok(()),
+            Means::Transfer | Means::Command | Means::PowerOff => Ok(()),
         };
         done.map_err(failed)?;
         // The engine tidies up before it says that somebody is dead.
@@ -125,7 +128,7 @@ impl Docker {
             Means::Kill | Means::Stop => self.engine.start(id).await,
             Means::Pause | Means::Slow => self.engine.unpause(id).await,
             Means::Cut => self.engine.connect(id, settings).await,
-            Means::Transfer | Means::Command => Ok(()),
+            Means::Transfer | Means::Command | Means::PowerOff => Ok(()),
         };
         done.map_err(failed)
     }

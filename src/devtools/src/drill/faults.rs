@@ -1,10 +1,12 @@
 //! How a fault is brought on and ended.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_process::errors;
+use futures::future::OptionFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -66,6 +68,7 @@ pub struct Injector {
     inject: Option<String>,
     heal: Option<String>,
     slowing: Mutex<Option<Slowing>>,
+    powering_off: Mutex<Option<AbortOnDropHandle<Result<(), DevError>>>>,
 }
 
 /// Who is kept slow.
@@ -139,12 +142,24 @@ impl Injector {
                 "the fault command-leader needs --inject and --heal, which nothing else uses".to_owned(),
             ));
         }
+        if let Some(dir) = &args.dir
+            && args.faults.iter().any(|fault| fault.means() == Means::PowerOff)
+            && listed(dir, &[])?.iter().any(|member| member.host.is_none())
+        {
+            return Err(DrillError::Fault("power-off faults need a cluster of `barque dev --hosts`".to_owned()));
+        }
         let place = match (&args.dir, &args.docker) {
             (Some(dir), _) => Place::Dev(dir.clone()),
             (None, Some(label)) => Place::Docker(Docker::open(label.as_deref(), &args.faults, members).await?),
             (None, None) => Place::Elsewhere,
         };
-        Ok(Self { place, inject: args.inject.clone(), heal: args.heal.clone(), slowing: Mutex::default() })
+        Ok(Self {
+            place,
+            inject: args.inject.clone(),
+            heal: args.heal.clone(),
+            slowing: Mutex::default(),
+            powering_off: Mutex::default(),
+        })
     }
 
     /// Brings a fault on. Returns the moment from which a call meets it, whatever
@@ -174,6 +189,13 @@ impl Injector {
                 let nodes = pids(&nodes(dir, fault, victims)?)?;
                 dev_done(dev::unplug(dir, &partitioned(dir, fault, victims)?).await)?;
                 signal(&nodes, Signal::SIGSTOP)?;
+            }
+            (Means::PowerOff, Place::Dev(dir)) => {
+                // Removing hosts takes a while. The partition makes them vanish together, at a known moment.
+                let (dir, hosts) = (dir.clone(), hosts(dir, fault, victims)?);
+                dev_done(dev::unplug(&dir, &partitioned(&dir, fault, victims)?).await)?;
+                let task = tokio::spawn(async move { dev::power_off(&dir, &hosts).await });
+                *self.powering_off.lock() = Some(AbortOnDropHandle::new(task));
             }
             (Means::Kill | Means::Stop | Means::Pause | Means::Slow, Place::Dev(dir)) => {
                 let pids = pids(&processes(dir, fault, victims)?)?;
@@ -218,6 +240,13 @@ impl Injector {
                 signal(&pids(&nodes(dir, fault, victims)?)?, Signal::SIGCONT)?;
                 plugged
             }
+            (Means::PowerOff, Place::Dev(dir)) => {
+                let task = self.powering_off.lock().take();
+                let powered_off = OptionFuture::from(task).await;
+                dev_done(dev::plug(dir, &partitioned(dir, fault, victims)?).await)?;
+                let Some(powered_off) = powered_off else { return Ok(()) };
+                dev_done(powered_off?.and(dev::power_on(dir, &hosts(dir, fault, victims)?).await))
+            }
             (Means::Kill | Means::Stop, Place::Dev(dir)) => {
                 for member in processes(dir, fault, victims)? {
                     start(dir, &member.name).await?;
@@ -249,6 +278,12 @@ fn partitioned(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<Strin
         .filter(|member| member.role != "agent" || member.host.is_some())
         .map(|member| member.name)
         .collect())
+}
+
+fn hosts(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<String>, DrillError> {
+    let hosts: BTreeSet<String> =
+        processes(dir, fault, victims)?.into_iter().filter_map(|member| member.host).collect();
+    Ok(hosts.into_iter().collect())
 }
 
 fn processes(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Vec<Listed>, DrillError> {
@@ -324,7 +359,7 @@ async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), Drill
     match read {
         Ok(0) | Err(_) => {
             let instead = "give --dir or --docker, or --inject and --heal";
-            Err(DrillError::Fault(format!("nobody is there to press Enter; {instead}")))
+            Err(DrillError::Fault(format!("standard input is closed; {instead}")))
         }
         Ok(_) => Ok(()),
     }

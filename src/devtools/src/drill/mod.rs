@@ -1,11 +1,19 @@
 //! `barque drill`: what an operator does before trusting a cluster. It writes,
 //! reads and watches a running cluster while faults hit it, and reports how
-//! long each gap was, whom it disturbed, and whether any answer was wrong.
+//! long each gap was, whom it disturbed, and whether any answer was wrong. Requests
+//! to a web application show what that application's users would notice.
 
+mod application;
 mod docker;
 mod faults;
+mod impact;
 mod load;
+mod nodes;
+mod page;
+mod recording;
 mod report;
+mod round;
+mod traffic;
 mod victims;
 mod workload;
 
@@ -14,26 +22,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use application::Application;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_history::{gaps, register, revisions, watches};
+use barque_history::{register, revisions, watches};
 use clap::{Args, ValueEnum};
 use faults::Injector;
 use load::Load;
-use report::{Report, Round};
+use nodes::Node;
+use report::Report;
 use reqwest::Method;
+use round::{Runner, unless_interrupted};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
-use victims::Cluster;
+use victims::{Cluster, Means};
 
 /// A round ends when a write was acknowledged; this is how long it may take.
 const ROUND_DEADLINE: Duration = Duration::from_mins(1);
 /// A cluster that was just started may take this long to be whole.
 const START_DEADLINE: Duration = Duration::from_secs(15);
-/// Between two looks at what a fault did.
-const LOOK_PAUSE: Duration = Duration::from_millis(5);
-/// Steady load before each fault.
-const STEADY: Duration = Duration::from_millis(1500);
 
 /// What is done to whom. A zone is the leader's: all masters and nodes in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -44,30 +50,36 @@ pub enum Fault {
     KillFollower,
     /// kill -9 of all processes in the leader's zone.
     KillZone,
-    /// The leader stands still (SIGSTOP), and goes on later.
+    /// Pause the leader (SIGSTOP), then resume it.
     PauseLeader,
-    /// Another master stands still, and goes on later.
+    /// Pause a follower, then resume it.
     PauseFollower,
-    /// All of the leader's zone stand still, and go on later.
+    /// Pause the leader's zone, then resume it.
     PauseZone,
-    /// The leader's cable is pulled, and put back later.
+    /// Partition the leader, then heal.
     CutLeader,
-    /// Another master's cable is pulled, and put back later.
+    /// Partition a follower, then heal.
     CutFollower,
-    /// The leader's zone is cut off from the others, and put back later.
+    /// Partition the leader's zone, then heal.
     CutZone,
-    /// The leader runs only a part of the time.
+    /// Throttle the leader.
     SlowLeader,
-    /// Another master runs only a part of the time.
+    /// Throttle a follower.
     SlowFollower,
-    /// All of the leader's zone run only a part of the time.
+    /// Throttle the leader's zone.
     SlowZone,
-    /// The leader is asked to stop.
+    /// Stop the leader gracefully.
     StopLeader,
-    /// Leadership is handed over, as planned.
+    /// Transfer leadership.
     Transfer,
-    /// A command of yours hits the leader.
+    /// Run the --inject and --heal commands against the leader.
     CommandLeader,
+    /// The leader's machine loses power, until its Pods are replaced.
+    PowerOffLeader,
+    /// Another master's machine loses power.
+    PowerOffFollower,
+    /// All machines in the leader's zone lose power.
+    PowerOffZone,
 }
 
 /// Options of `barque drill`.
@@ -76,47 +88,55 @@ pub struct DrillArgs {
     /// Which cluster, and as whom.
     #[command(flatten)]
     pub remote: RemoteArgs,
-    /// Directory of a `barque dev` on this machine, to whose masters the drill
-    /// does everything itself (cables can be pulled with `--isolated` or `--hosts`).
-    /// Without it and `--docker` the drill says whom to hit, and waits for Enter.
+    /// Inject faults into the `barque dev` cluster of this directory; partitions need its --isolated or
+    /// --hosts. Without --dir or --docker, the drill prompts you to inject each fault.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// The masters run in Docker containers of this machine, to which the drill
-    /// does everything itself; nodes are left alone. A container is named like its
-    /// master or, if LABEL is given, has the master's name as value of that label
-    /// (for Compose: com.docker.compose.service).
+    /// Inject faults into masters in local Docker containers, found by name or by the value of LABEL (for
+    /// Compose: com.docker.compose.service).
     #[arg(long, value_name = "LABEL", conflicts_with = "dir")]
     pub docker: Option<Option<String>>,
-    /// Faults, one after the other.
+    /// Faults to inject, in order.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill-leader,pause-leader,transfer")]
     pub faults: Vec<Fault>,
-    /// How often each.
+    /// Rounds per fault.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub rounds: u16,
-    /// Clients that write and read, spread over the masters: best at least one
-    /// for each.
+    /// Number of concurrent clients; use at least one per master.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub clients: u16,
-    /// How long faults last that end by themselves: all but kills (ms).
-    #[arg(long, default_value_t = 3000)]
+    /// Duration of pauses, partitions and throttling, in milliseconds.
+    #[arg(long = "duration-ms", visible_alias = "lasts", value_name = "MS", default_value_t = 3000)]
     pub lasts: u64,
-    /// Shell command that brings on the fault of `command-leader`; $VICTIM is
-    /// the leader's name, $VICTIM_URL its address.
+    /// Shell command that injects the `command-leader` fault; $VICTIM is the leader's name, $VICTIM_URL its
+    /// address.
     #[arg(long)]
     pub inject: Option<String>,
-    /// Shell command that ends it.
+    /// Shell command that heals that fault.
     #[arg(long)]
     pub heal: Option<String>,
-    /// Pods that the drill starts, to see whether they are disturbed; those
-    /// that run already are looked at in any case.
+    /// Extra Pods to start and check for disruption; existing Pods are always checked.
     #[arg(long, default_value_t = 0)]
     pub pods: u32,
     /// Image of these Pods.
     #[arg(long, default_value = "registry.k8s.io/pause:3.10")]
     pub image: String,
-    /// The report as JSON.
+    /// Same as `-o json`.
     #[arg(long)]
     pub json: bool,
+    /// Also write the report to this file, as an HTML page with a timeline.
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
+    /// Image of the web application that gets requests through a Service and an
+    /// Ingress; it must have `busybox httpd` [default: busybox:1.37]
+    #[arg(long, value_name = "IMAGE")]
+    pub web_image: Option<String>,
+    /// Start no web application, and measure only the API.
+    #[arg(long, conflicts_with = "web_image")]
+    pub no_traffic: bool,
+    /// How long a machine stays powered off at most while its Pods are not replaced.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub replacement_timeout: u64,
 }
 
 /// Why a drill cannot be done.
@@ -126,11 +146,20 @@ pub enum DrillError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
     /// The cluster is not in a state in which a drill is wise.
-    #[error("no drill now: {0}")]
+    #[error("cannot start the drill: {0}")]
     Unfit(String),
     /// A fault cannot be brought on, or not be ended.
     #[error("{0}")]
     Fault(String),
+    /// The file of `--html` cannot be written.
+    #[error("cannot write {}", path.display())]
+    Page {
+        /// Which.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
     /// Ctrl-C; what was done is undone.
     #[error("interrupted; the last fault was ended")]
     Interrupted,
@@ -144,7 +173,7 @@ pub enum DrillError {
         violations: usize,
         /// Pods whose containers were restarted, that moved, or that are gone.
         disturbed: usize,
-        /// Rounds after which nothing could be written.
+        /// Rounds after which nothing could be written, or the application did not recover.
         unfinished: usize,
     },
 }
@@ -155,6 +184,11 @@ pub enum DrillError {
 /// When it cannot be done, and when the cluster failed it.
 pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     let entry = Remote::open(&args.remote)?;
+    if let Some(path) = &args.html {
+        // Fails before the first fault, and leaves an earlier report as it is.
+        let opened = std::fs::File::options().create(true).append(true).open(path);
+        opened.map_err(|source| DrillError::Page { path: path.clone(), source })?;
+    }
     let cluster = Cluster::settled(&entry, START_DEADLINE).await?;
     let injector = Injector::new(&args, &cluster.members).await?;
     let masters: Vec<Arc<Remote>> = cluster
@@ -180,6 +214,9 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     } else {
         print!("{}", report.text());
     }
+    if let Some(path) = args.html {
+        std::fs::write(&path, page::render(&report)).map_err(|source| DrillError::Page { path, source })?;
+    }
     report.verdict()
 }
 
@@ -195,8 +232,11 @@ async fn rounds(
     if args.pods > 0 {
         workload::start(entry, namespace, args.pods, &args.image).await?;
     }
-    let pods_before = pods(entry).await?;
     let load = Load::new(masters, namespace);
+    let nodes = nodes::ready(&entry.json(Method::GET, "/api/v1/nodes", None).await?);
+    let mut notes = Vec::new();
+    let application = unless_interrupted(start_application(args, entry, &load, namespace, &nodes, &mut notes)).await?;
+    let mut pods_before = pods(entry, namespace).await?;
     let mut tasks = JoinSet::new();
     for own in 0..usize::from(args.clients) {
         tasks.spawn(load::client(Arc::clone(&load), own));
@@ -204,23 +244,28 @@ async fn rounds(
     let watchers: Vec<_> =
         (0..load.masters.len()).map(|first| tokio::spawn(load::watch(Arc::clone(&load), first, from))).collect();
 
-    let mut rounds = Vec::new();
-    for fault in &args.faults {
-        for number in 1..=args.rounds {
-            let steady = async {
-                tokio::time::sleep(STEADY).await;
-                Cluster::settled(entry, ROUND_DEADLINE).await
-            };
-            let cluster = unless_interrupted(steady).await?;
-            let round =
-                round(entry, *fault, number, &cluster, &load, injector, Duration::from_millis(args.lasts)).await?;
-            if !args.json {
-                println!("{}", round.line());
+    let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application };
+    let (mut rounds, mut disturbed_pods) = (Vec::new(), Vec::new());
+    for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
+        let (round, hit) = runner.run(fault, number).await?;
+        if !args.json {
+            println!("{}", round.line());
+        }
+        if fault.means() == Means::PowerOff {
+            // Pods go down with their machine. Their replacements are checked from now on.
+            let mut now = pods(entry, namespace).await?;
+            for pods in [&mut pods_before, &mut now] {
+                pods.retain(|_, (node, _)| hit.iter().all(|hit| hit.name != *node));
             }
-            rounds.push(round);
+            disturbed_pods.extend(disturbed(&pods_before, &now));
+            pods_before = now;
+        }
+        let unrecovered = round.unrecovered.is_some();
+        rounds.push(round);
+        if unrecovered {
+            break;
         }
     }
-    Cluster::settled(entry, ROUND_DEADLINE).await?;
     load.end();
     while tasks.join_next().await.transpose()?.is_some() {}
     let last = load.last_write().await?;
@@ -252,100 +297,42 @@ async fn rounds(
     found.extend(revisions::check(&operations, &[], &written));
     found.extend(seen.iter().flat_map(|watcher| watches::check(watcher, &changes, &|_, _| true)));
     violations.extend(found.iter().map(|violation| format!("{}: {}", violation.kind, violation.detail)));
-    let disturbed = disturbed(&pods_before, &pods(entry).await?);
-    Ok(Report::new(rounds, &operations, violations, disturbed))
+    disturbed_pods.extend(disturbed(&pods_before, &pods(entry, namespace).await?));
+    Ok(Report::new(rounds, &operations, violations, disturbed_pods).without(notes))
 }
 
-async fn round(
+/// Starts the web application. Unless the user named its image, the drill goes on without it if need be.
+async fn start_application(
+    args: &DrillArgs,
     entry: &Remote,
-    fault: Fault,
-    number: u16,
-    cluster: &Cluster,
     load: &Arc<Load>,
-    injector: &Injector,
-    lasts: Duration,
-) -> Result<Round, DrillError> {
-    let victims = cluster.victims(fault)?;
-    let term = cluster.term;
-    load.mark();
-    let at = load.now();
-    let watched = async {
-        let hit = injector.begin(entry, fault, &victims).await?;
-        observe(fault, load, at, load.at(hit).max(at), term, lasts).await
-    };
-    let seen = unless_interrupted(watched).await;
-    // Whatever happened, nobody is left dead, paused or cut off.
-    let began = matches!(seen, Ok(_) | Err(DrillError::Interrupted));
-    let ended = if began || fault.means().lasts() { injector.end(fault, &victims).await } else { Ok(()) };
-    let Observed { hit, end, write, detected } = seen?;
-    ended?;
-    let operations = load.operations_since(at);
-    Ok(Round {
-        fault,
-        number,
-        victims: victims.iter().map(|victim| victim.name.clone()).collect(),
-        write_gap: write,
-        read_gap: gaps::after(&operations, gaps::Of::Reads, hit),
-        longest_write_pause: gaps::longest(&operations, gaps::Of::Writes, hit, end),
-        watch_gap: load.delivery_after(hit).await,
-        detection: detected,
-    })
-}
-
-/// Ctrl-C ends the work, and nothing else.
-async fn unless_interrupted<T>(work: impl Future<Output = Result<T, DrillError>>) -> Result<T, DrillError> {
-    tokio::select! {
-        result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(DrillError::Interrupted),
+    namespace: &str,
+    nodes: &[Node],
+    notes: &mut Vec<String>,
+) -> Result<Option<Arc<Application>>, DrillError> {
+    if args.no_traffic {
+        return Ok(None);
     }
-}
-
-/// What was seen between the beginning and the end of a fault (ns).
-struct Observed {
-    hit: u64,
-    end: u64,
-    write: Option<u64>,
-    detected: Option<u64>,
-}
-
-async fn observe(
-    fault: Fault,
-    load: &Arc<Load>,
-    at: u64,
-    hit: u64,
-    term: u64,
-    lasts: Duration,
-) -> Result<Observed, DrillError> {
-    let writing = async {
-        loop {
-            if let Some(gap) = gaps::after(&load.operations_since(at), gaps::Of::Writes, hit) {
-                return gap;
-            }
-            tokio::time::sleep(LOOK_PAUSE).await;
-        }
+    let image = args.web_image.as_deref().unwrap_or(application::DEFAULT_IMAGE);
+    let why = match Application::start(entry, load, namespace, nodes, image, notes).await {
+        Ok(application) => return Ok(Some(Arc::new(application))),
+        Err(error) if args.web_image.is_some() => return Err(error),
+        Err(DrillError::Unfit(why)) => why,
+        Err(error) => error.to_string(),
     };
-    let electing = async {
-        if !fault.replaces_leader() {
-            return None;
-        }
-        while !load.leader_after(term).await {
-            tokio::time::sleep(LOOK_PAUSE).await;
-        }
-        Some(load.now() - hit)
-    };
-    let (write, detected) = tokio::join!(timeout(ROUND_DEADLINE, writing), timeout(ROUND_DEADLINE, electing));
-    let (write, detected) = (write.ok(), detected.ok().flatten());
-    if fault.means().lasts() {
-        tokio::time::sleep(lasts).await;
-    }
-    Ok(Observed { hit, end: load.now(), write, detected })
+    notes.push(format!("Service and Ingress: {why}"));
+    Ok(None)
 }
 
 /// What a Pod must keep: its node, and the containers that ran.
 type Running = BTreeMap<String, (String, BTreeSet<String>)>;
 
-async fn pods(entry: &Remote) -> Result<Running, RemoteError> {
-    Ok(running(&entry.json(Method::GET, "/api/v1/pods", None).await?))
+/// All but the web application's, which the drill itself moves between rounds.
+async fn pods(entry: &Remote, namespace: &str) -> Result<Running, RemoteError> {
+    let mut pods = running(&entry.json(Method::GET, "/api/v1/pods", None).await?);
+    let own = format!("{namespace}/{}-", application::NAME);
+    pods.retain(|name, _| !name.starts_with(&own));
+    Ok(pods)
 }
 
 /// Of a list, the Pods that are to stay.

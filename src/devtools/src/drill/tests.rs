@@ -1,5 +1,7 @@
 use serde_json::json;
 
+use super::impact::{Impact, Route, Sample};
+use super::report::Round;
 use super::*;
 
 fn cluster(zones: &[&str]) -> Cluster {
@@ -40,7 +42,7 @@ fn a_cluster_that_is_not_whole_gets_no_drill() {
     let mut five = cluster(&["a", "b", "c"]);
     assert_eq!(five.unfit(), None);
     five.members[0].url.clear();
-    assert_eq!(five.unfit().unwrap(), "m0 has not said yet where clients reach it");
+    assert_eq!(five.unfit().unwrap(), "m0 has not reported its API address yet");
     "https://x".clone_into(&mut five.members[0].url);
     five.members[1].lag = Some(50_000);
     assert_eq!(five.unfit().unwrap(), "m1 is 50000 entries behind");
@@ -101,6 +103,8 @@ fn the_report_counts_what_failed() {
         longest_write_pause: 0,
         watch_gap: None,
         detection: Some(1_000_000),
+        impact: Impact::default(),
+        unrecovered: None,
     };
     let good = Report::new(vec![round(1, Some(40_000_000)), round(2, Some(60_000_000))], &[], Vec::new(), Vec::new());
     good.verdict().unwrap();
@@ -118,4 +122,30 @@ fn clients_keep_to_their_masters_until_a_call_fails() {
     let asked: Vec<usize> = (0..5).map(|own| load::whom(own, false, 3)).collect();
     assert_eq!(asked, [0, 1, 2, 0, 1]);
     assert!((0..1_000).any(|_| load::whom(0, true, 3) != 0));
+}
+
+#[test]
+fn a_lasting_outage_fails_the_drill_and_text_from_the_cluster_is_escaped() {
+    let markup = || "<script>".to_owned();
+    let samples = vec![Sample { route: Route::Ingress, sent: 1_000_000_000, failure: Some(markup()) }];
+    let round = Round {
+        fault: Fault::PowerOffLeader,
+        number: 1,
+        victims: vec![markup()],
+        write_gap: Some(1),
+        read_gap: None,
+        longest_write_pause: 0,
+        watch_gap: None,
+        detection: None,
+        impact: Impact { end: 3_000_000_000, samples, wanted: 3, ready: vec![(0, 2)], ..Impact::default() },
+        unrecovered: Some(markup()),
+    };
+    let report = Report::new(vec![round], &[], Vec::new(), Vec::new()).without(vec![markup()]);
+    assert_eq!(
+        report.traffic_rows(),
+        [["power-off-leader", "Ingress", "1 of 1", "2.0 / 2.0 s", "1.0 / 1.0 s", "not reached"]]
+    );
+    let page = page::render(&report);
+    assert!(page.contains("1 rounds without recovery") && !page.contains("<script>"), "{page}");
+    assert_eq!(page.matches("&lt;script&gt;").count(), 4);
 }

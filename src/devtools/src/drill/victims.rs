@@ -78,7 +78,7 @@ impl Cluster {
         // Members tell it soon after their start.
         let hidden = self.members.iter().find(|member| member.role != "witness" && member.url.is_empty());
         if let Some(hidden) = hidden {
-            return Some(format!("{} has not said yet where clients reach it", hidden.name));
+            return Some(format!("{} has not reported its API address yet", hidden.name));
         }
         let behind = self.members.iter().find(|member| member.lag.is_some_and(|lag| lag > SMALL_LAG));
         behind.map(|member| format!("{} is {} entries behind", member.name, member.lag.unwrap_or_default()))
@@ -153,6 +153,8 @@ pub enum Means {
     Transfer,
     /// Whatever a command does.
     Command,
+    /// Its machine loses power.
+    PowerOff,
 }
 
 /// To which masters.
@@ -169,7 +171,7 @@ pub enum Target {
 impl Means {
     /// Whether it goes on until it is ended.
     pub fn lasts(self) -> bool {
-        matches!(self, Self::Pause | Self::Cut | Self::Slow | Self::Command)
+        matches!(self, Self::Pause | Self::Cut | Self::Slow | Self::Command | Self::PowerOff)
     }
 
     /// Whether the others must do without the victims.
@@ -180,9 +182,10 @@ impl Means {
     /// What a person is told to do, and to do at the end.
     pub(super) fn told(self) -> (&'static str, &'static str) {
         match self {
+            Self::PowerOff => ("power off the machine of", "power on the machine of"),
             Self::Kill => ("kill -9", "start"),
             Self::Pause => ("pause (kill -STOP)", "wake (kill -CONT)"),
-            Self::Cut => ("pull the cable of", "put the cable back into"),
+            Self::Cut => ("disconnect", "reconnect"),
             Self::Slow => ("slow down (tc qdisc add dev DEVICE root netem delay 200ms)", "free (tc qdisc del)"),
             Self::Stop | Self::Transfer | Self::Command => ("stop", "start"),
         }
@@ -197,6 +200,7 @@ impl Fault {
             Self::PauseLeader | Self::PauseFollower | Self::PauseZone => Means::Pause,
             Self::CutLeader | Self::CutFollower | Self::CutZone => Means::Cut,
             Self::SlowLeader | Self::SlowFollower | Self::SlowZone => Means::Slow,
+            Self::PowerOffLeader | Self::PowerOffFollower | Self::PowerOffZone => Means::PowerOff,
             Self::StopLeader => Means::Stop,
             Self::Transfer => Means::Transfer,
             Self::CommandLeader => Means::Command,
@@ -211,8 +215,12 @@ impl Fault {
     /// To whom.
     pub fn target(self) -> Target {
         match self {
-            Self::KillFollower | Self::PauseFollower | Self::CutFollower | Self::SlowFollower => Target::Follower,
-            Self::KillZone | Self::PauseZone | Self::CutZone | Self::SlowZone => Target::Zone,
+            Self::KillFollower
+            | Self::PauseFollower
+            | Self::CutFollower
+            | Self::SlowFollower
+            | Self::PowerOffFollower => Target::Follower,
+            Self::KillZone | Self::PauseZone | Self::CutZone | Self::SlowZone | Self::PowerOffZone => Target::Zone,
             _ => Target::Leader,
         }
     }

@@ -123,13 +123,13 @@ pub enum BackupError {
     #[error("the backup has a format that this version does not know")]
     UnknownFormat,
     /// It ends too early.
-    #[error("the backup is cut off {at}")]
+    #[error("the backup is truncated {at}")]
     CutOff {
         /// Where.
         at: Place,
     },
     /// It is not what was written.
-    #[error("the backup is damaged {at}: {what}")]
+    #[error("the backup is corrupt {at}: {what}")]
     Damaged {
         /// Where.
         at: Place,
@@ -137,7 +137,7 @@ pub enum BackupError {
         what: String,
     },
     /// A part of it is not what was written.
-    #[error("the backup is damaged {at}")]
+    #[error("the backup is corrupt {at}")]
     DamagedPart {
         /// Where.
         at: Place,

@@ -70,7 +70,7 @@ impl<R: Read> Reader<R> {
         preamble.extend_from_slice(&length);
         let length = u32::from_le_bytes(length) as usize;
         if length > MAX_HEADER_BYTES {
-            return Err(BackupError::damaged(Place::Header, "its length makes no sense"));
+            return Err(BackupError::damaged(Place::Header, "invalid length"));
         }
         let mut json = vec![0; length];
         whole(&mut input, &mut json, Place::Header)?;
@@ -106,7 +106,7 @@ impl<R: Read> Reader<R> {
             return Ok(None);
         }
         if length > MAX_CHUNK_BYTES {
-            return Err(BackupError::damaged(at, "its length makes no sense"));
+            return Err(BackupError::damaged(at, "invalid length"));
         }
         // Not more room than there are bytes: the length may be damaged.
         let mut sealed = Vec::new();
@@ -160,7 +160,7 @@ impl<R: Read> Reader<R> {
         }
         let (trailer, header, bytes) = self.trailer()?;
         if opened && counts != (trailer.objects, trailer.remembered) {
-            return Err(BackupError::damaged(Place::Trailer, "it counts other records than there are"));
+            return Err(BackupError::damaged(Place::Trailer, "the record count does not match"));
         }
         Ok(Summary { header, objects: trailer.objects, remembered: trailer.remembered, bytes, opened })
     }
@@ -186,7 +186,7 @@ impl<R: Read> Reader<R> {
         }
         let (trailer, header, _) = self.trailer()?;
         if (contents.objects.len() as u64, contents.remembered.len() as u64) != (trailer.objects, trailer.remembered) {
-            return Err(BackupError::damaged(Place::Trailer, "it counts other records than there are"));
+            return Err(BackupError::damaged(Place::Trailer, "the record count does not match"));
         }
         Ok((header, contents))
     }
@@ -206,7 +206,7 @@ impl<R: Read> Reader<R> {
         }
         let (trailer, ..) = self.trailer()?;
         if counts != (trailer.objects, trailer.remembered) {
-            return Err(BackupError::damaged(Place::Trailer, "it counts other records than there are"));
+            return Err(BackupError::damaged(Place::Trailer, "the record count does not match"));
         }
         Ok(())
     }
@@ -217,7 +217,7 @@ impl<R: Read> Reader<R> {
         whole(&mut self.input, &mut length, AT)?;
         let length = u32::from_le_bytes(length) as usize;
         if length > MAX_HEADER_BYTES {
-            return Err(BackupError::damaged(AT, "its length makes no sense"));
+            return Err(BackupError::damaged(AT, "invalid length"));
         }
         let mut sealed = vec![0; length];
         whole(&mut self.input, &mut sealed, AT)?;
@@ -230,7 +230,7 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::damaged(AT, "the digest of the whole does not match"));
         }
         if fill(&mut self.input, &mut [0; 1])? > 0 {
-            return Err(BackupError::damaged(AT, "more follows after the end"));
+            return Err(BackupError::damaged(AT, "unexpected data after the trailer"));
         }
         Ok((trailer, self.header, self.bytes + 4 + length as u64))
     }

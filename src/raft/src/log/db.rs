@@ -226,7 +226,7 @@ fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
     // What was there before must not linger in older files.
     db.flush().map_err(failed)?;
     db.compact_range(None::<&[u8]>, None::<&[u8]>);
-    info!(entries = renewed, path = %path.display(), "log entries were encrypted anew");
+    info!(entries = renewed, path = %path.display(), "log entries were re-encrypted");
     Ok(())
 }
 

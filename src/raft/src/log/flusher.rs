@@ -376,7 +376,7 @@ impl Flusher {
             disk.check();
         }
         if waited {
-            info!("the disk has room: this replica goes on");
+            info!("disk space is available; resuming");
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ impl Line {
             match client.line(ReceiverStream::new(outgoing)).await {
                 Ok(answers) => self.listen(questions, answers.into_inner()).await,
                 Err(status) if status.code() == Code::Unimplemented => break,
-                Err(status) => debug!(%status, "a peer refused a line"),
+                Err(status) => debug!(%status, "a peer refused a stream"),
             }
             tokio::time::sleep(REOPEN_PAUSE).await;
         }
@@ -83,7 +83,7 @@ impl Line {
         Some(match self.send(asked)?.await {
             Ok(Told::Failure(Failure { code, message })) => Err(Status::new(code.into(), message)),
             Ok(told) => Ok(told),
-            Err(_) => Err(Status::unavailable("the line ended without an answer")),
+            Err(_) => Err(Status::unavailable("the stream ended without a response")),
         })
     }
 
@@ -109,7 +109,7 @@ pub(crate) fn serve<F: Future<Output = Result<Told, Status>>>(
             let (number, answering) = begun?;
             let told = match answering {
                 Some(answering) => answering.await,
-                None => Err(Status::unimplemented("this master does not know such a question")),
+                None => Err(Status::unimplemented("unknown request type")),
             };
             let failure = |status: Status| Failure { code: status.code().into(), message: status.message().to_owned() };
             Ok(Answer { number, body: Some(told.map_err(failure).unwrap_or_else(Told::Failure)) })

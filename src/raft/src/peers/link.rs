@@ -420,7 +420,7 @@ impl Link {
 }
 
 fn mismatched() -> Status {
-    Status::internal("the answer is one to another kind of question")
+    Status::internal("the response type does not match the request")
 }
 
 fn traced<T>(message: T, traces: Option<MetadataValue<Ascii>>) -> Request<T> {

@@ -65,7 +65,7 @@ pub fn incoming(listener: TcpListener, tls: PeerTls) -> ReceiverStream<io::Resul
                         let _ = ready.send(Ok(stream)).await;
                     }
                     Ok(Err(error)) => debug!(%error, "a TLS handshake on the cluster port failed"),
-                    Err(_) => debug!("a client of the cluster port did not greet in time"),
+                    Err(_) => debug!("a handshake on the cluster port timed out"),
                 }
             });
         }

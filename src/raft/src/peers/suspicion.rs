@@ -86,7 +86,7 @@ pub(crate) async fn on_refused(core: Arc<Core>, peer: MasterId) {
         }
         tokio::time::sleep(STAGGER).await;
     }
-    debug!(%peer, "no majority holds the leader to be gone");
+    debug!(%peer, "no quorum confirms that the leader is down");
 }
 
 fn still_suspected(core: &Core, before: Leadership, peer: MasterId) -> bool {

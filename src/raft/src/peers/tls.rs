@@ -33,7 +33,7 @@ pub enum TlsError {
     #[error("certificate and key cannot be used")]
     Rustls(#[from] rustls::Error),
     /// The authority cannot be used to check clients.
-    #[error("the authority's certificate cannot be used")]
+    #[error("invalid CA certificate")]
     Verifier(#[from] rustls::client::VerifierBuilderError),
 }
 

@@ -176,7 +176,7 @@ fn stored_members(data_dir: &Path) -> Vec<(MasterId, String)> {
     match read_resting_meta(&path) {
         Ok(meta) => meta.membership.nodes().map(|(id, node)| (MasterId(*id), node.address.clone())).collect(),
         Err(error) => {
-            debug!(%error, "the members that the state knows cannot be asked");
+            debug!(%error, "cannot reach the stored members");
             Vec::new()
         }
     }
@@ -280,7 +280,7 @@ impl Core {
         });
         // Without the note it would hear of it again.
         if let Err(error) = note(&self.data_dir, epoch) {
-            warn!(%error, "cannot write down that there is a later epoch");
+            warn!(%error, "cannot record that there is a later epoch");
         }
     }
 

@@ -320,7 +320,7 @@ pub fn renew(db: &DB, path: &Path, vault: &Vault) -> Result<(), OpenError> {
     }
     write(db, batch).and_then(|()| flush(db)).map_err(failed)?;
     db.compact_range(None::<&[u8]>, None::<&[u8]>);
-    info!(values = renewed, path = %path.display(), "stored values were encrypted anew");
+    info!(values = renewed, path = %path.display(), "stored values were re-encrypted");
     Ok(())
 }
 
@@ -446,7 +446,7 @@ pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
     let meta = match meta {
         Some(meta) => meta,
         None if empty => Meta::default(),
-        None => return Err(OpenError::damaged(path, "the state does not say what it is the state of")),
+        None => return Err(OpenError::damaged(path, "the state has no metadata")),
     };
     if digest != meta.digest {
         return Err(OpenError::damaged(path, "the digest of the objects is not the recorded one"));

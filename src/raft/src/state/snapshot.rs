@@ -188,7 +188,7 @@ impl Receiver {
         barque_faults::check(Place::SnapshotReceived)?;
         self.close()?;
         if (end.crc32c, end.bytes) != (self.sum, self.total) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot arrived damaged"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the received snapshot is corrupt"));
         }
         File::open(self.dir.path())?.sync_all()?;
         Ok(self.dir)

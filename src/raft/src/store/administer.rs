@@ -231,7 +231,7 @@ impl Core {
                 .unwrap_or_else(|status| refused(status.message().to_owned())),
             // A master of an older version.
             Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                refused(format!("master {leader} leads and does not know how to do that"))
+                refused(format!("the leader, master {leader}, does not support this operation"))
             }
             _ => Err(MembershipError::OutcomeUnknown),
         }
@@ -525,7 +525,7 @@ impl Core {
         for heir in heirs {
             result = self.hand_to(heir, deadline.saturating_duration_since(Instant::now())).await;
             match &result {
-                Err(error @ MembershipError::Refused(_)) => info!(%heir, %error, "leadership was not handed over"),
+                Err(error @ MembershipError::Refused(_)) => info!(%heir, %error, "leadership transfer failed"),
                 _ => break,
             }
         }

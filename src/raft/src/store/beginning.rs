@@ -165,7 +165,7 @@ impl Beginning {
     pub fn check(&self) -> Result<(), Status> {
         if self.stage() == Stage::Blank {
             self.called.store(true, Ordering::Release);
-            return Err(Status::unavailable("this master has no data and was not let in yet"));
+            return Err(Status::unavailable("this master has no data and has not been admitted yet"));
         }
         Ok(())
     }
@@ -298,9 +298,9 @@ impl Core {
             return;
         }
         match timeout(WELCOME_TIMEOUT, self.let_in(id)).await {
-            Ok(Ok(())) => info!(%id, "a master without data was let in: it is built anew"),
-            Ok(Err(error)) => warn!(%id, %error, "a master without data cannot be let in yet"),
-            Err(_) => warn!(%id, "letting a master without data in takes too long"),
+            Ok(Ok(())) => info!(%id, "admitted a master without data; rebuilding it"),
+            Ok(Err(error)) => warn!(%id, %error, "a master without data cannot be admitted yet"),
+            Err(_) => warn!(%id, "timed out admitting a master without data"),
         }
     }
 
@@ -337,7 +337,7 @@ impl Core {
     /// master has no vote. Leaders of before did not say it.
     pub(crate) fn begin(&self, known: Option<(u64, u64)>) -> Result<(), MembershipError> {
         if self.beginning.stage() != Stage::Blank {
-            debug!("let in, but there are data");
+            debug!("admitted, but the data directory is not empty");
             return Ok(());
         }
         let refused = |text: String| Err(MembershipError::Refused(text));
@@ -353,7 +353,7 @@ impl Core {
         {
             return refused(chain(&error));
         }
-        info!("let in by the leader: the data come from there");
+        info!("admitted; replicating from the leader");
         self.beginning.is_rebuilt.store(true, Ordering::Release);
         self.beginning.complete_at.store(complete_at, Ordering::Release);
         self.beginning.enter(if complete_at > 0 { Stage::Incomplete } else { Stage::Member });
@@ -375,7 +375,7 @@ impl Core {
     pub(crate) fn elects(&self) -> Result<(), Status> {
         self.takes_part()?;
         if !self.is_complete() {
-            return Err(Status::unavailable("this master is being built anew: it has no say in elections yet"));
+            return Err(Status::unavailable("this master is being rebuilt and cannot vote yet"));
         }
         Ok(())
     }
@@ -417,11 +417,11 @@ impl Core {
         if !self.beginning.completes(self.log.synced_next()) {
             return false;
         }
-        info!("the data are complete: this master has a say in elections");
+        info!("rebuild complete; this master can vote");
         // From now on an older copy of them is one.
         match barque_store::aside(|| rejoin::forget(&self.data_dir)) {
             Ok(()) => self.beginning.is_rebuilt.store(false, Ordering::Release),
-            Err(error) => warn!(%error, "cannot forget that this master was built anew"),
+            Err(error) => warn!(%error, "cannot clear the rebuild marker"),
         }
         true
     }
@@ -466,7 +466,7 @@ impl Core {
         // First of all it must not vote or stand any more.
         self.condemned.cancel();
         if let Err(error) = barque_store::aside(|| rejoin::note_damage(&self.data_dir, what)) {
-            warn!(%error, "cannot write down that the data cannot be used");
+            warn!(%error, "cannot record that the data cannot be used");
         }
     }
 }

@@ -8,7 +8,7 @@ use barque_store::{Leadership, MasterId, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use crate::log::Growth;
@@ -59,6 +59,10 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
         core.links.follow(members.nodes().map(|(id, node)| (MasterId(*id), node)));
         applied.borrow_and_update();
         let now = core.observe();
+        let caught_up = applied.borrow().term == now.term.0;
+        if caught_up {
+            core.write_gaps.lock().applied(now.term.0, Instant::now());
+        }
         let before = *core.leadership.borrow();
         if now.leader.is_some() {
             core.beginning.led();
@@ -79,7 +83,7 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             changed = server.changed() => if changed.is_err() {
                 break;
             },
-            changed = applied.changed(), if awaits_barrier => if changed.is_err() {
+            changed = applied.changed(), if awaits_barrier || !caught_up => if changed.is_err() {
                 break;
             },
             () = sleep_until(core.next_multiple(pause)) => {}
@@ -178,10 +182,10 @@ pub(crate) async fn leave_bad_disk(core: Arc<Core>) {
         if heirs.is_empty() {
             continue;
         }
-        warn!("the disk is full or does not finish a write: handing leadership over");
+        warn!("the disk is full or does not finish a write: transferring leadership");
         match core.hand_to_one_of(heirs, HAND_OVER_PAUSE).await {
-            Ok(heir) => info!(%heir, "handed leadership over"),
-            Err(error) => warn!(%error, "leadership was not handed over"),
+            Ok(heir) => info!(%heir, "transferred leadership"),
+            Err(error) => warn!(%error, "leadership transfer failed"),
         }
         sleep(HAND_OVER_PAUSE).await;
     }

@@ -68,6 +68,7 @@ use crate::store::reads::Rounds;
 use crate::store::status::Status;
 use crate::store::witness::Heard;
 use crate::types::{Raft, TypeConfig};
+use crate::write_gaps::WriteGaps;
 
 /// Gossip that waits for a slow listener.
 const GOSSIP_CAPACITY: usize = 256;
@@ -198,6 +199,8 @@ pub(crate) struct Core {
     /// be.
     pub condemned: CancellationToken,
     pub changes: Changes,
+    /// How long writes stalled at those changes.
+    pub write_gaps: Mutex<WriteGaps>,
 }
 
 /// What the configuration says of this master.
@@ -362,6 +365,7 @@ impl RaftStore {
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
             changes: Changes::default(),
+            write_gaps: Mutex::default(),
         });
         let tasks: Vec<BoxFuture<'static, ()>> = vec![
             propose::run_local(Arc::clone(&core), local_queue).boxed(),
@@ -433,7 +437,7 @@ impl RaftStore {
         }
         tokio::spawn(async move {
             if let Err(error) = founding.await {
-                warn!(%error, "the group was not founded by this master");
+                warn!(%error, "this master did not bootstrap the Raft group");
             }
         });
         Ok(())
@@ -538,6 +542,13 @@ impl RaftStore {
     #[must_use]
     pub fn leader_changes(&self) -> Vec<LeaderChange> {
         self.core.changes.list()
+    }
+
+    /// How long writes through this master stalled at changes of leadership, failure
+    /// detection included, by the new leader's term.
+    #[must_use]
+    pub fn write_gaps(&self) -> BTreeMap<barque_store::Term, Duration> {
+        self.core.write_gaps.lock().by_term()
     }
 
     /// Shows the metrics of this replica.
@@ -664,8 +675,8 @@ impl RaftStore {
         let heirs = self.core.heirs();
         if leads && !heirs.is_empty() {
             match self.core.hand_to_one_of(heirs, self.core.timeouts().durable(HAND_OVER_TIMEOUT)).await {
-                Ok(heir) => info!(%heir, "handed leadership over"),
-                Err(error) => warn!(%error, "leadership was not handed over"),
+                Ok(heir) => info!(%heir, "transferred leadership"),
+                Err(error) => warn!(%error, "leadership transfer failed"),
             }
         }
         self.halt().await;

@@ -462,7 +462,7 @@ async fn write(core: &Arc<Core>, txns: Vec<Txn>, proposers: Vec<Proposer>, room:
                 if outcomes.len() == count {
                     outcomes.into_iter().map(|outcome| Attempt::Done(outcome, next_index)).collect()
                 } else {
-                    all(Attempt::Refused(Refusal::Failed("an entry was answered wrongly".to_owned())))
+                    all(Attempt::Refused(Refusal::Failed("unexpected response to a log entry".to_owned())))
                 }
             }
             (Ok(()), Ok(Err(ClientWriteError::ForwardToLeader(_)))) => all(Attempt::NotProposed),

@@ -59,7 +59,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         {
             entry_due = Instant::now() + ENTRY_PERIOD;
             if let Err(error) = core.administer(order, WAIT).await {
-                debug!(%error, "the membership does not describe this master rightly yet");
+                debug!(%error, "this master's membership record is not up to date yet");
             }
         }
         let leadership = *core.leadership.borrow();
@@ -171,7 +171,7 @@ impl Core {
         let Some(member) = ready else { return };
         match self.administer(Order::Promote { id: member.member.id }, WAIT).await {
             Ok(()) => info!(member = member.member.name, "has caught up and votes"),
-            Err(error) => debug!(member = member.member.name, %error, "could not be given its vote yet"),
+            Err(error) => debug!(member = member.member.name, %error, "could not be promoted yet"),
         }
     }
 
@@ -200,10 +200,10 @@ impl Core {
             return;
         }
         *wish = None;
-        info!(%heir, why = %reason, "handing leadership over");
+        info!(%heir, why = %reason, "transferring leadership");
         match self.hand_to(heir, WAIT).await {
-            Ok(leads) => info!(%leads, "handed leadership over"),
-            Err(error) => warn!(%heir, %error, "leadership was not handed over"),
+            Ok(leads) => info!(%leads, "transferred leadership"),
+            Err(error) => warn!(%heir, %error, "leadership transfer failed"),
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn takes_turn(core: &Core, timeouts: &Timeouts, jitter: f64) -> bool 
     if core.heard.ago() < wait {
         return false;
     }
-    info!("no leader was heard of: this member stands for election");
+    info!("no heartbeat from a leader; starting an election");
     core.heard.now();
     true
 }

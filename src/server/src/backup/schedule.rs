@@ -97,7 +97,7 @@ pub async fn run(store: RaftStore, config: BackupConfig, name: String, world: Wo
         let newest = match listed.map_err(io::Error::other).flatten() {
             Ok(files) => files.first().map(|file| file.1),
             Err(error) => {
-                error!(%error, directory = %config.directory.display(), "cannot look at the backups that there are");
+                error!(%error, directory = %config.directory.display(), "cannot list existing backups");
                 FAILURES.inc();
                 pause = RETRY;
                 continue;

@@ -26,14 +26,12 @@ impl ClusterPaths {
     /// The authority, if this master has its key.
     pub(super) fn signing_authority(&self) -> Result<Authority, StatusError> {
         let key = self.config.authority_key().ok_or_else(|| {
-            let text = format!(
-                "{} does not have the authority's key (tls.caKey), so nobody can join through it: ask another master",
-                self.config.name
-            );
+            let text =
+                format!("{} does not have the CA key (tls.caKey): join through another master", self.config.name);
             StatusError::new(Reason::ServiceUnavailable, text)
         })?;
         Authority::open(&self.config.tls.ca, &key)
-            .map_err(|error| StatusError::internal(format!("the authority cannot be used: {error}")))
+            .map_err(|error| StatusError::internal(format!("cannot load the CA: {error}")))
     }
 
     pub(super) async fn admit(&self, asked: Asked, adopts_networks: bool) -> Result<OwnAnswer, StatusError> {
@@ -41,10 +39,12 @@ impl ClusterPaths {
         let snapshot = self.store.view().snapshot();
         let now = self.world.now();
         let token = token::check(&snapshot, &asked.token_id, &asked.token_secret, now)?;
-        let role = token
-            .role
-            .member()
-            .ok_or_else(|| StatusError::new(Reason::Forbidden, "the token is for a node: use `barque join-node`"))?;
+        let role = token.role.member().ok_or_else(|| {
+            StatusError::new(
+                Reason::Forbidden,
+                "the token is for a node: use `barque join-node`, or `barque install --role node`",
+            )
+        })?;
         check_name(&asked.name)?;
         check_address(&asked.address)?;
         if asked.names.len() > MAX_NAMES {
@@ -54,14 +54,24 @@ impl ClusterPaths {
         // A first look, before an id is spent on it.
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
-        let networks =
-            ClusterNetworks { pod_networks: self.config.pod_networks.clone(), services: self.config.services.clone() };
+        let networks = ClusterNetworks {
+            pod_networks: self.config.pod_networks.clone(),
+            services: self.config.services.clone(),
+            load_balancers: self.config.load_balancers.clone(),
+            vip: self.config.vip.filter(|_| role != MemberRole::Witness),
+            defaults: self.config.defaults,
+            ingress: self.config.ingress.clone(),
+            failover: self.config.failover.clone(),
+        };
         if networks.pod_networks.has_backend() && !adopts_networks && role != MemberRole::Witness {
             let text = "this cluster has a Pod network, which the joining version of barque cannot run: upgrade it";
             return Err(StatusError::bad_request(text));
         }
+        networks
+            .check_virtual_ips(&asked.address, self.config.api.listen)
+            .map_err(|error| StatusError::bad_request(error.to_string()))?;
         let id = self.take_id(&asked.name, &asked.address).await?;
-        let names: Vec<String> = asked.names.into_iter().chain(networks.services.api_address()).collect();
+        let names: Vec<String> = asked.names.into_iter().chain(networks.api_addresses()).collect();
         let mut subject = Subject::master(id.0, &names);
         if role == MemberRole::Witness {
             subject = MasterNames::read(&self.config, &snapshot).strip(subject);

@@ -108,9 +108,9 @@ fn speaks_for(ready: &BTreeSet<&str>, node: &str) -> bool {
 
 fn waiting(step: AuthorityStep, late: &BTreeSet<String>) -> String {
     let what = match step {
-        AuthorityStep::Prepare => "everybody learns to trust the next authority",
-        AuthorityStep::Switch => "everybody gets a certificate of the new authority",
-        AuthorityStep::Finish => "the masters forget the former authority",
+        AuthorityStep::Prepare => "distributing the new CA",
+        AuthorityStep::Switch => "reissuing certificates with the new CA",
+        AuthorityStep::Finish => "removing the old CA",
     };
     let named: Vec<&str> = late.iter().take(MAX_NAMED).map(String::as_str).collect();
     let more = if late.len() > MAX_NAMED { " and others" } else { "" };
@@ -121,21 +121,21 @@ fn waiting(step: AuthorityStep, late: &BTreeSet<String>) -> String {
 fn end_of(step: AuthorityStep) -> OwnAnswer {
     let (text, left): (_, &[&str]) = match step {
         AuthorityStep::Prepare => (
-            "masters, agents and witnesses trust the next authority",
+            "masters, agents and witnesses trust the new CA",
             &[
                 "make new kubeconfigs (barque certs kubeconfig, on a master), and give the masters' new ca.crt to load \
-                 balancers, Prometheus and other clients: they must trust both authorities",
-                "then run this again, and the new authority signs",
+                 balancers, Prometheus and other clients: they must trust both CAs",
+                "then run this again to sign with the new CA",
             ],
         ),
         AuthorityStep::Switch => (
-            "masters, agents and witnesses have certificates of the new authority",
+            "masters, agents and witnesses have certificates from the new CA",
             &[
-                "make new kubeconfigs once more: those of the former authority will not be accepted any longer",
-                "then run this again, and the former authority is forgotten",
+                "make new kubeconfigs once more: those from the old CA will be rejected",
+                "then run this again to remove the old CA",
             ],
         ),
-        AuthorityStep::Finish => ("only the new authority is trusted", &[]),
+        AuthorityStep::Finish => ("only the new CA is trusted", &[]),
     };
     finished(text, left)
 }
@@ -212,8 +212,8 @@ impl ClusterPaths {
                 .as_ref()
                 .is_none_or(|own| inspect::is_signed_by_first(own, &current.next, self.world.now())),
         };
-        let text = "your own kubeconfig knows the former authority only: make a new one first \
-                    (barque certs kubeconfig, on a master), and see to those of others";
+        let text = "your kubeconfig uses only the old CA: make a new one first \
+                    (barque certs kubeconfig, on a master), and replace those of other users";
         if fits { Ok(()) } else { Err(refused(text)) }
     }
 
@@ -271,7 +271,7 @@ impl ClusterPaths {
 
     /// Does what this master is told; gives what it has then.
     fn obey(&self, order: &Order) -> Result<Held, StatusError> {
-        let next = inspect::first(&order.next).ok_or_else(|| refused("the next authority has no certificate"))?;
+        let next = inspect::first(&order.next).ok_or_else(|| refused("the new CA has no certificate"))?;
         let directory = self.authority_directory()?;
         take(directory, order).map_err(|error| refused(chain(&error)))?;
         let key = barque_pki::next_authority(directory).filter(|(held, _)| *held == order.next).map(|(_, key)| key);
@@ -304,7 +304,7 @@ impl ClusterPaths {
         let has_key = ca.ends_with("ca.crt") && ca.with_file_name("ca.key").is_file();
         ca.parent().filter(|_| has_key).ok_or_else(|| {
             let name = &self.config.name;
-            refused(format!("{name} has no ca.key beside its ca.crt: replace the authority by hand"))
+            refused(format!("{name} has no ca.key beside its ca.crt: rotate the CA manually"))
         })
     }
 }

@@ -119,7 +119,7 @@ async fn would_start() -> Result<(), String> {
     match checking.await {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(format!("it would not start again: {}", String::from_utf8_lossy(&output.stderr).trim())),
-        Err(error) => Err(format!("it cannot be said whether it would start again: {error}")),
+        Err(error) => Err(format!("cannot validate its configuration: {error}")),
     }
 }
 
@@ -153,7 +153,7 @@ impl ClusterPaths {
             }
             return Err(refused(format!(
                 "{who} cannot be reached or is not up to date, and all masters restart one after another: \
-                 wait for it, or leave it out (--without {who})"
+                 wait for it, or leave it out (--skip {who})"
             )));
         }
 
@@ -197,7 +197,7 @@ impl ClusterPaths {
         let name = &masters[at].name;
         self.tell(&masters[at], &order).await?;
         progress(match (order.restart, order.keys.first() == new.as_ref()) {
-            (true, false) => format!("{name} restarts, to know the new key"),
+            (true, false) => format!("{name} restarts to load the new key"),
             (true, true) => format!("{name} restarts, and encrypts everything with the new key"),
             (false, _) => format!("{name} drops the former key"),
         })
@@ -237,14 +237,14 @@ impl ClusterPaths {
         if !order.keys.is_empty() {
             KeyRing::parse(&order.keys.join("\n")).map_err(|error| refused(error.to_string()))?;
             if self.keys.first().is_some_and(|key| !order.keys.contains(key)) {
-                return Err(refused("its data are under a key that would be gone"));
+                return Err(refused("its data is encrypted with a key that would be removed"));
             }
             if order.restart {
                 would_start().await.map_err(refused)?;
             }
             keep(path, &order.keys).map_err(failed)?;
             if order.restart {
-                info!("this master restarts, to use other keys for what it stores");
+                info!("restarting to load new encryption keys");
                 self.restart.cancel();
             }
         }
@@ -258,19 +258,19 @@ fn done(left_out: &[Member], witnesses: &[Member]) -> OwnAnswer {
     let mut left = Vec::new();
     if left_out.is_empty() {
         left.push(
-            "backups from before need the former key: each master keeps it beside its file of keys, with the ending \
-             .former; take it to where the keys of your backups are, and delete it there"
+            "backups from before need the former key: each master keeps it next to its key file, with the \
+             suffix .former; move it to where you keep your backup keys"
                 .to_owned(),
         );
     } else {
         left.push(format!(
-            "{} does not know the new key: give it the file of keys of another master before it starts, then rotate \
+            "{} does not know the new key: give it another master's key file before it starts, then rotate \
              again; the former key stays in the files until then",
             left_out.iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
         ));
     }
     left.extend(witnesses.iter().map(|witness| {
-        format!("{} is a witness and has keys of its own: change its file of keys, and restart it", witness.name)
+        format!("{} is a witness and has keys of its own: change its key file, and restart it", witness.name)
     }));
     finished("everything is encrypted with the new key", &left)
 }

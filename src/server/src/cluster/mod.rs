@@ -12,6 +12,7 @@ mod orders;
 mod revoke;
 mod status;
 mod survive;
+mod survive_resources;
 mod token;
 
 use std::sync::Arc;
@@ -271,7 +272,7 @@ fn check_name(name: &str) -> Result<(), StatusError> {
     let number = name.chars().all(|c| c.is_ascii_digit());
     if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(valid) || edges || number {
         let text = format!(
-            "{name:?} is no name for a member: up to {MAX_NAME} lower-case letters, digits and '-', not only digits"
+            "{name:?} is not a valid member name: up to {MAX_NAME} lower-case letters, digits and '-', not only digits"
         );
         return Err(StatusError::bad_request(text));
     }

@@ -105,12 +105,13 @@ impl ClusterPaths {
         self.barrier().await?;
         let now = self.world.now();
         let token = token::check(&self.store.view().snapshot(), &asked.token_id, &asked.token_secret, now)?;
-        if token.role != Entrant::Node {
+        // A voter's or learner's token yields the CA key, so a node's certificate adds nothing to it.
+        if token.role == Entrant::Witness {
             return Err(forbidden(format!("the token is for a {}: use `barque join`", token.role.as_str())));
         }
         // Nodes are called as their hosts are.
         if let Some(problem) = barque_api::names::dns_subdomain(&asked.name).first() {
-            return Err(StatusError::bad_request(format!("{:?} is no name for a node: {problem}", asked.name)));
+            return Err(StatusError::bad_request(format!("{:?} is not a valid node name: {problem}", asked.name)));
         }
         if asked.names.len() > MAX_NAMES {
             return Err(StatusError::bad_request(format!("more than {MAX_NAMES} names for one certificate")));
@@ -126,7 +127,7 @@ impl ClusterPaths {
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
         if token.approval {
             if !barque_pki::asks_for(&asked.request, &subject) {
-                return Err(StatusError::bad_request("the certificate request is for somebody else"));
+                return Err(StatusError::bad_request("the certificate request has another subject"));
             }
             match self.approved(&asked).await? {
                 Fate::Approved => {}

@@ -123,7 +123,7 @@ impl ClusterPaths {
         }
         let mut message = format!("member {} (id {}) is removed and revoked", member.name, member.id);
         if member.role != MemberRole::Witness {
-            message += "\nMasters hold the CA key. If this one was compromised: barque cluster replace-authority";
+            message += "\nMasters hold the CA key. If this one was compromised: barque cluster rotate-ca";
         }
         Ok(message)
     }
@@ -134,7 +134,7 @@ impl ClusterPaths {
         let instead = match credential.holder() {
             Holder::Member(id) => Some(format!("revoke member {id}")),
             Holder::Node(name) => Some(format!("revoke node {name}")),
-            Holder::Other => credential.is_ca.then(|| "replace-authority".to_owned()),
+            Holder::Other => credential.is_ca.then(|| "rotate-ca".to_owned()),
         };
         let Credential { subject, key, .. } = credential;
         if let Some(command) = instead {

@@ -119,7 +119,7 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
             status.reachable, status.voters, status.needed
         ));
     } else if status.leader.is_none() {
-        found.push("nobody leads at the moment".to_owned());
+        found.push("there is no leader".to_owned());
     } else if status.tolerates == 0 && status.voters > 1 {
         found.push("no further voter may be lost".to_owned());
     }

@@ -18,6 +18,7 @@ use barque_store::{Event, EventKind, Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
+use super::survive_resources::{Loss, VirtualIps};
 
 /// Who keeps Pods alive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,7 @@ pub(crate) fn report(
     members: &[MemberStatus],
     leader: Option<&str>,
     profiles: &Arc<Profiles>,
+    virtual_ips: &VirtualIps,
 ) -> SurvivalReport {
     let (nodes, pods) = (nodes(snapshot), pods(snapshot));
     let mut zones: BTreeSet<&str> = members.iter().map(|m| m.member.zone.as_str()).collect();
@@ -86,27 +88,65 @@ pub(crate) fn report(
         .into_iter()
         .map(|zone| {
             let lost: BTreeSet<&str> = nodes.iter().filter(|n| n.zone() == Some(zone)).map(|n| &*n.name).collect();
+            let quorum = quorum(members, zone, leader);
+            let workloads = workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles));
+            let (has_quorum, pods) = (quorum.survives, lost_pods(&pods, &lost, &workloads));
+            let resources =
+                Loss { snapshot, virtual_ips, zone, members, has_quorum, nodes: &nodes, lost: &lost, pods }.resources();
             ZoneReport {
                 zone: zone.to_owned(),
-                quorum: quorum(members, zone, leader),
+                quorum,
                 nodes_lost: lost.len(),
                 nodes_left: nodes.len() - lost.len(),
-                workloads: workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles)),
+                workloads,
+                resources,
             }
         })
         .collect();
-    let fine = |zone: &ZoneReport| zone.quorum.survives && zone.workloads.iter().all(|w| w.fate > Fate::Lost);
+    let fine = |zone: &ZoneReport| {
+        zone.quorum.survives
+            && zone.workloads.iter().all(|w| w.fate > Fate::Lost)
+            && zone.resources.iter().all(|r| r.fate > Fate::Lost)
+    };
     let members_without_zone: Vec<String> =
         members.iter().filter(|m| m.member.zone.is_empty()).map(|m| m.member.name.clone()).collect();
     let nodes_without_zone = nodes.iter().filter(|node| node.zone().is_none_or(str::is_empty)).count();
     // They count as left above, but may be lost with any zone.
     let all_known = members_without_zone.is_empty() && nodes_without_zone == 0;
+    let mut warnings = Vec::new();
+    if zones.iter().flat_map(|zone| &zone.resources).any(|it| it.kind == "Service" && it.fate == Fate::Reduced) {
+        warnings.push(
+            "node addresses do not move: give LoadBalancer Services virtual IPs (loadBalancers.pools), \
+             or put DNS or a balancer in front"
+                .to_owned(),
+        );
+    }
+    let ports: BTreeSet<&str> = members.iter().filter_map(|it| Some(it.member.url.rsplit_once(':')?.1)).collect();
+    if virtual_ips.api.is_some() && ports.len() > 1 {
+        warnings.push("the masters' API ports differ, so the port at the virtual IP changes when it moves".to_owned());
+    }
     SurvivalReport {
+        warnings,
         survives: all_known && !zones.is_empty() && zones.iter().all(fine),
         zones,
         members_without_zone,
         nodes_without_zone,
     }
+}
+
+/// The Pods on lost nodes by namespace and name, with their workloads' fates.
+fn lost_pods<'a>(
+    pods: &'a [PodOf],
+    lost: &BTreeSet<&str>,
+    workloads: &[WorkloadReport],
+) -> BTreeMap<(&'a str, &'a str), Fate> {
+    let fates: BTreeMap<_, _> = workloads.iter().map(|it| ((&it.namespace, &it.kind, &it.name), it.fate)).collect();
+    let pods = pods.iter().filter(|pod| pod.info.node.as_deref().is_some_and(|node| lost.contains(node)));
+    pods.filter_map(|PodOf { workload, info }| {
+        let fate = fates.get(&(&workload.namespace, &workload.kind, &workload.name))?;
+        Some(((&*info.name.namespace, &*info.name.name), *fate))
+    })
+    .collect()
 }
 
 fn quorum(members: &[MemberStatus], zone: &str, leader: Option<&str>) -> QuorumReport {
@@ -159,7 +199,7 @@ fn workloads(
         }
         count.lost += 1;
         match pod.workload.kind.as_str() {
-            "Pod" => "nobody would make it anew".clone_into(&mut count.why),
+            "Pod" => "no controller would recreate it".clone_into(&mut count.why),
             // It goes with its node, and is not missed elsewhere.
             "DaemonSet" | "Node" => {}
             _ => {
@@ -226,7 +266,8 @@ impl ClusterPaths {
         let leader = leader.map(|m| m.member.name.clone());
         let snapshot = self.store.view().snapshot();
         let (members, profiles) = (status.members, Arc::clone(&self.profiles));
-        let report = move || report(&snapshot, &members, leader.as_deref(), &profiles);
+        let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
+        let report = move || report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips);
         let report = tokio::task::spawn_blocking(report).await;
         let report = report.map_err(|error| StatusError::internal(error.to_string()))?;
         super::orders::report(&report)

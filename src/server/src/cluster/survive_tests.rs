@@ -9,7 +9,7 @@ use super::*;
 
 /// With the scheduler as it is without a configuration.
 fn report(snapshot: &Snapshot, members: &[MemberStatus], leader: Option<&str>) -> SurvivalReport {
-    super::report(snapshot, members, leader, &Arc::default())
+    super::report(snapshot, members, leader, &Arc::default(), &VirtualIps::default())
 }
 
 fn member(name: &str, zone: &str, role: MemberRole) -> MemberStatus {
@@ -159,7 +159,7 @@ async fn the_scheduler_decides_for_workloads() {
         ]
     );
     assert!(lost.workloads[1].why.contains("node affinity/selector"), "{}", lost.workloads[1].why);
-    assert_eq!(lost.workloads[0].why, "nobody would make it anew");
+    assert_eq!(lost.workloads[0].why, "no controller would recreate it");
     assert_eq!(fates(zone(&report, "b")), [text("Deployment/web", Fate::Kept)]);
     assert!(!report.survives);
 }
@@ -194,6 +194,6 @@ async fn the_configured_profiles_decide() {
     assert_eq!(zone(&usual, "a").workloads[0].why, "another scheduler would have to place it");
     let packing = Profile { name: "packing".into(), ..Profile::default() };
     let profiles = Arc::new(Profiles::new(vec![Profile::default(), packing]));
-    let configured = super::report(&snapshot, &three_zones(), None, &profiles);
+    let configured = super::report(&snapshot, &three_zones(), None, &profiles, &VirtualIps::default());
     assert_eq!(fates(zone(&configured, "a")), [("StatefulSet/db".to_owned(), Fate::Interrupted)]);
 }

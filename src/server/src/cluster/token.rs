@@ -174,11 +174,11 @@ impl ClusterPaths {
             return Err(StatusError::bad_request(format!("minutes must be between 1 and {MAX_MINUTES}")));
         }
         if body.approval && body.role != Entrant::Node {
-            return Err(StatusError::bad_request("only nodes can be approved one by one"));
+            return Err(StatusError::bad_request("only node tokens can require approval"));
         }
         self.signing_authority()?;
-        let authority = authority_hash(&self.authority())
-            .ok_or_else(|| StatusError::internal("the authority's certificate cannot be read"))?;
+        let authority =
+            authority_hash(&self.authority()).ok_or_else(|| StatusError::internal("cannot read the CA certificate"))?;
         self.barrier().await?;
         let now = self.world.now();
         let (old, good): (Vec<Row>, Vec<Row>) =

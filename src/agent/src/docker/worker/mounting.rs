@@ -7,7 +7,7 @@ impl Worker {
         if !self.tokens.is_due(desired, Instant::now()) {
             return Ok(());
         }
-        let source = self.shared.tokens.get().ok_or_else(|| "there is nobody to ask for a token".to_owned())?;
+        let source = self.shared.tokens.get().ok_or_else(|| "there is no master to request a token from".to_owned())?;
         let node = self.shared.site.read().node.clone();
         self.tokens.refresh(source.as_ref(), &node, desired, Instant::now()).await
     }

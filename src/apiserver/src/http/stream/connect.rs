@@ -275,6 +275,6 @@ async fn run(client: OnUpgrade, becomes: Becomes, job: Job) {
         }
         (Becomes::PortTunnel, Job::Port(job)) => portforward::over_spdy(tunnel(socket), job).await,
         (Becomes::PortSpdy, Job::Port(job)) => portforward::over_spdy(socket, job).await,
-        _ => debug!("a connection became what nobody asked for"),
+        _ => debug!("unexpected protocol upgrade"),
     }
 }

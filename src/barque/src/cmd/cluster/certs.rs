@@ -8,16 +8,18 @@ use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use crate::cmd::output::Output;
+
 /// Fewer days than this are worth a word.
 const SOON_DAYS: i64 = 30;
 
 /// Options of `barque cluster certs`.
 #[derive(Debug, Args)]
 pub struct CertsReportArgs {
-    /// URLs of the masters; by default they are found.
+    /// URLs of the masters; discovered by default.
     #[arg(long, value_delimiter = ',')]
     pub masters: Vec<String>,
-    /// For programs.
+    /// Same as `-o json`.
     #[arg(long)]
     pub json: bool,
 }
@@ -26,7 +28,7 @@ pub struct CertsReportArgs {
 ///
 /// # Errors
 /// When there is no usable kubeconfig, or no master answers.
-pub async fn run(args: CertsReportArgs, remote: RemoteArgs) -> Result<(), ClientError> {
+pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> Result<(), ClientError> {
     let client = ClusterClient::open(&remote)?;
     let servers = client.masters(&args.masters).await;
     let answers = join_all(servers.iter().map(|server| client.get(server, "/barque/v1/certificates"))).await;
@@ -49,10 +51,10 @@ pub async fn run(args: CertsReportArgs, remote: RemoteArgs) -> Result<(), Client
         && let Ok(status) = client.get(server, "/barque/v1/cluster").await
     {
         for name in silent(&status, &masters) {
-            eprintln!("{name} does not answer: what it has is not shown");
+            eprintln!("{name} does not respond; its certificates are not shown");
         }
     }
-    if args.json {
+    if args.json || output == Output::Json {
         println!("{:#}", json!(masters));
     } else {
         print!("{}", table(&masters));
@@ -111,7 +113,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
             keys.push(format!("{name}: key of {}: {} (does not expire)", text("role"), text("path")));
         }
         if document["signs"] == false {
-            keys.push(format!("{name}: has no authority's key, renews nothing by itself"));
+            keys.push(format!("{name}: does not have the CA key and cannot renew certificates"));
         }
     }
     let widths: Vec<usize> =
@@ -171,6 +173,8 @@ mod tests {
         assert!(line(&["m2", "front-proxy"]).ends_with("EXPIRED"));
         assert!(line(&["agent", "agent", "system:node:a"]).ends_with("soon"), "both masters tell it, once is enough");
         assert!(line(&["witness", "witness", "w"]).ends_with("90"), "it was due when it asked m1: {text}");
-        assert!(text.contains("m1: key of service-accounts, signs: /k") && text.contains("m2: has no authority's key"));
+        assert!(
+            text.contains("m1: key of service-accounts, signs: /k") && text.contains("m2: does not have the CA key")
+        );
     }
 }

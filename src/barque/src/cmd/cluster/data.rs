@@ -15,7 +15,9 @@ use bytes::{Buf, Bytes};
 use clap::{Args, Subcommand};
 use futures::StreamExt;
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::cmd::output::Output;
 
 /// Pieces that wait to be written.
 const PIECES_AHEAD: usize = 4;
@@ -25,12 +27,12 @@ const GAP: usize = 2;
 /// Commands about what the cluster stores.
 #[derive(Debug, Subcommand)]
 pub enum DataAction {
-    /// Copy everything that the cluster stores into a file, while it runs.
+    /// Take an online backup.
     #[command(args_conflicts_with_subcommands = true)]
     Backup(BackupArgs),
-    /// Show the versions of an object that are still known.
+    /// Show the retained revisions of an object.
     History(HistoryArgs),
-    /// Put a deleted object back, as a new one.
+    /// Recreate a deleted object from its history.
     Undelete(UndeleteArgs),
 }
 
@@ -40,14 +42,13 @@ pub struct BackupArgs {
     /// Something other than making one.
     #[command(subcommand)]
     pub action: Option<BackupAction>,
-    /// Where to write it; `-` is the standard output.
+    /// Output file, or `-` for standard output.
     #[arg(long, required = true)]
     pub to: Option<String>,
-    /// Bytes a second at most, as in 20MiB.
+    /// Rate limit in bytes per second, such as 20MiB.
     #[arg(long, value_parser = bytes)]
     pub rate: Option<u64>,
-    /// File of keys to encrypt it with (see `storage.encryptionKeys`), if the
-    /// cluster itself has none.
+    /// Key file to encrypt the backup with, if `storage.encryptionKeys` is not set.
     #[arg(long)]
     pub encryption_keys: Option<PathBuf>,
 }
@@ -55,11 +56,11 @@ pub struct BackupArgs {
 /// What `barque cluster backup` does besides making one.
 #[derive(Debug, Subcommand)]
 pub enum BackupAction {
-    /// Check that a backup is whole and intact.
+    /// Verify the integrity of a backup.
     Verify {
-        /// The file; `-` is the standard input.
+        /// Backup file, or `-` for standard input.
         file: String,
-        /// File with the key to it: also opens and counts what is in it.
+        /// Key file, to also decrypt and check the contents.
         #[arg(long)]
         encryption_keys: Option<PathBuf>,
     },
@@ -68,14 +69,14 @@ pub enum BackupAction {
 /// Which object.
 #[derive(Debug, Args)]
 pub struct ObjectArgs {
-    /// Its kind, as in `deployment`, `deploy` or `deployments.apps`.
+    /// Resource type, such as `deployment`, `deploy` or `deployments.apps`.
     pub kind: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// Its namespace; by default the context's.
+    /// Namespace; by default that of the kubeconfig context.
     #[arg(long, short)]
     pub namespace: Option<String>,
-    /// It lies in no namespace.
+    /// The object is cluster-scoped.
     #[arg(long, conflicts_with = "namespace")]
     pub cluster_scoped: bool,
 }
@@ -89,7 +90,7 @@ pub struct HistoryArgs {
     /// Show the object as it was at this revision, instead of the list.
     #[arg(long)]
     pub revision: Option<u64>,
-    /// Print JSON.
+    /// Same as `-o json`.
     #[arg(long)]
     pub json: bool,
 }
@@ -100,10 +101,10 @@ pub struct UndeleteArgs {
     /// Which object.
     #[command(flatten)]
     pub object: ObjectArgs,
-    /// As it was at this revision; by default just before it was deleted.
+    /// Revision to restore; by default the last one before deletion.
     #[arg(long)]
     pub revision: Option<u64>,
-    /// Go through everything, but write nothing.
+    /// Validate without writing.
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -120,7 +121,7 @@ fn bytes(text: &str) -> Result<u64, String> {
         _ => return Err(format!("{unit:?} is not one of KiB, MiB, GiB")),
     };
     let number: u64 = number.parse().map_err(|_| format!("{text:?} does not begin with a number"))?;
-    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(|| format!("{text:?} makes no sense"))
+    number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(|| format!("{text:?} is out of range"))
 }
 
 /// Why a command fails.
@@ -156,6 +157,9 @@ pub enum CommandError {
     /// The cluster has keys of its own.
     #[error("the cluster encrypts its backups itself: leave --encryption-keys out, and keep the cluster's keys")]
     EncryptedTwice,
+    /// JSON would corrupt the backup.
+    #[error("-o json cannot be combined with --to -: both write to standard output")]
+    OutputTaken,
     /// It broke.
     #[error("the command failed: {0}")]
     Broken(String),
@@ -165,16 +169,16 @@ pub enum CommandError {
 ///
 /// # Errors
 /// See [`CommandError`].
-pub async fn run(args: RemoteArgs, action: DataAction) -> Result<(), CommandError> {
+pub async fn run(args: RemoteArgs, action: DataAction, output: Output) -> Result<(), CommandError> {
     if let DataAction::Backup(BackupArgs { action: Some(BackupAction::Verify { file, encryption_keys }), .. }) = action
     {
-        return verify(&file, encryption_keys.as_deref());
+        return verify(&file, encryption_keys.as_deref(), output);
     }
     let remote = Remote::open(&args)?;
     match action {
-        DataAction::Backup(backup) => self::backup(&remote, backup).await,
-        DataAction::History(history) => self::history(&remote, &history).await,
-        DataAction::Undelete(undelete) => self::undelete(&remote, &undelete).await,
+        DataAction::Backup(backup) => self::backup(&remote, backup, output).await,
+        DataAction::History(history) => self::history(&remote, &history, output).await,
+        DataAction::Undelete(undelete) => self::undelete(&remote, &undelete, output).await,
     }?;
     remote.learn().await;
     Ok(())
@@ -202,10 +206,15 @@ pub fn open(name: &str) -> Result<Box<dyn Read + Send>, CommandError> {
     Ok(Box::new(BufReader::new(File::open(name).map_err(failed)?)))
 }
 
-fn verify(name: &str, keys: Option<&Path>) -> Result<(), CommandError> {
+fn verify(name: &str, keys: Option<&Path>, output: Output) -> Result<(), CommandError> {
     let vault = vault(keys)?;
     let summary = Reader::open(open(name)?)?.verify(&vault)?;
-    print!("{}", told(&summary));
+    let Summary { header, objects, remembered, bytes, opened } = &summary;
+    let document = json!({
+        "backup": describe(header), "objects": objects, "requests": remembered, "bytes": bytes,
+        "encrypted": header.encrypted, "contentChecked": opened,
+    });
+    output.print(&document, told(&summary).trim_end());
     Ok(())
 }
 
@@ -223,8 +232,11 @@ fn told(summary: &Summary) -> String {
     )
 }
 
-async fn backup(remote: &Remote, args: BackupArgs) -> Result<(), CommandError> {
+async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(), CommandError> {
     let to = args.to.unwrap_or_default();
+    if to == "-" && output == Output::Json {
+        return Err(CommandError::OutputTaken);
+    }
     let vault = vault(args.encryption_keys.as_deref())?;
     let response = remote.download(&format!("/barque/v1/backup?rate={}", args.rate.unwrap_or(0))).await?;
     let (pieces, queue) = sync_channel(PIECES_AHEAD);
@@ -254,6 +266,9 @@ async fn backup(remote: &Remote, args: BackupArgs) -> Result<(), CommandError> {
         return Err(error.into());
     }
     let header = taken?;
+    if output == Output::Json {
+        println!("{:#}", json!({"backup": describe(&header), "file": to}));
+    }
     eprintln!(
         "backup of cluster {} at revision {}, made by {} ({}): {to}",
         header.cluster_id,
@@ -373,9 +388,9 @@ fn encoded(text: &str) -> String {
     })
 }
 
-async fn history(remote: &Remote, args: &HistoryArgs) -> Result<(), CommandError> {
+async fn history(remote: &Remote, args: &HistoryArgs, output: Output) -> Result<(), CommandError> {
     let answer = remote.json(Method::GET, &path("history", &args.object, remote, args.revision), None).await?;
-    let text = if args.json {
+    let text = if args.json || output == Output::Json {
         format!("{answer:#}\n")
     } else if args.revision.is_some() {
         serde_yaml::to_string(&answer).unwrap_or_else(|_| format!("{answer:#}\n"))
@@ -401,7 +416,7 @@ fn table(history: &Value) -> String {
     lines.collect()
 }
 
-async fn undelete(remote: &Remote, args: &UndeleteArgs) -> Result<(), CommandError> {
+async fn undelete(remote: &Remote, args: &UndeleteArgs, output: Output) -> Result<(), CommandError> {
     let mut path = path("undelete", &args.object, remote, args.revision);
     if args.dry_run {
         path.push_str("&dryRun=true");
@@ -412,7 +427,7 @@ async fn undelete(remote: &Remote, args: &UndeleteArgs) -> Result<(), CommandErr
     }
     let metadata = &answer["object"]["metadata"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    println!(
+    let line = format!(
         "{} {} put back as it was at revision {}: uid {}, revision {}{}",
         text(&answer["resource"]),
         text(&metadata["name"]),
@@ -421,14 +436,22 @@ async fn undelete(remote: &Remote, args: &UndeleteArgs) -> Result<(), CommandErr
         text(&metadata["resourceVersion"]),
         if args.dry_run { " (dry run)" } else { "" },
     );
+    output.print(&answer, line);
     Ok(())
+}
+
+/// A backup's origin, for `-o json`.
+pub fn describe(header: &Header) -> Value {
+    json!({
+        "clusterId": header.cluster_id, "revision": header.revision, "takenAt": header.taken_at,
+        "master": header.master, "version": header.version,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use barque_raft::backup::Item;
     use barque_store::{Remembered, RememberedOutcome, RequestId, Revision};
-    use serde_json::json;
 
     use super::*;
 

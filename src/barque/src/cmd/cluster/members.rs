@@ -15,6 +15,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::survive::{resources_text, single_endpoint};
+use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use crate::cmd::cluster::network;
 use crate::cmd::output::Output;
 
@@ -32,90 +34,81 @@ const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
 /// Commands about members and leadership.
 #[derive(Debug, Subcommand)]
 pub enum MemberAction {
-    /// Show members, who leads, and how each of them is.
-    Status {
-        /// How to show it.
-        #[arg(long, short, value_enum, default_value = "text")]
-        output: Output,
-    },
-    /// Let another master lead.
+    /// Show the leader, quorum and member health.
+    Status,
+    /// Transfer leadership to another master.
     TransferLeader {
-        /// Its name or id; without it the one that is closest to the leader.
+        /// Member name or ID; by default the most up-to-date voter.
         to: Option<String>,
     },
-    /// Let the leader hand over, to whoever is closest to it.
+    /// Transfer leadership to the most up-to-date voter.
     StepDown,
-    /// Announce a member whose certificate is made by hand (`barque certs
-    /// master`); `barque join` does all of it.
+    /// Add a member with a manually issued certificate; `barque join` automates this.
     Add {
-        /// Its name.
+        /// Member name.
         name: String,
         /// `host:port` of its cluster listener.
         #[arg(long)]
         address: String,
-        /// Its failure zone.
+        /// Failure zone.
         #[arg(long, default_value = "")]
         zone: String,
         /// `voter`, `learner` or `witness`.
         #[arg(long, default_value = "voter")]
         role: String,
     },
-    /// Remove a member for good; its id is never used again.
+    /// Remove a member permanently; its ID is never reused.
     Remove {
-        /// Its name or id.
+        /// Member name or ID.
         member: String,
-        /// Even if the rest cannot go on without it.
+        /// Remove it even if the cluster would lose quorum.
         #[arg(long)]
         force: bool,
     },
-    /// Give a learner a vote.
+    /// Promote a learner to voter.
     Promote {
-        /// Its name or id.
+        /// Member name or ID.
         member: String,
     },
-    /// Make, list and delete tokens with which masters join.
+    /// Manage join tokens.
     #[command(subcommand)]
     Token(TokenAction),
-    /// Replace the key that encrypts what masters store. They restart one after
-    /// another; run again, it goes on where it was.
+    /// Rotate the encryption-at-rest key with a rolling restart; run again to resume.
     RotateKeys {
-        /// Members that cannot be reached and are left out: the former key stays
-        /// in the files then.
-        #[arg(long, value_delimiter = ',')]
+        /// Unreachable members to skip; the old key then stays in the key files.
+        #[arg(long = "skip", visible_alias = "without", value_name = "MEMBER", value_delimiter = ',')]
         without: Vec<String>,
     },
-    /// Replace the certificate authority, in three runs of this command. Each one
-    /// says what to do before the next.
-    ReplaceAuthority,
-    /// Tell what would survive the loss of each zone, and what would not.
-    Survive {
-        /// How to show it.
-        #[arg(long, short, value_enum, default_value = "text")]
-        output: Output,
-    },
+    /// Rotate the CA in three runs; each prints what to do before the next.
+    #[command(visible_alias = "replace-authority")]
+    RotateCa,
+    /// Simulate the loss of each zone.
+    Survive,
 }
 
 /// What `barque cluster token` does.
 #[derive(Debug, Subcommand)]
 pub enum TokenAction {
-    /// Make a token and print it.
+    /// Create a join token.
     Create {
-        /// What joins with it: `voter`, `learner` or `witness` among the
-        /// masters, or a `node`.
+        /// Role that the token grants: `voter`, `learner`, `witness` or `node`.
         #[arg(long, default_value = "voter")]
         role: String,
-        /// Nodes: each one waits until somebody approves it.
+        /// Require `kubectl certificate approve` for each joining node.
         #[arg(long)]
         approval: bool,
-        /// For how many minutes it is good.
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=10_080))]
+        /// Lifetime, such as 30m, 2h or 7d: whole minutes, up to 7 days.
+        #[arg(long, value_name = "DURATION", value_parser = ttl_minutes, conflicts_with = "minutes")]
+        ttl: Option<u64>,
+        /// Lifetime in minutes, if --ttl is not given.
+        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=MAX_TTL_MINUTES))]
         minutes: u64,
     },
-    /// List tokens; their secrets are not kept.
+    /// List join tokens, without their secrets.
     List,
     /// Delete a token.
     Delete {
-        /// Its id: the part between the first two dots.
+        /// Token ID: the part between the first two dots.
         id: String,
     },
 }
@@ -124,10 +117,10 @@ pub enum TokenAction {
 ///
 /// # Errors
 /// When the cluster cannot be asked, or refuses.
-pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteError> {
+pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Result<(), RemoteError> {
     let remote = &Remote::open(&args)?;
     match action {
-        MemberAction::Status { output } => {
+        MemberAction::Status => {
             let mut answer = status(remote).await?;
             // Of the majority, which a second question might not reach.
             remote.remember(&answer);
@@ -136,40 +129,47 @@ pub async fn run(args: RemoteArgs, action: MemberAction) -> Result<(), RemoteErr
             let below = storage + below.as_str();
             return show(remote, output, answer, |status: &ClusterStatus| status_text(status) + below.as_str());
         }
-        MemberAction::TransferLeader { to } => transfer(remote, to).await,
-        MemberAction::StepDown => transfer(remote, None).await,
+        MemberAction::TransferLeader { to } => transfer(remote, output, to).await,
+        MemberAction::StepDown => transfer(remote, output, None).await,
         MemberAction::Add { name, address, zone, role } => {
             let body = json!({"name": name, "address": address, "zone": zone, "role": role});
             let answer = remote.json(Method::POST, "/barque/v1/cluster/members", Some(&body)).await?;
-            let vote = if role == "learner" { "" } else { "; it gets its vote when it has caught up" };
-            println!("{name} is a member with the id {}{vote}", answer["id"]);
-            println!("its certificate: barque certs master --dir DIR --id {} --address HOST", answer["id"]);
+            let vote = if role == "learner" { "" } else { "; it is promoted when it has caught up" };
+            output.print(&answer, format!("{name} is a member with the id {}{vote}", answer["id"]));
+            output.note(format!("its certificate: barque certs master --dir DIR --id {} --address HOST", answer["id"]));
             Ok(())
         }
         MemberAction::Remove { member, force } => {
             let path = format!("/barque/v1/cluster/members/{}?force={force}", encoded(&member));
             let answer = remote.json(Method::DELETE, &path, None).await?;
-            println!("{} (id {}) is removed; its data may be deleted", text(&answer["name"]), answer["id"]);
+            output.print(
+                &answer,
+                format!("{} (id {}) is removed; its data may be deleted", text(&answer["name"]), answer["id"]),
+            );
             Ok(())
         }
         MemberAction::Promote { member } => {
             let path = format!("/barque/v1/cluster/members/{}/promote", encoded(&member));
             let answer = remote.json(Method::POST, &path, None).await?;
-            println!("{} votes", text(&answer["name"]));
+            output.print(&answer, format!("{} votes", text(&answer["name"])));
             Ok(())
         }
-        MemberAction::Token(action) => token(remote, action).await,
+        MemberAction::Token(action) => token(remote, output, action).await,
         MemberAction::RotateKeys { without } => {
             let without = encoded(&without.join(","));
             let path = |begins: bool| format!("/barque/v1/cluster/keys?begin={begins}&without={without}");
-            steps(remote, path, None).await
+            steps(remote, output, path, None).await
         }
-        MemberAction::ReplaceAuthority => {
+        MemberAction::RotateCa => {
             let path = |begins: bool| format!("/barque/v1/cluster/authority?begin={begins}");
-            steps(remote, path, Some(remote.certificates())).await
+            steps(remote, output, path, Some(remote.certificates())).await
         }
-        MemberAction::Survive { output } => {
-            let answer = remote.json(Method::GET, "/barque/v1/cluster/survive", None).await?;
+        MemberAction::Survive => {
+            let mut answer = remote.json(Method::GET, "/barque/v1/cluster/survive", None).await?;
+            let single = single_endpoint(remote.server(), &status(remote).await?).await;
+            if let Some(warnings) = answer.get_mut("warnings").and_then(Value::as_array_mut) {
+                warnings.extend(single.map(Value::from));
+            }
             show(remote, output, answer, survival_text)
         }
     }?;
@@ -196,7 +196,7 @@ async fn status(remote: &Remote) -> Result<Value, RemoteError> {
     let Some(mut status) = told.into_iter().flatten().find(decides) else { return Ok(first) };
     if let Some(problems) = status["problems"].as_array_mut() {
         let name = text(&first["answeredBy"]);
-        problems.push(json!(format!("{name} answers clients and is cut off from the other masters")));
+        problems.push(json!(format!("{name} serves clients but is partitioned from the other masters")));
     }
     Ok(status)
 }
@@ -207,40 +207,53 @@ fn decides(status: &Value) -> bool {
     count("reachable").is_some() && count("reachable") >= count("needed")
 }
 
-async fn transfer(remote: &Remote, to: Option<String>) -> Result<(), RemoteError> {
+async fn transfer(remote: &Remote, output: Output, to: Option<String>) -> Result<(), RemoteError> {
     let answer = remote.json(Method::POST, "/barque/v1/cluster/leader", Some(&json!({"to": to}))).await?;
-    println!("{} leads", text(&answer["leader"]));
+    output.print(&answer, format!("{} leads", text(&answer["leader"])));
     Ok(())
 }
 
-async fn token(remote: &Remote, action: TokenAction) -> Result<(), RemoteError> {
+async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(), RemoteError> {
     const PATH: &str = "/barque/v1/cluster/tokens";
     match action {
-        TokenAction::Create { role, approval, minutes } => {
-            let body = json!({"role": role, "approval": approval, "minutes": minutes});
+        TokenAction::Create { role, approval, ttl, minutes } => {
+            let body = json!({"role": role, "approval": approval, "minutes": ttl.unwrap_or(minutes)});
             let answer = remote.json(Method::POST, PATH, Some(&body)).await?;
-            println!("{}", text(&answer["token"]));
+            output.print(&answer, text(&answer["token"]));
             eprintln!("A {role} may join with it until {}:", text(&answer["expires"]));
+            let flag = if role == "node" { " --role node" } else { "" };
+            eprintln!("  sudo barque install --server {} TOKEN{flag}\nor, without systemd:", remote.server());
             let command = if role == "node" { "join-node" } else { "join" };
             eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.server());
         }
         TokenAction::List => {
             let answer = remote.json(Method::GET, PATH, None).await?;
-            println!("{:<8} {:<8} EXPIRES", "ID", "ROLE");
+            let mut lines = vec![format!("{:<8} {:<8} EXPIRES", "ID", "ROLE")];
             for token in answer["tokens"].as_array().into_iter().flatten() {
-                println!("{:<8} {:<8} {}", text(&token["id"]), text(&token["role"]), text(&token["expires"]));
+                lines.push(format!(
+                    "{:<8} {:<8} {}",
+                    text(&token["id"]),
+                    text(&token["role"]),
+                    text(&token["expires"])
+                ));
             }
+            output.print(&answer, lines.join("\n"));
         }
         TokenAction::Delete { id } => {
             remote.json(Method::DELETE, &format!("{PATH}/{}", encoded(&id)), None).await?;
-            println!("token {id} is deleted");
+            output.print(&json!({"id": id, "deleted": true}), format!("token {id} is deleted"));
         }
     }
     Ok(())
 }
 
 /// Asks for one step after another until there is none left.
-async fn steps(remote: &Remote, path: impl Fn(bool) -> String, body: Option<&Value>) -> Result<(), RemoteError> {
+async fn steps(
+    remote: &Remote,
+    output: Output,
+    path: impl Fn(bool) -> String,
+    body: Option<&Value>,
+) -> Result<(), RemoteError> {
     let (mut last, mut since) = (String::new(), Instant::now());
     loop {
         let begins = last.is_empty();
@@ -251,18 +264,21 @@ async fn steps(remote: &Remote, path: impl Fn(bool) -> String, body: Option<&Val
             Err(_) => Value::Null,
         };
         if let Some(progress) = answer["progress"].as_str().filter(|progress| *progress != last) {
-            println!("{progress}");
+            output.note(progress);
             progress.clone_into(&mut last);
             since = Instant::now();
         }
         if answer["done"] == true {
+            if output == Output::Json {
+                println!("{answer:#}");
+            }
             for left in answer["left"].as_array().into_iter().flatten() {
-                println!("left for you: {}", text(left));
+                output.note(format!("next step: {}", text(left)));
             }
             return Ok(());
         }
         if since.elapsed() > STEP_PATIENCE {
-            let message = format!("{last}: that takes too long; look at it, then run this again to go on");
+            let message = format!("{last}: timed out; check `barque cluster status`, then run this again to resume");
             return Err(RemoteError::Refused { code: 504, message });
         }
         sleep(STEP_PAUSE).await;
@@ -404,12 +420,15 @@ fn survival_text(report: &SurvivalReport) -> String {
     }
     let without = !report.members_without_zone.is_empty() || report.nodes_without_zone > 0;
     if without && !report.zones.is_empty() {
-        out.push_str(
-            "Nobody knows with which zone these would be lost; above they count as left. Give them their zones.\n",
-        );
+        out.push_str("These are counted as surviving every zone failure. Assign them to zones.\n");
     }
-    if report.survives {
+    for warning in &report.warnings {
+        let _ = writeln!(out, "! {warning}");
+    }
+    if report.survives && report.warnings.is_empty() {
         out.push_str("The loss of any one zone is survived.\n");
+    } else if report.survives {
+        out.push_str("The cluster survives the loss of any one zone, but not all of its clients would reach it.\n");
     }
     out
 }
@@ -446,6 +465,7 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
     }
     let kept = zone.workloads.iter().filter(|workload| workload.fate == Fate::Kept).count();
     let _ = writeln!(out, "  {kept} workloads with Pods there go on as before");
+    resources_text(out, &zone.resources, MAX_SHOWN);
 }
 
 #[cfg(test)]
@@ -520,7 +540,7 @@ mod tests {
         let others = json!([member(""), member("http://127.0.0.1:1"), member(&alone), member(&whole)]);
         let cut_off = master(200, &view("m1", 1, others)).await;
         let told = status(&way_to(&cut_off)).await.unwrap();
-        let problems = json!(["m1 answers clients and is cut off from the other masters"]);
+        let problems = json!(["m1 serves clients but is partitioned from the other masters"]);
         assert_eq!((&told["answeredBy"], &told["problems"]), (&json!("m2"), &problems));
         // Who names a master wants to hear that one.
         let named = way_to(&whole).at(&cut_off).unwrap();
@@ -543,12 +563,20 @@ mod tests {
             json!({"survives": false, "needed": 2, "left": 1, "leaderLost": true, "why": "1 of 3 voters would be left"}),
         )
         .unwrap();
-        let zone = ZoneReport { zone: "a".to_owned(), quorum, nodes_lost: 1, nodes_left: 1, workloads: vec![lost] };
+        let zone = ZoneReport {
+            zone: "a".to_owned(),
+            quorum,
+            nodes_lost: 1,
+            nodes_left: 1,
+            workloads: vec![lost],
+            resources: vec![],
+        };
         let report = SurvivalReport {
             survives: false,
             zones: vec![zone],
             members_without_zone: vec!["m9".to_owned()],
             nodes_without_zone: 0,
+            warnings: vec![],
         };
         let text = survival_text(&report);
         assert!(text.contains("MASTERS STOP: 1 of 3 voters would be left"), "{text}");

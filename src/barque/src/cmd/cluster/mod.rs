@@ -7,7 +7,9 @@ mod members;
 mod mock;
 mod network;
 mod revoke;
+mod survive;
 mod top;
+mod ttl;
 
 use std::error::Error;
 
@@ -19,12 +21,16 @@ use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
 use crate::cmd::cluster::revoke::RevocationAction;
 use crate::cmd::cluster::top::TopArgs;
+use crate::cmd::output::Output;
 
 /// Options of `barque cluster`.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
     #[command(flatten)]
     pub remote: RemoteArgs,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text", global = true)]
+    pub output: Output,
     /// What to do.
     #[command(subcommand)]
     pub action: ClusterAction,
@@ -50,19 +56,19 @@ pub enum ClusterAction {
 /// Commands that ask all masters.
 #[derive(Debug, Subcommand)]
 pub enum SeeAction {
-    /// Show what all masters do, live.
+    /// Show live load and latency of all masters.
     Top(TopArgs),
-    /// Show which certificates expire when.
+    /// Show certificate expiry dates.
     Certs(CertsReportArgs),
 }
 
 /// Runs a subcommand.
-pub async fn run(ClusterArgs { remote, action }: ClusterArgs) -> Result<(), Box<dyn Error>> {
+pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<(), Box<dyn Error>> {
     match action {
-        ClusterAction::See(SeeAction::Top(args)) => Ok(top::run(args, remote).await?),
-        ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote).await?),
-        ClusterAction::Data(action) => Ok(data::run(remote, action).await?),
-        ClusterAction::Revocation(action) => revoke::run(remote, action).await,
-        ClusterAction::Members(action) => Ok(members::run(remote, action).await?),
+        ClusterAction::See(SeeAction::Top(args)) => Ok(top::run(args, remote, output).await?),
+        ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote, output).await?),
+        ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
+        ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
+        ClusterAction::Members(action) => Ok(members::run(remote, action, output).await?),
     }
 }

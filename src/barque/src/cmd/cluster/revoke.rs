@@ -20,11 +20,7 @@ pub enum RevocationAction {
     #[command(subcommand)]
     Revoke(Target),
     /// List what is revoked.
-    Revocations {
-        /// Output format.
-        #[arg(long, short, value_enum, default_value = "text")]
-        output: Output,
-    },
+    Revocations,
     /// Let a revoked or deleted node back in without a new join.
     #[command(group = clap::ArgGroup::new("admit").required(true))]
     Readmit {
@@ -52,7 +48,7 @@ pub enum Target {
     },
     /// Remove a master or witness and revoke its certificates. Cannot be undone.
     Member {
-        /// Its name or id.
+        /// Member name or ID.
         name: String,
     },
     /// Revoke a client certificate and any other with its key. Cannot be undone.
@@ -73,10 +69,10 @@ enum RevokeError {
 }
 
 /// Runs a command.
-pub async fn run(args: RemoteArgs, action: RevocationAction) -> Result<(), Box<dyn Error>> {
+pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = Remote::open(&args)?;
     let (path, body) = match action {
-        RevocationAction::Revocations { output } => {
+        RevocationAction::Revocations => {
             let list = request(&remote, Method::GET, PATH, None).await?;
             match output {
                 Output::Json => println!("{list:#}"),
@@ -102,7 +98,7 @@ pub async fn run(args: RemoteArgs, action: RevocationAction) -> Result<(), Box<d
         }
     };
     let outcome: Outcome = serde_json::from_value(request(&remote, Method::POST, path, Some(&body)).await?)?;
-    println!("{}", outcome.message);
+    output.print(&json!(outcome), &outcome.message);
     remote.learn().await;
     Ok(())
 }

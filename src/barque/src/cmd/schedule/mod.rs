@@ -37,7 +37,7 @@ pub struct ScheduleArgs {
     /// The KubeSchedulerConfiguration of the masters, if they have one.
     #[arg(long, global = true)]
     pub scheduler_config: Option<PathBuf>,
-    /// How to show it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value = "text", global = true)]
     pub output: Output,
     /// What to do.
@@ -48,46 +48,44 @@ pub struct ScheduleArgs {
 /// What `barque schedule` does.
 #[derive(Debug, Subcommand)]
 pub enum ScheduleAction {
-    /// Tell what every filter and score says about every node for a Pod.
+    /// Show a Pod's filter and score results for every node.
     Explain {
-        /// Its name; it may run already.
+        /// Name of a pending or running Pod.
         #[arg(required_unless_present = "file")]
         pod: Option<String>,
-        /// A file with a Pod that does not exist yet, or with something that
-        /// makes Pods.
+        /// Manifest of a Pod or workload that does not exist yet.
         #[arg(long, short, conflicts_with = "pod")]
         file: Option<PathBuf>,
-        /// Its namespace; by default the context's.
+        /// Namespace; by default that of the kubeconfig context.
         #[arg(long, short)]
         namespace: Option<String>,
-        /// Look at a recorded cluster instead of a running one.
+        /// Use a snapshot file instead of a running cluster.
         #[arg(long)]
         snapshot: Option<PathBuf>,
     },
-    /// Write everything that matters for scheduling into a file.
+    /// Save a snapshot of the scheduler's inputs.
     Record {
-        /// Where to; `-` is the standard output.
+        /// Output file, or `-` for standard output.
         #[arg(long, default_value = "-")]
         to: PathBuf,
     },
-    /// Plan the waiting Pods of a recorded cluster, offline.
+    /// Schedule the pending Pods of a snapshot offline.
     Replay {
-        /// The file: of `record`, or of `kubectl get -o json`.
+        /// Output of `record` or of `kubectl get -o json`.
         snapshot: PathBuf,
-        /// Plan those that have a node anew as well, as if all came at once.
-        #[arg(long)]
+        /// Also reschedule Pods that are already bound.
+        #[arg(long = "all", visible_alias = "anew")]
         anew: bool,
     },
-    /// Evict Pods that would be better off elsewhere, as disruption budgets
-    /// allow.
+    /// Evict Pods that score higher on another node, respecting disruption budgets.
     Rebalance {
-        /// Only tell which.
+        /// List the Pods without evicting them.
         #[arg(long)]
         dry_run: bool,
-        /// So many at most.
+        /// Maximum number of evictions.
         #[arg(long, default_value_t = Limits::default().moves)]
         moves: usize,
-        /// What a new node must have more in points, in percent.
+        /// Minimum score improvement, in percent.
         #[arg(long, default_value_t = Limits::default().gain_percent)]
         gain: f64,
     },
@@ -230,6 +228,10 @@ async fn fetch(remote: &Remote) -> Result<Vec<Value>, ScheduleError> {
 /// The objects of a file with one or more documents.
 fn read_objects(path: &Path) -> Result<Vec<Value>, ScheduleError> {
     let text = files::read_text(path)?;
+    if let Ok(documents) = barque_api::yaml::decode_yaml_documents(text.as_bytes(), Default::default()) {
+        return Ok(documents.into_iter().flat_map(|document| objects(document.value)).collect());
+    }
+    // A dump of a whole cluster exceeds the limits of the API's reader.
     let mut all = Vec::new();
     for document in serde_yaml::Deserializer::from_str(&text) {
         let document = Value::deserialize(document);

@@ -32,7 +32,7 @@ pub fn explanation(explanation: &Explanation) -> String {
             format!("goes to {node} when its volumes, or the rest of its group, are ready")
         }
         Outcome::Preempts { node, victims } if victims.is_empty() => {
-            format!("goes to {node} when Pods that are going are gone")
+            format!("goes to {node} once terminating Pods are gone")
         }
         Outcome::Preempts { node, victims } => format!("goes to {node} in place of {}", victims.join(", ")),
         Outcome::Unschedulable(message) => message.clone(),

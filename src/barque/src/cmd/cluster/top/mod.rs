@@ -10,10 +10,11 @@ use barque_admin::clients::{ClientError, ClusterClient};
 use barque_admin::remote::RemoteArgs;
 use clap::Args;
 use futures::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::sample::Sample;
+use crate::cmd::output::Output;
 
 /// Clears a terminal and goes to its first line.
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -21,14 +22,13 @@ const CLEAR: &str = "\x1b[2J\x1b[H";
 /// Options of `barque cluster top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// URLs of the masters; by default they are found: the servers of the
-    /// kubeconfig's contexts and the addresses that masters announce.
+    /// URLs of the masters; discovered by default.
     #[arg(long, value_delimiter = ',')]
     pub masters: Vec<String>,
-    /// Seconds between two looks.
+    /// Refresh interval in seconds.
     #[arg(long, default_value_t = 2.0)]
     pub interval: f64,
-    /// Show one table and end.
+    /// Print one sample and exit.
     #[arg(long)]
     pub once: bool,
 }
@@ -37,18 +37,21 @@ pub struct TopArgs {
 ///
 /// # Errors
 /// When there is no usable kubeconfig, or no master answers.
-pub async fn run(args: TopArgs, remote: RemoteArgs) -> Result<(), ClientError> {
+pub async fn run(args: TopArgs, remote: RemoteArgs, output: Output) -> Result<(), ClientError> {
     let client = ClusterClient::open(&remote)?;
     let interval = Duration::from_secs_f64(args.interval.clamp(0.2, 3_600.0));
     let mut before = look(&client, &args.masters).await?;
     loop {
         tokio::time::sleep(if args.once { interval.min(Duration::from_secs(1)) } else { interval }).await;
         let now = look(&client, &args.masters).await?;
-        let table = table(&before, &now);
+        let text = match output {
+            Output::Text => table(&before, &now),
+            Output::Json => format!("{}\n", document(&before, &now)),
+        };
         let mut out = std::io::stdout().lock();
-        let clear = if !args.once && out.is_terminal() { CLEAR } else { "" };
+        let clear = if !args.once && output == Output::Text && out.is_terminal() { CLEAR } else { "" };
         // Nobody reads any more: that is how such a program ends.
-        if write!(out, "{clear}{table}").and_then(|()| out.flush()).is_err() || args.once {
+        if write!(out, "{clear}{text}").and_then(|()| out.flush()).is_err() || args.once {
             return Ok(());
         }
         before = now;
@@ -107,8 +110,8 @@ fn members(group: &Value) -> Vec<(String, String)> {
         .collect()
 }
 
-/// A column: its heading, and what it shows of a master.
-type Column = (&'static str, fn(&Sample, &Sample) -> Option<String>);
+/// Heading, JSON key, and the value between two samples.
+type Column = (&'static str, &'static str, fn(&Sample, &Sample) -> Option<String>);
 
 fn rate(before: &Sample, now: &Sample, name: &str) -> Option<String> {
     now.rate(before, name).map(|rate| if rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") })
@@ -123,25 +126,25 @@ fn whole(value: f64) -> String {
 }
 
 const COLUMNS: &[Column] = &[
-    ("REQ/S", |b, n| rate(b, n, "apiserver_request_total")),
-    ("5XX/S", |b, n| rate(b, n, "apiserver_request_total/5").or(Some("0.0".to_owned()))),
-    ("REQ-MS", |b, n| n.mean(b, "apiserver_request_duration_seconds").map(millis)),
-    ("WRITES/S", |b, n| rate(b, n, "barque_raft_write_duration_seconds_count")),
-    ("WRITE-MS", |b, n| n.mean(b, "barque_raft_write_duration_seconds").map(millis)),
-    ("SYNC-MS", |b, n| n.mean(b, "barque_raft_log_sync_duration_seconds").map(millis)),
-    ("STREAMS", |_, n| n.get("apiserver_longrunning_requests").map(whole)),
-    ("CONNS", |_, n| n.get("barque_apiserver_connections").map(whole)),
-    ("NODES", |_, n| n.get("barque_sessions_open").map(whole)),
-    ("APPLIED", |_, n| n.get("barque_raft_next_applied_index").map(whole)),
-    ("CPU%", |b, n| n.rate(b, "process_cpu_seconds_total").map(|cores| whole(cores * 100.0))),
-    ("MEM-MIB", |_, n| n.get("process_resident_memory_bytes").map(|bytes| whole(bytes / 1_048_576.0))),
+    ("REQ/S", "requestsPerSecond", |b, n| rate(b, n, "apiserver_request_total")),
+    ("5XX/S", "serverErrorsPerSecond", |b, n| rate(b, n, "apiserver_request_total/5").or(Some("0.0".to_owned()))),
+    ("REQ-MS", "requestMs", |b, n| n.mean(b, "apiserver_request_duration_seconds").map(millis)),
+    ("WRITES/S", "writesPerSecond", |b, n| rate(b, n, "barque_raft_write_duration_seconds_count")),
+    ("WRITE-MS", "writeMs", |b, n| n.mean(b, "barque_raft_write_duration_seconds").map(millis)),
+    ("SYNC-MS", "syncMs", |b, n| n.mean(b, "barque_raft_log_sync_duration_seconds").map(millis)),
+    ("STREAMS", "streams", |_, n| n.get("apiserver_longrunning_requests").map(whole)),
+    ("CONNS", "connections", |_, n| n.get("barque_apiserver_connections").map(whole)),
+    ("NODES", "nodes", |_, n| n.get("barque_sessions_open").map(whole)),
+    ("APPLIED", "applied", |_, n| n.get("barque_raft_next_applied_index").map(whole)),
+    ("CPU%", "cpuPercent", |b, n| n.rate(b, "process_cpu_seconds_total").map(|cores| whole(cores * 100.0))),
+    ("MEM-MIB", "memoryMib", |_, n| n.get("process_resident_memory_bytes").map(|bytes| whole(bytes / 1_048_576.0))),
 ];
 
 fn table(before: &Look, now: &Look) -> String {
     let mut rows = vec![
         ["MASTER", "ROLE"]
             .into_iter()
-            .chain(COLUMNS.iter().map(|(name, _)| *name))
+            .chain(COLUMNS.iter().map(|(name, ..)| *name))
             .map(ToOwned::to_owned)
             .collect::<Vec<_>>(),
     ];
@@ -154,7 +157,7 @@ fn table(before: &Look, now: &Look) -> String {
                 // One that has just appeared has no past yet.
                 let past = before.masters.get(name).unwrap_or(sample);
                 row.push(role.to_owned());
-                row.extend(COLUMNS.iter().map(|(_, show)| show(past, sample).unwrap_or_else(|| "-".to_owned())));
+                row.extend(COLUMNS.iter().map(|(.., show)| show(past, sample).unwrap_or_else(|| "-".to_owned())));
             }
             None => row.push("no answer".to_owned()),
         }
@@ -181,6 +184,20 @@ fn table(before: &Look, now: &Look) -> String {
         text.push('\n');
     }
     text
+}
+
+/// The table's values as JSON; unknown ones are null.
+fn document(before: &Look, now: &Look) -> Value {
+    let masters = now.members.iter().map(|(name, role)| {
+        let sample = now.masters.get(name);
+        let mut master = json!({"name": name, "role": role, "reachable": sample.is_some()});
+        for (_, key, show) in COLUMNS {
+            let cell = sample.and_then(|sample| show(before.masters.get(name).unwrap_or(sample), sample));
+            master[*key] = cell.and_then(|number| number.parse().ok()).unwrap_or_default();
+        }
+        master
+    });
+    json!({"term": now.term, "masters": masters.collect::<Vec<_>>()})
 }
 
 #[cfg(test)]

@@ -1,0 +1,91 @@
+//! `barque install`: its flags.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use barque_install::installed::{MASTER_DATA, MASTER_DIR, NODE_DATA};
+use barque_install::invitation::Invitation;
+use barque_install::master::Place;
+use barque_install::{Error, install, node};
+use clap::Args;
+
+use crate::cmd::doctor::{PreflightArgs, Role};
+use crate::cmd::init_network::NetworkArgs;
+
+/// Options of `barque install`.
+#[derive(Debug, Args)]
+pub struct InstallArgs {
+    /// Join token. Without one, a new cluster is initialized.
+    #[arg(env = "BARQUE_JOIN_TOKEN", hide_env_values = true, requires = "server", conflicts_with_all = cluster_flags())]
+    token: Option<String>,
+    /// A master of the cluster to join, or its load balancer.
+    #[arg(long, short = 's', requires = "token", conflicts_with_all = cluster_flags())]
+    server: Option<String>,
+    /// What this machine becomes; default: both.
+    #[arg(long, value_enum)]
+    role: Option<Role>,
+    /// Name of this machine in the cluster; default: its host name.
+    #[arg(long, env = "BARQUE_NAME")]
+    name: Option<String>,
+    /// Host name or address at which others reach this machine; default: detected.
+    #[arg(long)]
+    address: Option<String>,
+    /// Failure zone of this machine.
+    #[arg(long, env = "BARQUE_ZONE")]
+    zone: Option<String>,
+    /// Additional DNS names and IP addresses for the TLS certificate.
+    #[arg(long, value_name = "NAME", visible_alias = "also", value_delimiter = ',')]
+    tls_san: Vec<String>,
+    /// Data directory of the master.
+    #[arg(long, default_value = MASTER_DATA)]
+    data_dir: PathBuf,
+    /// Data directory of the node, with its local volumes.
+    #[arg(long, default_value = NODE_DATA)]
+    agent_data_dir: PathBuf,
+    /// Address and port of the API.
+    #[arg(long, default_value_t = Place::default().api_listen)]
+    api_listen: SocketAddr,
+    /// Listen address for Raft peers and agents.
+    #[arg(long, default_value_t = Place::default().cluster_listen)]
+    cluster_listen: SocketAddr,
+    /// Address and port of the node for logs, exec and metrics.
+    #[arg(long, default_value_t = node::LOGS_LISTEN)]
+    logs_listen: SocketAddr,
+    /// How long to wait for each service to become ready.
+    #[arg(long, default_value_t = 300)]
+    wait_seconds: u64,
+    #[command(flatten)]
+    preflight: PreflightArgs,
+    #[command(flatten, next_help_heading = "Options for a new cluster")]
+    network: NetworkArgs,
+}
+
+/// The flags that a joining machine would ignore, because it inherits these settings.
+fn cluster_flags() -> Vec<clap::Id> {
+    NetworkArgs::augment_args(clap::Command::new("")).get_arguments().map(|flag| flag.get_id().clone()).collect()
+}
+
+/// Runs `barque install`.
+pub async fn run(args: InstallArgs) -> Result<(), Error> {
+    let InstallArgs { data_dir, api_listen, cluster_listen, .. } = args;
+    let request = install::Request {
+        invitation: args
+            .token
+            .zip(args.server)
+            .map(|(token, server)| Invitation::parse(&token, &server))
+            .transpose()?,
+        roles: args.role.map(Into::into),
+        name: args.name,
+        address: args.address,
+        zone: args.zone,
+        tls_sans: args.tls_san,
+        place: Place { dir: MASTER_DIR.into(), data_dir, api_listen, cluster_listen },
+        agent_data_dir: args.agent_data_dir,
+        logs_listen: args.logs_listen,
+        networks: args.network.networks(),
+        skip_checks: args.preflight.skip_checks,
+        timeout: Duration::from_secs(args.wait_seconds),
+    };
+    install::run(&request).await
+}

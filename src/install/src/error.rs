@@ -1,0 +1,75 @@
+//! Why a machine was not installed or reset.
+
+use std::path::PathBuf;
+
+/// An error of this crate. The messages are for operators, and name the next step.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Error {
+    #[error("invalid token: expected barque1.ID.SECRET.HASH, as printed by `barque cluster token create`")]
+    Token,
+    #[error("{} exists: this machine is a master already, or was one; `barque reset` removes that", .0.display())]
+    MasterExists(PathBuf),
+    #[error("the data directory {} is not empty: run `barque reset`, move its content away, or pass --data-dir", .0.display())]
+    DataExists(PathBuf),
+    #[error("this machine has already joined as node {name}: start it with `barque agent --config {}`, \
+             or run `barque reset` to join again", config.display())]
+    NodeExists { name: String, config: PathBuf },
+    #[error("this machine belongs to another cluster than the {0}")]
+    OtherCluster(&'static str),
+    #[error("this machine is installed with {flag} {installed:?}: keep that, or run `barque reset` first")]
+    Differs { flag: &'static str, installed: String },
+    #[error("this machine is {0}: to add the other role, pass a token for it and --server")]
+    NeedsToken(&'static str),
+    #[error("a node joins an existing cluster: pass a token and --server")]
+    NodeAlone,
+    #[error("{0:?} cannot be this machine's name: pass --name with lower-case letters, digits and '-'")]
+    Name(String),
+    #[error("cannot tell which address others reach this machine at: pass --address")]
+    NoAddress,
+    #[error("this command needs root: run it with sudo")]
+    NotRoot,
+    #[error("systemd is not running: use `barque init`, `join` or `join-node` with your own service manager")]
+    NoSystemd,
+    #[error("preflight checks failed ({0}); nothing was changed. Fix that, or pass --skip-checks")]
+    Preflight(String),
+    #[error(
+        "{unit} is not ready: {reason}\n{journal}\n\
+             Run `barque doctor` and `journalctl -u {unit}`, then repeat this command"
+    )]
+    NotReady { unit: &'static str, reason: String, journal: String },
+    #[error("{0}; nothing was removed from this machine (--force resets it regardless)")]
+    Unsafe(String),
+    #[error("process {0} does not stop: stop it and its service manager's job, then repeat this command")]
+    StillRunning(u32),
+    #[error(transparent)]
+    Program(#[from] crate::program::ProgramError),
+    #[error(transparent)]
+    File(#[from] barque_process::files::FileError),
+    #[error(transparent)]
+    Pki(#[from] barque_pki::PkiError),
+    #[error(transparent)]
+    Address(#[from] barque_config::AdvertisedError),
+    #[error(transparent)]
+    ServerUrl(#[from] barque_admin::address::AddressError),
+    #[error(transparent)]
+    Config(#[from] barque_config::ConfigError),
+    #[error(transparent)]
+    Server(#[from] barque_server::ServerError),
+    #[error(transparent)]
+    Data(#[from] barque_raft::recovery::RecoveryError),
+    #[error(transparent)]
+    Request(#[from] barque_admin::bootstrap::RequestError),
+    #[error(transparent)]
+    Remote(#[from] barque_admin::remote::RemoteError),
+    #[error(transparent)]
+    Agent(#[from] barque_agent::AgentError),
+    #[error("cannot remove the Pod network")]
+    Network(#[from] barque_network::NetworkError),
+}
+
+impl Error {
+    pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::File(barque_process::files::FileError { action, path: path.into(), source })
+    }
+}
