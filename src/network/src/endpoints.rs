@@ -6,13 +6,34 @@ use std::net::SocketAddr;
 use barque_api::k8s_openapi::api::core::v1::ServicePort;
 use barque_api::k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 
+use crate::dead_peers::DeadPeers;
 use crate::records::Protocol;
 use crate::rules::{Family, Site};
 use crate::services::{Offer, is_ready};
 
 /// The ready endpoints or, if there are none, the terminating ones that still
 /// serve. With `local` only this node's count, and topology hints do not.
-pub fn select(site: &Site, offer: &Offer, port: &ServicePort, family: Family, local: bool) -> Vec<SocketAddr> {
+/// Those on dead peers count only if there are no others: the probes may be wrong.
+pub fn select(
+    site: &Site,
+    offer: &Offer,
+    port: &ServicePort,
+    family: Family,
+    local: bool,
+    dead: &DeadPeers,
+) -> Vec<SocketAddr> {
+    let alive = select_alive(site, offer, port, family, local, dead);
+    if alive.is_empty() { select_alive(site, offer, port, family, local, &DeadPeers::default()) } else { alive }
+}
+
+fn select_alive(
+    site: &Site,
+    offer: &Offer,
+    port: &ServicePort,
+    family: Family,
+    local: bool,
+    dead: &DeadPeers,
+) -> Vec<SocketAddr> {
     let same_port = |other: &&EndpointPort| {
         other.name.as_deref().unwrap_or_default() == port.name.as_deref().unwrap_or_default()
             && Protocol::parse(other.protocol.as_deref()) == Protocol::parse(port.protocol.as_deref())
@@ -23,7 +44,8 @@ pub fn select(site: &Site, offer: &Offer, port: &ServicePort, family: Family, lo
             let number = slice.ports.iter().flatten().find(same_port).and_then(|port| u16::try_from(port.port?).ok());
             let Some(number) = number else { continue };
             let in_scope = |endpoint: &&Endpoint| !local || endpoint.node_name.as_ref() == Some(&site.node);
-            let endpoints = slice.endpoints.iter().flatten().filter(|endpoint| wanted(endpoint)).filter(in_scope);
+            let endpoints =
+                slice.endpoints.iter().flatten().filter(|it| wanted(it) && !dead.hosts(it)).filter(in_scope);
             found.extend(endpoints.filter_map(|endpoint| {
                 let address = endpoint.addresses.first()?.parse().ok().filter(|it| Family::of(*it) == family)?;
                 Some((SocketAddr::new(address, number), endpoint))

@@ -1,5 +1,7 @@
 //! Keeps a node's nftables table equal to its [`Ruleset`].
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::NetworkError;
+use crate::dead_peers::DeadPeers;
 use crate::kernel::nft::{self, Generation};
 use crate::kernel::{conntrack, iptables, sysctl};
 use crate::rules::base::{self, Base};
@@ -29,6 +32,9 @@ pub struct Firewall {
     site: Site,
     base: Base,
     services: Arc<Services>,
+    dead: Arc<DeadPeers>,
+    /// Endpoints whose connections are reset once the rules avoid them.
+    to_reset: BTreeSet<IpAddr>,
     ruleset: Ruleset,
     /// Whether the kernel has what was last committed.
     installed: bool,
@@ -47,6 +53,8 @@ impl Firewall {
             site,
             base: Base::default(),
             services: Arc::default(),
+            dead: Arc::default(),
+            to_reset: BTreeSet::new(),
             ruleset: Ruleset::default(),
             installed: false,
             retry_at: Instant::now(),
@@ -80,7 +88,7 @@ impl Firewall {
         }
         let reserved = self.reserved();
         for (name, offer) in all.changes_since(&self.services) {
-            let fragment = offer.map(|offer| services::fragment(&self.site, &reserved, offer));
+            let fragment = offer.map(|offer| services::fragment_avoiding(&self.site, &reserved, offer, &self.dead));
             self.ruleset.put(Owner::Service(Arc::clone(name)), fragment.unwrap_or_default());
         }
         self.services = Arc::clone(all);
@@ -90,6 +98,20 @@ impl Firewall {
         {
             debug!(%error, bridge, "cannot enable hairpin mode");
         }
+    }
+
+    /// Takes in the dead peers; only Services with endpoints on them are rendered.
+    pub(crate) fn set_dead(&mut self, dead: &Arc<DeadPeers>, reset_connections: bool) {
+        if *dead == self.dead {
+            return;
+        }
+        let (before, reserved) = (std::mem::replace(&mut self.dead, Arc::clone(dead)), self.reserved());
+        for offer in self.services.iter().filter(|offer| offer.endpoints().any(|it| before.hosts(it) != dead.hosts(it)))
+        {
+            let name = Arc::new((offer.namespace().to_owned(), offer.name().to_owned()));
+            self.ruleset.put(Owner::Service(name), services::fragment_avoiding(&self.site, &reserved, offer, dead));
+        }
+        self.to_reset = if reset_connections { dead.dispensable(&self.services) } else { BTreeSet::new() };
     }
 
     pub(crate) fn put(&mut self, owner: Owner, fragment: Fragment) {
@@ -109,6 +131,11 @@ impl Firewall {
         let now = if updated { now } else { self.ruleset.udp() };
         if before != now {
             conntrack::delete(move |flow| flow.is_stale(&before, &now)).await;
+        }
+        // The client's next packet goes to a live endpoint, which accepts a repeated SYN and resets anything else.
+        let avoided = std::mem::take(&mut self.to_reset);
+        if !avoided.is_empty() {
+            conntrack::delete(move |flow| flow.to != flow.endpoint && avoided.contains(&flow.endpoint.ip())).await;
         }
         Ok(())
     }

@@ -50,11 +50,38 @@ pub struct Settings {
     pub vxlan_port: u16,
     /// MTU of Pod interfaces; derived from each node's uplink when absent.
     pub mtu: Option<u32>,
+    /// How traffic leaves dead nodes and deleted Pods.
+    pub failover: Failover,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { backend: Backend::None, cluster_cidrs: vec![], service_cidrs: vec![], vxlan_port: 8472, mtu: None }
+        Self {
+            backend: Backend::None,
+            cluster_cidrs: vec![],
+            service_cidrs: vec![],
+            vxlan_port: 8472,
+            mtu: None,
+            failover: Failover::default(),
+        }
+    }
+}
+
+/// How traffic leaves dead nodes and deleted Pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Failover {
+    /// Whether nodes probe their peers, and avoid the endpoints of silent ones.
+    pub avoid_dead_nodes: bool,
+    /// Whether open connections to avoided endpoints are reset.
+    pub reset_connections: bool,
+    /// Time between a deleted Pod's removal from its Services and its stop signal.
+    pub termination_delay_ms: u64,
+}
+
+impl Default for Failover {
+    fn default() -> Self {
+        Self { avoid_dead_nodes: true, reset_connections: false, termination_delay_ms: 0 }
     }
 }
 

@@ -13,4 +13,15 @@ pub trait Liveness: Send + Sync + 'static {
     /// For how long this master has led without a break, less the time in which
     /// nodes came to it in a crowd; zero when it does not lead.
     fn leading_for(&self) -> Duration;
+
+    /// For how long a node's machine has been down: its heartbeat is overdue and its
+    /// kernel has stopped answering. `None` if it is up, or if that is not known.
+    fn down_for(&self, _node: &str) -> Option<Duration> {
+        None
+    }
+
+    /// Whether a node's machine is known to be down; see [`Self::down_for`].
+    fn is_down(&self, node: &str) -> bool {
+        self.down_for(node).is_some()
+    }
 }

@@ -14,6 +14,7 @@ mod certificates;
 mod identity;
 mod index;
 mod liveness;
+mod machines;
 mod metrics;
 mod network;
 pub mod node;
@@ -35,6 +36,7 @@ mod server_tests;
 
 pub use certificates::{CertificateIssuer, ShownCertificate};
 pub use identity::Identity;
+pub use machines::MachineMonitor;
 pub use metrics::SessionMetrics;
 pub use options::SessionOptions;
 pub use server::{Masters, SessionServer, SessionService};

@@ -1,6 +1,6 @@
 //! Simulated nodes: the agent that ships, over pipes instead of sockets.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use barque_agent::assignments::Assignments;
@@ -30,6 +30,11 @@ pub struct Shape {
     pub start_delay_ms: u64,
 }
 
+/// The address of a node's machine.
+pub fn address(number: u32) -> IpAddr {
+    [192, 0, 2, (number % 250 + 1) as u8].into()
+}
+
 /// Starts a node, with nothing on it, until the token that this gives is
 /// cancelled.
 pub fn start(number: u32, shape: &Shape, masters: &Arc<Masters>) -> CancellationToken {
@@ -46,7 +51,7 @@ pub fn start(number: u32, shape: &Shape, masters: &Arc<Masters>) -> Cancellation
         memory: 16 << 30,
         storage: 100 << 30,
         architecture: "amd64".to_owned(),
-        address: format!("192.0.2.{}", number % 250 + 1),
+        address: address(number).to_string(),
         hostname: name.clone(),
         ..Machine::default()
     };

@@ -2,7 +2,9 @@
 //! duties of a leader, and the sessions of nodes, which come through pipes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_agent::AgentError;
@@ -13,9 +15,9 @@ use barque_api::world::World;
 use barque_apiserver::{Pipeline, PipelineClient, PipelineOptions};
 use barque_controllers::{CertificateAuthority, OutsideMetrics, PodNetwork, Signed};
 use barque_raft::RaftStore;
-use barque_runtime::{Client, Duty, DutyContext, run_duties};
+use barque_runtime::{Client, Duty, DutyContext, Liveness, run_duties};
 use barque_scheduler::SchedulerOptions;
-use barque_sessions::{Identity, SessionOptions, SessionServer};
+use barque_sessions::{Identity, MachineMonitor, SessionOptions, SessionServer};
 use barque_store::{MasterId, Store, View};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -42,6 +44,9 @@ pub const RESTLESS: &str = "node-lease";
 /// Names of the masters that the leader is connected with.
 pub type Connected = Arc<Mutex<BTreeSet<String>>>;
 
+/// Addresses of the machines that answer probes.
+pub type Powered = Arc<Mutex<BTreeSet<IpAddr>>>;
+
 /// What is otherwise from cluster to cluster.
 #[derive(Clone, Default)]
 pub struct Settings {
@@ -55,6 +60,10 @@ pub struct Settings {
     pub scheduler: SchedulerOptions,
     /// What autoscalers hear from other API servers.
     pub measured: Arc<Measured>,
+    /// When Pods of a dead machine are replaced, if before their tolerations end.
+    pub replace_after: Option<Duration>,
+    /// What the probes for that find.
+    pub powered: Powered,
 }
 
 /// Stands for the API servers that offer metrics: values by metric, and by Pod
@@ -147,7 +156,16 @@ impl Office {
         let router = tonic::transport::Server::builder().add_service(known);
         tokio::spawn(router.serve_with_incoming(UnboundedReceiverStream::new(connections)));
 
-        let mut duties = duties(&pipeline, &sessions, &settings);
+        let machines = MachineMonitor::new(sessions.liveness());
+        if settings.replace_after.is_some() {
+            let powered = Arc::clone(&settings.powered);
+            tokio::spawn(Arc::clone(&machines).run_with(
+                Arc::clone(store.view()),
+                |_| true,
+                move |address| std::future::ready(powered.lock().contains(&address.ip())),
+            ));
+        }
+        let mut duties = duties(&pipeline, &sessions, machines, &settings);
         duties.push(sessions.duty());
         let seeing = duties.into_iter().zip(outlooks.iter().cycle());
         let seeing = seeing.map(|(duty, outlook)| Arc::new(Seeing { duty, outlook: outlook.clone() }) as _).collect();
@@ -173,8 +191,14 @@ impl CertificateAuthority for Clerk {
     }
 }
 
-fn duties(pipeline: &Arc<Pipeline>, sessions: &SessionServer, settings: &Settings) -> Vec<Arc<dyn Duty>> {
-    let mut options = barque_controllers::Options::new("a certificate".to_owned(), sessions.liveness());
+fn duties(
+    pipeline: &Arc<Pipeline>,
+    sessions: &SessionServer,
+    liveness: Arc<dyn Liveness>,
+    settings: &Settings,
+) -> Vec<Arc<dyn Duty>> {
+    let mut options = barque_controllers::Options::new("a certificate".to_owned(), liveness);
+    options.nodes.replace_after = settings.replace_after;
     let kinds = Arc::clone(pipeline);
     options.registry = Arc::new(move || kinds.registry());
     options.usage = Some(sessions.usage());

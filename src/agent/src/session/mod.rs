@@ -283,7 +283,7 @@ impl Session {
         } else {
             tracing::info!(node = self.member.name, master = lease.address, term = welcome.term, "session opened");
         }
-        let end = self.follow(&mut incoming, &say, &period, &echo).await;
+        let end = self.follow(&lease.address, &mut incoming, &say, &period, &echo).await;
         drop(beats);
         // The next master may fall silent too, and its successor soon takes this node for dead.
         let hello_timeout = (*period.borrow() + MIN_PATIENCE).min(HELLO_TIMEOUT);
@@ -302,11 +302,13 @@ impl Session {
 
     async fn follow(
         &self,
+        master: &str,
         incoming: &mut tonic::Streaming<MasterMessage>,
         say: &Out,
         period: &watch::Sender<Duration>,
         echo: &Echo,
     ) -> End {
+        let mut machine_lost = std::pin::pin!(self.masters.machine_lost(master));
         let mut receipt_by: Option<Instant> = None;
         // What there is to tell may be about Pods as an earlier leader had them,
         // and this one, in a restored cluster, has not.
@@ -332,6 +334,7 @@ impl Session {
                 biased;
                 message = incoming.message() => message,
                 () = self.member.outbox.changed(), if receipt_by.is_none() => continue,
+                () = &mut machine_lost => return End::Silent,
                 () = echo.missed() => {
                     tracing::warn!(node = self.member.name, "master is silent");
                     return End::Silent;

@@ -15,9 +15,10 @@ use barque_runtime::{
 };
 use parking_lot::Mutex;
 
+use super::replacement::is_replaceable;
 use super::taints::{Patience, patience};
 use super::zones::{Zones, zone_of};
-use super::{Ears, Hearing, NODES, NodeLifecycleOptions, all_nodes, gives_up, node_taints};
+use super::{Ears, Hearing, NODES, NodeLifecycleOptions, UNREACHABLE, all_nodes, gives_up, node_taints};
 use crate::indexes::{Indexes, Typed, decode};
 use crate::{clock, patch, pods};
 
@@ -58,13 +59,19 @@ impl TaintEvictionController {
         let ages = self.ages(context, name, &taints);
         let taints: Vec<(&Taint, Duration)> = taints.into_iter().zip(ages).collect();
         let held_back = self.held_back(context, node);
+        let replacement = if held_back { None } else { self.replacement(context, node) };
         let (mut due, mut ahead, mut next) = (Vec::new(), BTreeSet::new(), None::<Duration>);
         let on_node = self.indexes.pods_on(context, name);
         for pod in &on_node {
             if pod.value.metadata.deletion_timestamp.is_some() {
                 continue;
             }
-            let Some(left) = time_left(&pod.value, &taints, held_back, context) else { continue };
+            let Some(mut left) = time_left(&pod.value, &taints, held_back, context) else { continue };
+            if let Some((taint, wait)) = replacement
+                && is_replaceable(&pod.value, taint, &context.snapshot)
+            {
+                left = left.min(wait);
+            }
             if left.is_zero() {
                 due.push(pod);
             } else {
@@ -90,6 +97,16 @@ impl TaintEvictionController {
             reconcile.batches.push(Batch { writes: deletions.collect(), ..Batch::default() });
         }
         reconcile
+    }
+
+    /// With fast replacement: a node's `unreachable` taint, and the least time until
+    /// its machine will have been down for long enough.
+    fn replacement<'a>(&self, context: &ReconcileContext, node: &'a Typed<Node>) -> Option<(&'a Taint, Duration)> {
+        let after = self.options.replace_after?;
+        let taint = node_taints(&node.value).iter().find(|taint| gives_up(taint) && taint.key == UNREACHABLE)?;
+        let down_for = self.liveness.down_for(&node.record.key().object.name);
+        let down_for = down_for.filter(|_| self.zones(&context.snapshot).allows_replacement(&zone_of(&node.value)));
+        Some((taint, after.saturating_sub(down_for.unwrap_or_default())))
     }
 
     /// How long ago each taint was put.

@@ -196,8 +196,14 @@ impl NodeLifecycleController {
         }
         let mut writes = Vec::new();
         let mut given_up = self.given_up.lock();
-        for (zone, candidates) in candidates {
-            let Some(pause) = zones.pause(&zone) else { continue };
+        for (zone, mut candidates) in candidates {
+            let Some(mut pause) = zones.pause(&zone) else { continue };
+            let is_down = |node: &&Typed<Node>| self.liveness.is_down(&node.record.key().object.name);
+            if self.options.replace_after.is_some() && zones.allows_replacement(&zone) && candidates.iter().any(is_down)
+            {
+                candidates.retain(is_down);
+                pause = pause.min(self.options.monitor_period);
+            }
             let in_this_term = given_up.get(&zone).map(|when| context.running_for.saturating_sub(*when));
             let by_taints = nodes
                 .iter()

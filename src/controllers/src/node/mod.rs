@@ -12,6 +12,7 @@ mod conditions;
 mod eviction;
 mod health;
 mod leases;
+mod replacement;
 mod taints;
 mod zones;
 
@@ -66,6 +67,9 @@ pub struct NodeLifecycleOptions {
     /// Part of a zone's nodes from which on it looks as if the zone, and not
     /// its nodes, had a problem.
     pub unhealthy_zone_threshold: f64,
+    /// Replaceable Pods are evicted once their machine has been down for this long.
+    /// With `None`, only tolerations decide.
+    pub replace_after: Option<Duration>,
 }
 
 impl Default for NodeLifecycleOptions {
@@ -79,6 +83,7 @@ impl Default for NodeLifecycleOptions {
             secondary_eviction_rate: 0.01,
             large_zone_nodes: 50,
             unhealthy_zone_threshold: 0.55,
+            replace_after: None,
         }
     }
 }

@@ -35,6 +35,7 @@ pub enum ZoneState {
 /// All zones of a cluster.
 pub struct Zones {
     zones: BTreeMap<ZoneName, (ZoneState, usize)>,
+    most_are_away: bool,
     eviction_rate: f64,
     secondary_eviction_rate: f64,
     large_zone_nodes: usize,
@@ -57,9 +58,11 @@ impl Zones {
                 ZoneState::Normal
             }
         };
+        let most_are_away = counts.values().map(|(_, bad)| bad).sum::<usize>() * 2 > nodes.len();
         let zones = counts.into_iter().map(|(zone, (good, bad))| (zone, (judge(good, bad), good + bad))).collect();
         Self {
             zones,
+            most_are_away,
             eviction_rate: options.eviction_rate,
             secondary_eviction_rate: options.secondary_eviction_rate,
             large_zone_nodes: options.large_zone_nodes,
@@ -70,6 +73,11 @@ impl Zones {
     pub fn all_disrupted(&self) -> bool {
         !barque_faults::bug(Bug::MassEviction)
             && self.zones.values().all(|(state, _)| *state == ZoneState::FullDisruption)
+    }
+
+    /// Whether so few nodes are in trouble that a zone's dead machines may be given up quickly.
+    pub fn allows_replacement(&self, zone: &ZoneName) -> bool {
+        !self.most_are_away && self.zones.get(zone).is_some_and(|(state, _)| *state != ZoneState::PartialDisruption)
     }
 
     /// Least time between two nodes of a zone that are given up; `None` if

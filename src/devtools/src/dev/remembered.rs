@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use barque_config::Defaults;
 use barque_process::files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,6 +12,15 @@ use super::DevError;
 /// Whether no cluster has been configured in the directory yet.
 pub fn is_new(dir: &Path) -> bool {
     !dir.join("m1").join("server.yaml").exists()
+}
+
+/// The generation of default settings with which the cluster was created.
+pub fn defaults(dir: &Path) -> Result<Defaults, DevError> {
+    let path = dir.join("defaults.json");
+    if is_new(dir) {
+        write(&path, &Defaults::LATEST)?;
+    }
+    Ok(read(&path)?.unwrap_or_default())
 }
 
 /// Reads a choice, if one was made.

@@ -97,6 +97,12 @@ pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<S
             }
             Step::Evict(object) => stage.evict(&object).await.map(|()| format!("evict {object}")),
             Step::Lose(machine) => stage.lose(&machine).map(|()| format!("{machine} loses power")),
+            Step::StopAgent(node) => stage.stop_agent(&node).map(|()| format!("the agent of {node} stops")),
+            Step::DropProbes(node) => stage.drop_probes(&node).map(|()| format!("probes of {node} are dropped")),
+            Step::LoseQuorum {} => {
+                stage.lose_quorum();
+                Ok("no master leads".to_owned())
+            }
             Step::Start(machine) => stage.start(&machine).await.map(|()| format!("{machine} starts")),
             Step::Erase(record) => stage.erase(&record).await.map(|()| format!("{record} is lost")),
             Step::ChangeLeader {} => {

@@ -68,6 +68,8 @@ pub struct Nodes {
     pub zones: Vec<String>,
     /// How long a container takes to start (ms).
     pub start_delay_ms: u64,
+    /// `failover.replaceAfterSeconds`; without it only tolerations decide.
+    pub replace_after_seconds: Option<u64>,
     /// The network out of which each gets addresses for its Pods, if any.
     #[serde(deserialize_with = "network")]
     pub pod_network: Option<PodNetwork>,
@@ -75,7 +77,14 @@ pub struct Nodes {
 
 impl Default for Nodes {
     fn default() -> Self {
-        Self { count: 3, cpu: 4, zones: Vec::new(), start_delay_ms: 200, pod_network: None }
+        Self {
+            count: 3,
+            cpu: 4,
+            zones: Vec::new(),
+            start_delay_ms: 200,
+            replace_after_seconds: None,
+            pod_network: None,
+        }
     }
 }
 
@@ -132,6 +141,12 @@ pub enum Step {
     Wait(Duration),
     /// A node loses power, or a master that does not lead.
     Lose(String),
+    /// A node's agent stops, and its machine stays up.
+    StopAgent(String),
+    /// A firewall drops the masters' probes of a node from now on.
+    DropProbes(String),
+    /// No master leads until `changeLeader`.
+    LoseQuorum {},
     /// It is back, a node without its containers. Masters are `master-1`,
     /// `master-2`, ...; none is there from the beginning but the one that leads.
     Start(String),

@@ -90,6 +90,11 @@ pub struct Source {
 }
 
 impl Source {
+    /// No master leads until the next term.
+    pub fn lose_quorum(&self) {
+        self.store.set_established(false);
+    }
+
     /// Another master leads, and has seen everything that there was before.
     pub fn next_term(&self) {
         for follower in &*self.followers.lock() {
@@ -97,6 +102,7 @@ impl Source {
         }
         let term = self.store.leadership().borrow().term;
         self.store.set_term(Term(term.0 + 1));
+        self.store.set_established(true);
     }
 }
 

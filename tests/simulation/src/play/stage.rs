@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::script::Nodes;
 use super::sight::{Former, Hardship, Refusals, Sight, Source};
 use crate::nodes::{self, Shape};
-use crate::office::{self, Connected, Measured, NODES, Office, Outlook, Settings};
+use crate::office::{self, Connected, Measured, NODES, Office, Outlook, Powered, Settings};
 
 /// Where nodes find the master that leads.
 const MASTER: &str = "master-0:1";
@@ -55,6 +55,7 @@ pub struct Stage {
     running: BTreeMap<String, CancellationToken>,
     connected: Connected,
     measured: Arc<Measured>,
+    powered: Powered,
 }
 
 impl Stage {
@@ -70,6 +71,7 @@ impl Stage {
     ) -> Result<Self, StatusError> {
         let store = Arc::<Source>::default();
         let connected = Connected::default();
+        let powered = Powered::default();
         let measured = Arc::<Measured>::default();
         let settings = Settings {
             pod_network: about.pod_network,
@@ -77,6 +79,8 @@ impl Stage {
             connected: Arc::clone(&connected),
             scheduler,
             measured: Arc::clone(&measured),
+            replace_after: about.replace_after_seconds.map(Duration::from_secs),
+            powered: Arc::clone(&powered),
         };
         let refusals = (hardship == Some(Hardship::Deposed)).then(|| {
             let (former, refusals) = Former::depose(&store);
@@ -106,7 +110,8 @@ impl Stage {
         let pipeline = Arc::clone(&office.pipeline);
         let masters = office::masters(vec![MASTER.to_owned()], None, move |_| Some(office.clone()));
         let running = BTreeMap::new();
-        let mut stage = Self { store, pipeline, about, masters, written, refusals, running, connected, measured };
+        let mut stage =
+            Self { store, pipeline, about, masters, written, refusals, running, connected, measured, powered };
         for number in 0..stage.about.count {
             stage.start(&format!("{NODES}-{number}")).await?;
         }
@@ -262,6 +267,25 @@ impl Stage {
         if self.connected.lock().remove(name) {
             return Ok(());
         }
+        self.stop_agent(name)?;
+        self.drop_probes(name)
+    }
+
+    /// A node's machine answers no probes until it starts again.
+    ///
+    /// # Errors
+    /// When it is no node.
+    pub fn drop_probes(&self, name: &str) -> Result<(), StatusError> {
+        let number = number(name, NODES).ok_or_else(|| StatusError::bad_request(format!("{name} is no node")))?;
+        self.powered.lock().remove(&nodes::address(number));
+        Ok(())
+    }
+
+    /// A node's agent stops.
+    ///
+    /// # Errors
+    /// When it does not run.
+    pub fn stop_agent(&mut self, name: &str) -> Result<(), StatusError> {
         let running = self.running.remove(name);
         running.map(|power| power.cancel()).ok_or_else(|| StatusError::bad_request(format!("{name} does not run")))
     }
@@ -271,11 +295,10 @@ impl Stage {
     /// # Errors
     /// When it runs, or is called neither `node-N` nor `master-N`.
     pub async fn start(&mut self, name: &str) -> Result<(), StatusError> {
-        let number = |kind: &str| name.strip_prefix(kind)?.strip_prefix('-')?.parse::<u32>().ok();
-        if let Some(number) = number(MASTERS).filter(|_| !self.connected.lock().contains(name)) {
+        if let Some(number) = number(name, MASTERS).filter(|_| !self.connected.lock().contains(name)) {
             return self.join(name, number).await;
         }
-        let Some(number) = number(NODES).filter(|_| !self.running.contains_key(name)) else {
+        let Some(number) = number(name, NODES).filter(|_| !self.running.contains_key(name)) else {
             return Err(StatusError::bad_request(format!("{name:?} runs, or is neither node nor master")));
         };
         let Nodes { cpu, zones, start_delay_ms, .. } = &self.about;
@@ -286,6 +309,7 @@ impl Stage {
         };
         let power = nodes::start(number, &shape, &self.masters);
         self.running.insert(name.to_owned(), power);
+        self.powered.lock().insert(nodes::address(number));
         Ok(())
     }
 
@@ -313,10 +337,20 @@ impl Stage {
         if refusals.refused == 0 { Err("the former leader did nothing".to_owned()) } else { Ok(()) }
     }
 
+    /// No master leads.
+    pub fn lose_quorum(&self) {
+        self.store.lose_quorum();
+    }
+
     /// Another master leads.
     pub fn change_leader(&self) {
         self.store.next_term();
     }
+}
+
+/// The 3 of `node-3`.
+fn number(name: &str, kind: &str) -> Option<u32> {
+    name.strip_prefix(kind)?.strip_prefix('-')?.parse().ok()
 }
 
 /// What a pointer leads to; `*` stands for each element of a list.

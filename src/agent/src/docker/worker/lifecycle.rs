@@ -28,6 +28,16 @@ impl Worker {
                 self.hook(desired, id, container, handler, true);
                 return Ok(());
             }
+            let grace = Duration::from_secs(grace_seconds.unsigned_abs());
+            if let Some(drained) = self.shared.network.get().and_then(|network| network.drain(desired, grace)) {
+                // It takes the place of the hook that the container does not have.
+                self.memory.pre_stop.insert(id.to_owned());
+                self.spawn_hook(id, true, async {
+                    drained.await;
+                    Ok(())
+                });
+                return Ok(());
+            }
             if kind == Kind::Sidecar {
                 // The next decision says whether it is its turn.
                 return Ok(());
@@ -41,7 +51,8 @@ impl Worker {
         self.hooks.remove(id);
         let container = desired.container(name);
         if self.memory.pre_stop.remove(id)
-            && let Some((kind, _)) = container
+            && let Some((kind, container)) = container
+            && container.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some())
         {
             let text = "PreStopHook did not finish within the grace period";
             self.tell(desired, "Warning", "FailedPreStopHook", text, &kind.field_path(name));
@@ -70,10 +81,20 @@ impl Worker {
         pre_stop: bool,
     ) {
         let (engine, container, ip) = (self.shared.engine.clone(), container.clone(), self.pod_ip(desired));
+        let target = id.to_owned();
+        self.spawn_hook(id, pre_stop, async move { probe::hook(&engine, &target, &container, &handler, &ip).await });
+    }
+
+    fn spawn_hook(
+        &mut self,
+        id: &str,
+        pre_stop: bool,
+        hook: impl Future<Output = Result<(), String>> + Send + 'static,
+    ) {
         let (answers, id) = (self.answers.0.clone(), id.to_owned());
         let key = id.clone();
         let task = tokio::spawn(async move {
-            let result = probe::hook(&engine, &id, &container, &handler, &ip).await;
+            let result = hook.await;
             let _ = answers.send(Answer::Hooked { id, result, pre_stop }).await;
         });
         self.hooks.insert(key, AbortOnDropHandle::new(task));

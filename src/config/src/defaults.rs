@@ -1,0 +1,42 @@
+//! `defaults`: which generation of default settings a cluster uses. It is recorded
+//! when the cluster is created, so that an upgrade does not change its behaviour.
+
+use serde::{Deserialize, Serialize};
+
+/// A generation of default settings. An option that is set overrides it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "u8", into = "u8")]
+pub enum Defaults {
+    /// That of a configuration which names none.
+    #[default]
+    V1 = 1,
+    /// Adds fast failover, LoadBalancer Services and the ingress controller.
+    V2 = 2,
+}
+
+impl Defaults {
+    /// What new clusters get.
+    pub const LATEST: Self = Self::V2;
+
+    pub(crate) fn is_implied(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl From<Defaults> for u8 {
+    fn from(defaults: Defaults) -> Self {
+        defaults as Self
+    }
+}
+
+impl TryFrom<u8> for Defaults {
+    type Error = String;
+
+    fn try_from(number: u8) -> Result<Self, String> {
+        match number {
+            1 => Ok(Self::V1),
+            2 => Ok(Self::V2),
+            _ => Err(format!("defaults must be 1 or 2, not {number}")),
+        }
+    }
+}

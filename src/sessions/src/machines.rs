@@ -1,0 +1,126 @@
+//! Tells a dead machine from a stopped agent: both miss heartbeats, but only a live
+//! kernel answers probes. Every master probes, so that a new leader already knows
+//! which machines used to answer it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_network::reachability::{Detector, PROBE_TIMEOUT, Target, answers};
+use barque_network::records::CONDITION;
+use barque_runtime::Liveness;
+use barque_store::View;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::options::SessionOptions;
+
+/// Pauses between the probes of a machine that is well, and of one that is not known to be.
+const ROUTINE_PERIOD: Duration = Duration::from_mins(1);
+const RETRY_PERIOD: Duration = Duration::from_secs(1);
+/// A heartbeat is overdue this long after its period. Followers learn of it by gossip.
+const LEADER_SLACK: Duration = Duration::from_millis(100);
+const FOLLOWER_SLACK: Duration = Duration::from_secs(2);
+/// A heartbeat that arrives this long into a machine's silence was sent during it.
+const MAX_TRANSIT: Duration = Duration::from_secs(1);
+/// The Nodes are listed once a second, and less often beyond so many.
+const NODES_PER_SECOND: usize = 1_000;
+
+/// Heartbeats, with [`Liveness::down_for`] from probes.
+pub struct MachineMonitor {
+    heartbeats: Arc<dyn Liveness>,
+    down: Mutex<BTreeMap<String, Duration>>,
+}
+
+impl MachineMonitor {
+    /// No machine is down until it runs.
+    pub fn new(heartbeats: Arc<dyn Liveness>) -> Arc<Self> {
+        Arc::new(Self { heartbeats, down: Mutex::default() })
+    }
+
+    /// Probes for ever. Simulated nodes have no machine, and report no network.
+    pub async fn run(self: Arc<Self>, view: Arc<View>) {
+        let has_machine = |node: &Node| {
+            node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == CONDITION)
+        };
+        self.run_with(view, has_machine, |address| answers(address, PROBE_TIMEOUT)).await;
+    }
+
+    /// Like [`Self::run`], over another network.
+    pub async fn run_with<F: Future<Output = bool> + Send + 'static>(
+        self: Arc<Self>,
+        view: Arc<View>,
+        has_machine: fn(&Node) -> bool,
+        probe: impl Fn(SocketAddr) -> F,
+    ) {
+        let (mut detector, mut list_at) = (Detector::default(), Instant::now());
+        loop {
+            let nodes = view.snapshot().count("nodes");
+            if list_at <= Instant::now() {
+                self.list(&view, has_machine, &mut detector);
+                list_at = Instant::now() + Duration::from_secs(1 + (nodes / NODES_PER_SECOND) as u64);
+            }
+            let slack = if self.leading_for().is_zero() { FOLLOWER_SLACK } else { LEADER_SLACK };
+            let overdue = SessionOptions::default().heartbeat_period(nodes) + slack;
+            let period = |node: &str, target: &Target| {
+                let is_well = target.has_answered() && self.last_seen(node).is_some_and(|age| age < overdue);
+                if is_well { ROUTINE_PERIOD } else { RETRY_PERIOD }
+            };
+            detector.tick(period, &probe).await;
+            self.judge(&mut detector, overdue);
+        }
+    }
+
+    fn list(&self, view: &View, has_machine: fn(&Node) -> bool, detector: &mut Detector) {
+        detector.watch(view.snapshot().list("nodes", None).filter_map(|record| {
+            let name = &record.key().object.name;
+            self.last_seen(name)?;
+            let node = record.typed::<Node>().ok().filter(|node| has_machine(node))?;
+            Some((name.to_string(), kubelet_address(&node)?))
+        }));
+    }
+
+    fn judge(&self, detector: &mut Detector, overdue: Duration) {
+        // Then the fault may be on this side. After it, those that return last must not count as dead.
+        let silent = detector.targets().filter_map(|(_, target)| target.silent_for()).count();
+        let most_are_silent = silent * 2 > detector.targets().len();
+        let mut down = BTreeMap::new();
+        for (node, target) in detector.targets_mut() {
+            let Some(silence) = target.down_for() else { continue };
+            let age = self.last_seen(node).unwrap_or_default();
+            if most_are_silent || age + MAX_TRANSIT < silence {
+                target.distrust();
+            } else if age >= overdue {
+                down.insert(node.clone(), silence);
+            }
+        }
+        let before = std::mem::replace(&mut *self.down.lock(), down.clone());
+        for node in down.keys().filter(|node| !before.contains_key(*node)) {
+            tracing::warn!(node, "machine is down: it sends no heartbeats and answers no probes");
+        }
+    }
+}
+
+/// The port that firewalls leave open to masters.
+fn kubelet_address(node: &Node) -> Option<SocketAddr> {
+    let status = node.status.as_ref()?;
+    let address = status.addresses.as_ref()?.iter().find(|it| it.type_ == "InternalIP")?.address.parse().ok()?;
+    let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+    Some(SocketAddr::new(address, port.try_into().ok()?))
+}
+
+impl Liveness for MachineMonitor {
+    fn last_seen(&self, node: &str) -> Option<Duration> {
+        self.heartbeats.last_seen(node)
+    }
+
+    fn leading_for(&self) -> Duration {
+        self.heartbeats.leading_for()
+    }
+
+    fn down_for(&self, node: &str) -> Option<Duration> {
+        self.down.lock().get(node).copied()
+    }
+}
