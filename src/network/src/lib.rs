@@ -8,7 +8,9 @@
 //! traffic does not depend on the agent or the masters.
 
 pub mod attachments;
+pub mod balancer;
 pub mod cni;
+pub mod dead_peers;
 mod endpoints;
 mod error;
 pub mod firewall;
@@ -17,13 +19,15 @@ mod node;
 pub mod policy;
 pub mod probe;
 pub mod ranges;
+pub mod reachability;
 pub mod records;
 pub mod rules;
 pub mod services;
 #[cfg(test)]
 mod tests;
 pub mod topology;
+pub mod vip;
 
 pub use error::NetworkError;
 pub use kernel::nft::check;
-pub use node::{Config, Inputs, NodeNetwork, remove_cluster};
+pub use node::{Config, Inputs, NodeNetwork, remove_cluster, stored_topology};

@@ -98,7 +98,8 @@ impl Switch {
 
     /// Lets packets pass only between ports of one group; the machine is in group 0.
     /// The mark that carries the group survives routing, and is cleared when a packet
-    /// leaves the namespace. Address resolution goes on, so that the loss is silent.
+    /// leaves the namespace. Address resolution goes on, so that the loss is silent,
+    /// and with it the link-layer claims to virtual IPs.
     pub fn partition(&self, groups: impl Iterator<Item = (Port, u32)>) -> Result<(), BedError> {
         let (mut marks, mut drops) = (String::new(), String::new());
         for (link, group) in groups.map(|(port, group)| (port.link(), group)).chain([("machine".to_owned(), 0)]) {
@@ -115,7 +116,7 @@ impl Switch {
                }}
                chain leaving {{
                  type filter hook postrouting priority -200;
-                 ether type arp accept
+                 ether type {{ arp, 0x88b5 }} accept
                  icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
                  {drops}
                }}

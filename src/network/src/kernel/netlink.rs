@@ -115,6 +115,14 @@ pub fn address_of(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(found?, message.header.prefix_len).ok()
 }
 
+/// Whether an address is a virtual IP: a single one, deprecated, with a lifetime.
+pub fn is_virtual_ip(message: &AddressMessage) -> bool {
+    let flags = message.header.flags;
+    flags.contains(AddressHeaderFlags::Deprecated)
+        && !flags.contains(AddressHeaderFlags::Permanent)
+        && address_of(message).is_some_and(|it| it.prefix_len() == it.max_prefix_len())
+}
+
 /// A connection to the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct Netlink {
@@ -199,7 +207,7 @@ impl Netlink {
     pub async fn host(&self) -> Result<Host, NetworkError> {
         let mut addresses = self.addresses().await?;
         let is_ours = |it: &AddressAttribute| matches!(it, AddressAttribute::Label(label) if label.starts_with("lo:bq") || label.starts_with(POD_PREFIX));
-        addresses.retain(|address| !address.attributes.iter().any(is_ours));
+        addresses.retain(|address| !address.attributes.iter().any(is_ours) && !is_virtual_ip(address));
         let links: Vec<_> =
             self.handle.link().get().execute().try_collect().await.map_err(failed("list interfaces"))?;
         let interfaces = links.into_iter().map(|link| {

@@ -8,18 +8,27 @@ use ipnet::IpNet;
 
 use super::nat::{Affinity, Frontend};
 use super::{Family, Fragment, MASQUERADE, Site, identifier};
+use crate::balancer::granted_ports;
+use crate::dead_peers::DeadPeers;
 use crate::endpoints::select;
 use crate::records::{Protocol, cidr, digest};
 use crate::services::Offer;
 
 /// The API's default for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: i32 = 10_800;
+/// The older form of `loadBalancerSourceRanges`.
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// Labels of Services that another proxy handles, or none.
 const IGNORED: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
 
 /// The fragment of a Service. External addresses within `reserved` are ignored:
 /// they would capture the traffic of another Service or of a Pod.
 pub fn fragment(site: &Site, reserved: &[IpNet], offer: &Offer) -> Fragment {
+    fragment_avoiding(site, reserved, offer, &DeadPeers::default())
+}
+
+/// Like [`fragment`], while some peers are dead.
+pub(crate) fn fragment_avoiding(site: &Site, reserved: &[IpNet], offer: &Offer, dead: &DeadPeers) -> Fragment {
     let mut out = Fragment::default();
     let labels = offer.service.metadata.labels.as_ref();
     let ignored = IGNORED.iter().any(|label| labels.is_some_and(|labels| labels.contains_key(*label)));
@@ -27,7 +36,7 @@ pub fn fragment(site: &Site, reserved: &[IpNet], offer: &Offer) -> Fragment {
     let name = identifier(&format!("{}/{}", offer.namespace(), offer.name()));
     let mut external = external_addresses(offer, spec);
     external.retain(|address, _| !address.is_loopback() && !reserved.iter().any(|range| range.contains(address)));
-    let service = Service { site, offer, spec, name, external };
+    let service = Service { site, offer, dead, spec, name, external };
     for family in Family::BOTH {
         let all = spec.cluster_ip.iter().chain(spec.cluster_ips.iter().flatten()).filter_map(|it| it.parse().ok());
         let Some(cluster_ip) = all.into_iter().find(|address| Family::of(*address) == family) else { continue };
@@ -50,12 +59,21 @@ fn external_addresses(offer: &Offer, spec: &ServiceSpec) -> BTreeMap<IpAddr, boo
 struct Service<'a> {
     site: &'a Site,
     offer: &'a Offer,
+    dead: &'a DeadPeers,
     spec: &'a ServiceSpec,
     name: String,
     external: BTreeMap<IpAddr, bool>,
 }
 
 impl Service<'_> {
+    fn source_ranges(&self) -> Vec<&str> {
+        if let Some(ranges) = self.spec.load_balancer_source_ranges.as_ref().filter(|it| !it.is_empty()) {
+            return ranges.iter().map(String::as_str).collect();
+        }
+        let annotation = self.offer.service.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE_RANGES));
+        annotation.into_iter().flat_map(|it| it.split(',')).filter(|it| !it.trim().is_empty()).collect()
+    }
+
     fn add_port(&self, out: &mut Fragment, cluster_ip: IpAddr, port: &ServicePort) {
         let Self { spec, name, .. } = self;
         let (Some(protocol), Ok(number)) = (Protocol::parse(port.protocol.as_deref()), port.port.try_into()) else {
@@ -70,7 +88,7 @@ impl Service<'_> {
             }
         });
         let balance = |out: &mut Fragment, frontend: Frontend, local: bool| {
-            let targets = select(self.site, self.offer, port, family, local);
+            let targets = select(self.site, self.offer, port, family, local, self.dead);
             if targets.is_empty() {
                 out.reject(frontend);
             }
@@ -83,7 +101,12 @@ impl Service<'_> {
             out.dispatch(internal, &chain, name);
         }
 
-        let addresses = self.external.iter().filter(|(address, _)| Family::of(**address) == family);
+        let granted = granted_ports(&self.offer.service).is_none_or(|ports| ports.contains(&(protocol, number)));
+        let addresses = self
+            .external
+            .iter()
+            .filter(|(address, balancer)| Family::of(**address) == family && (granted || !**balancer));
+        let source_ranges = self.source_ranges();
         let addresses =
             addresses.map(|(address, balancer)| (Frontend { address: Some(*address), ..internal }, *balancer));
         let node_port = port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
@@ -103,8 +126,9 @@ impl Service<'_> {
             } else {
                 out.masqueraded(&anywhere)
             };
-            if let Some(ranges) = spec.load_balancer_source_ranges.as_ref().filter(|it| is_balancer && !it.is_empty()) {
-                let ranges = ranges.iter().filter_map(|it| cidr(it)).filter(|it| Family::of(it.addr()) == family);
+            if is_balancer && !source_ranges.is_empty() {
+                let ranges =
+                    source_ranges.iter().filter_map(|it| cidr(it)).filter(|it| Family::of(it.addr()) == family);
                 let allowed = ranges.map(|range| format!("{family} saddr {range} goto {chain}"));
                 chain = shared_chain(out, "source-ranges", &allowed.chain(["drop".to_owned()]).collect::<Vec<_>>());
             }
