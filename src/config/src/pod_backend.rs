@@ -19,10 +19,10 @@ const MAX_MTU: u32 = 65_485;
 /// A node's block needs addresses for the node and for at least one Pod.
 const MIN_HOST_BITS: u8 = 2;
 /// Unspecified, loopback, link-local and multicast addresses.
-const UNROUTABLE: [&str; 7] =
+pub(crate) const UNROUTABLE: [&str; 7] =
     ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "::/64", "fe80::/10", "ff00::/8"];
 
-fn invalid(option: &'static str, problem: impl Into<String>) -> ConfigError {
+pub(crate) fn invalid(option: &'static str, problem: impl Into<String>) -> ConfigError {
     ConfigError::Option { option, problem: problem.into() }
 }
 
@@ -59,6 +59,7 @@ impl PodNetworksConfig {
             service_cidrs: parse("services.clusterIpRange", services.cluster_ip_range.split(','))?,
             vxlan_port: self.vxlan_port,
             mtu: self.mtu,
+            ..Settings::default()
         };
         if !self.has_backend() {
             return Ok(settings);

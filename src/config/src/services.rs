@@ -1,5 +1,7 @@
 //! `services`: cluster IP and node port ranges.
 
+use std::ops::RangeInclusive;
+
 use barque_api::service_addresses::Block;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,22 @@ impl ServicesConfig {
     /// The address at which Pods reach the API: the range's first one.
     pub fn api_address(&self) -> Option<String> {
         Some(self.blocks().ok()?.0.nth(1).to_string())
+    }
+
+    /// The range of node ports.
+    ///
+    /// # Errors
+    /// When it cannot be read, or is empty.
+    pub fn node_ports(&self) -> Result<RangeInclusive<u16>, ConfigError> {
+        let range = &self.node_port_range;
+        range
+            .split_once('-')
+            .and_then(|(from, to)| Some(from.trim().parse().ok()?..=to.trim().parse().ok()?))
+            .filter(|ports: &RangeInclusive<u16>| !ports.is_empty() && *ports.start() > 0)
+            .ok_or_else(|| ConfigError::Option {
+                option: "services.nodePortRange",
+                problem: format!("{range:?} is not a range such as 30000-32767"),
+            })
     }
 
     /// The ranges of cluster IPs.

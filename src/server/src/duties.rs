@@ -7,9 +7,11 @@ use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
+use barque_balancer::LoadBalancers;
 use barque_config::{ConfigError, ServerConfig};
 use barque_controllers::LiveMasters;
 use barque_pki::certificates::Certificates;
+use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Usage};
 use barque_sessions::SessionOptions;
 use tracing::warn;
@@ -56,6 +58,7 @@ pub fn all(
     options.nodeipam = config.pod_networks.options(&config.services)?;
     options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
     options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);
+    options.nodes.replace_after = config.failover.replace_after(config.defaults);
     // An agent misses a silent leader after one and a half periods, and has to find the next one.
     options.nodes.takeover_nodes_per_second = SessionOptions::default().heartbeats_per_second as usize / 2;
     let tokens = Arc::clone(tokens);
@@ -70,7 +73,19 @@ pub fn all(
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },
     }));
+    duties.extend(config.ingress.addon(config.defaults).map(barque_controllers::ingress_duty));
     Ok(duties)
+}
+
+/// The controller of LoadBalancer Services.
+pub fn load_balancers(config: &ServerConfig, store: RaftStore, liveness: Arc<dyn Liveness>) -> Arc<dyn Duty> {
+    let masters = Arc::new(move || {
+        let members = store.status().members.into_iter().map(|status| status.member);
+        members
+            .flat_map(|member| [member.address, member.url.trim_start_matches("https://").to_owned()])
+            .collect::<Vec<_>>()
+    });
+    Arc::new(LoadBalancers { config: Arc::new(config.clone()), liveness, masters })
 }
 
 /// What every cluster has from its first moment: namespaces, the API's

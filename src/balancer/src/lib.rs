@@ -1,0 +1,17 @@
+//! The leader's controller for LoadBalancer Services.
+//!
+//! A Service gets either virtual IPs from a pool, with a node that holds them, or
+//! its ports at the nodes' own addresses. All state is in the Services' statuses,
+//! which nodes act on: see [`barque_network::balancer`].
+
+mod controller;
+mod model;
+mod node_addresses;
+mod plan;
+mod status;
+#[cfg(test)]
+mod tests;
+mod virtual_ips;
+
+pub use controller::{LoadBalancers, Masters};
+pub use model::Candidate;

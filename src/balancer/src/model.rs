@@ -1,0 +1,160 @@
+//! What the planner reads from Services and Nodes, and what it decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use barque_api::k8s_openapi::api::core::v1::{Node, Service};
+use barque_config::PoolConfig;
+use barque_network::balancer::{Holder, granted_ports};
+use barque_network::records::{self, Protocol};
+
+/// Annotations of a Service: the pool, and the addresses that it requests.
+const POOL: &str = "barque.io/load-balancer-pool";
+const ADDRESSES: &str = "barque.io/load-balancer-ips";
+/// Label of nodes that take no load balancer traffic.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+pub type Port = (Protocol, u16);
+
+/// A node that can take load balancer traffic while it is ready.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its name.
+    pub name: String,
+    /// Whether it is ready and its network works.
+    pub ready: bool,
+    pub(crate) cordoned: bool,
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) agent_port: Option<u16>,
+}
+
+impl Candidate {
+    /// `None` for an excluded node, and for one that does not report on its network:
+    /// simulated nodes, and agents from before virtual IPs.
+    pub fn of(node: &Node) -> Option<Self> {
+        let status = node.status.as_ref()?;
+        let condition = |kind: &str| status.conditions.iter().flatten().find(|it| it.type_ == kind);
+        let network = condition(records::CONDITION)?;
+        let labels = node.metadata.labels.clone().unwrap_or_default();
+        let agent = status.daemon_endpoints.as_ref().and_then(|it| it.kubelet_endpoint.as_ref());
+        let candidate = Self {
+            name: node.metadata.name.clone()?,
+            ready: network.status == "False" && condition("Ready").is_some_and(|it| it.status == "True"),
+            cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
+            addresses: node_addresses(node).collect(),
+            labels,
+            agent_port: agent.and_then(|it| it.port.try_into().ok()),
+        };
+        Some(candidate).filter(|it| !it.addresses.is_empty() && !it.labels.contains_key(EXCLUDED))
+    }
+
+    /// Whether a pool's `nodeSelector` matches.
+    pub fn may_hold(&self, pool: &PoolConfig) -> bool {
+        pool.node_selector.iter().all(|(key, value)| self.labels.get(key) == Some(value))
+    }
+}
+
+pub fn node_addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
+    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let all = all.filter(|it| matches!(it.type_.as_str(), "InternalIP" | "ExternalIP"));
+    all.filter_map(|it| it.address.parse::<IpAddr>().ok()).filter(|it| !it.is_loopback())
+}
+
+/// The addresses in a Service's status.
+pub fn shown_addresses(service: &Service) -> Vec<IpAddr> {
+    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    ingress.into_iter().flatten().filter_map(|it| it.ip.as_ref()?.parse().ok()).collect()
+}
+
+pub fn ports(service: &Service) -> Vec<Port> {
+    let all = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    all.filter_map(|it| Some((Protocol::parse(it.protocol.as_deref())?, it.port.try_into().ok()?))).collect()
+}
+
+/// A LoadBalancer Service that is Barque's to serve.
+#[derive(Debug, Clone, Default)]
+pub struct Request {
+    /// `namespace/name`.
+    pub name: String,
+    pub ports: Vec<Port>,
+    pub node_ports: Vec<i32>,
+    /// For each of its families, the primary first: whether it is IPv4.
+    pub families: Vec<bool>,
+    pub requires_all_families: bool,
+    pub pool: Option<String>,
+    pub requested: Vec<String>,
+    /// With `externalTrafficPolicy: Local`: the nodes with serving endpoints, and
+    /// whether one of them is ready.
+    pub local: Option<BTreeMap<String, bool>>,
+    /// What it has now.
+    pub shown: Vec<IpAddr>,
+    pub holder: Option<Holder>,
+    pub granted: Vec<Port>,
+}
+
+impl Request {
+    /// `local` is left for the caller to fill.
+    pub fn of(name: String, service: &Service) -> Self {
+        let spec = service.spec.clone().unwrap_or_default();
+        let annotation = |key: &str| service.metadata.annotations.as_ref()?.get(key).cloned();
+        let requested = annotation(ADDRESSES).or(spec.load_balancer_ip).unwrap_or_default();
+        Self {
+            name,
+            ports: ports(service),
+            node_ports: spec.ports.iter().flatten().filter_map(|it| it.node_port).collect(),
+            families: spec.ip_families.iter().flatten().map(|it| it == "IPv4").collect(),
+            requires_all_families: spec.ip_family_policy.as_deref() == Some("RequireDualStack"),
+            pool: annotation(POOL),
+            requested: requested.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+            local: (spec.external_traffic_policy.as_deref() == Some("Local")).then(BTreeMap::new),
+            shown: shown_addresses(service),
+            holder: Holder::of(service),
+            granted: granted_ports(service).unwrap_or_default(),
+        }
+    }
+}
+
+/// Everything besides the requests that a plan depends on.
+#[derive(Debug, Default)]
+pub struct Cluster {
+    pub revision: u64,
+    pub pools: Vec<PoolConfig>,
+    pub nodes: Vec<Candidate>,
+    /// Nodes that still count as ready, but whose machines do not answer.
+    pub down: BTreeSet<String>,
+    /// Addresses that are not handed out, with their users.
+    pub used_addresses: BTreeMap<IpAddr, String>,
+    /// Ports that are used at every node address, with their users.
+    pub used_ports: BTreeMap<Port, String>,
+    /// Ports that are used at one address, with their users.
+    pub used_locally: BTreeMap<(IpAddr, Port), String>,
+    pub node_ports: Option<RangeInclusive<u16>>,
+}
+
+/// How a Service is served.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Placement {
+    #[default]
+    Pending,
+    /// At these addresses, with those of its ports that are marked true.
+    Nodes(Vec<IpAddr>, Vec<(Port, bool)>),
+    Virtual(Holder),
+}
+
+/// The reason and message of a warning event.
+pub type Warning = (&'static str, String);
+
+/// The plan for one Service.
+#[derive(Debug, Clone, Default)]
+pub struct Decision {
+    pub placement: Placement,
+    pub warning: Option<Warning>,
+}
+
+impl Decision {
+    pub fn pending(reason: &'static str, message: String) -> Self {
+        Self { placement: Placement::Pending, warning: Some((reason, message)) }
+    }
+}

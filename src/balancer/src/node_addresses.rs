@@ -1,0 +1,89 @@
+//! Serves Services at the nodes' own addresses, where each port has one user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use barque_network::records::{Protocol, digest};
+
+use crate::model::{Candidate, Cluster, Decision, Placement, Port, Request};
+
+/// Each address is a rule on every node, so large clusters list only this many.
+const MAX_ADDRESSES: usize = 100;
+const PORT_IN_USE: &str = "PortInUse";
+
+pub struct Ports<'a> {
+    cluster: &'a Cluster,
+    owners: BTreeMap<Port, &'a str>,
+}
+
+fn in_use((protocol, number): Port, user: &str) -> String {
+    format!("Port {number}/{} is used by {user}", protocol.to_string().to_uppercase())
+}
+
+impl<'a> Ports<'a> {
+    pub fn new(cluster: &'a Cluster, requests: &'a [Request]) -> Self {
+        // In reverse, so that the earlier of two Services that show one port keeps it.
+        let owners = requests.iter().rev().flat_map(|it| it.granted.iter().map(move |port| (*port, it.name.as_str())));
+        Self { cluster, owners: owners.collect() }
+    }
+
+    /// Who else uses a port on all nodes.
+    fn user(&self, request: &Request, port: Port) -> Option<String> {
+        let Cluster { nodes, node_ports, used_ports, .. } = self.cluster;
+        if port.0 == Protocol::Tcp && nodes.iter().any(|node| node.agent_port == Some(port.1)) {
+            return Some("the agents".to_owned());
+        }
+        if node_ports.as_ref().is_some_and(|it| it.contains(&port.1)) && !request.node_ports.contains(&port.1.into()) {
+            return Some("the node port range".to_owned());
+        }
+        let owner = self.owners.get(&port).filter(|owner| **owner != request.name);
+        used_ports.get(&port).cloned().or_else(|| owner.map(|owner| format!("Service {owner}")))
+    }
+
+    pub fn decide(&mut self, request: &'a Request) -> Decision {
+        let ports: Vec<_> = request.ports.iter().map(|port| (*port, self.user(request, *port).is_none())).collect();
+        let free = || ports.iter().filter(|it| it.1).map(|it| it.0);
+        let mut clash = request.ports.iter().find_map(|port| Some(in_use(*port, &self.user(request, *port)?)));
+        // A Service in operation does not lose its ports over one that was added.
+        if let Some(clash) = clash.as_ref().filter(|_| !free().any(|port| request.granted.contains(&port))) {
+            return Decision::pending(
+                PORT_IN_USE,
+                format!("{clash}; choose another port, or configure loadBalancers.pools"),
+            );
+        }
+        let mut addresses = self.addresses(request);
+        addresses.retain(|address| {
+            let used = free().find_map(|port| Some((port, self.cluster.used_locally.get(&(*address, port))?)));
+            if let Some((port, user)) = used {
+                clash.get_or_insert_with(|| format!("{} at {address}", in_use(port, user)));
+            }
+            used.is_none()
+        });
+        if addresses.is_empty() {
+            let no_node = || Decision::pending("NoNodes", "No ready node has an address to serve it at".to_owned());
+            return clash.map_or_else(no_node, |clash| Decision::pending(PORT_IN_USE, clash));
+        }
+        if addresses.len() > MAX_ADDRESSES {
+            // Not the lowest ones, which would all be in one zone.
+            addresses.sort_by_cached_key(|it| (!request.shown.contains(it), digest(it.to_string().as_bytes())));
+            addresses.truncate(MAX_ADDRESSES);
+            addresses.sort();
+        }
+        self.owners.extend(free().map(|port| (port, request.name.as_str())));
+        Decision { placement: Placement::Nodes(addresses, ports), warning: clash.map(|clash| (PORT_IN_USE, clash)) }
+    }
+
+    fn addresses(&self, request: &Request) -> Vec<IpAddr> {
+        let best_first: [&dyn Fn(&Candidate) -> bool; 3] = [
+            &|node| node.ready && request.local.as_ref().is_some_and(|local| local.contains_key(&node.name)),
+            &|node| node.ready,
+            // If no node is ready, more likely the masters are cut off from them.
+            &|node| node.addresses.iter().any(|it| request.shown.contains(it)),
+        ];
+        let mut choices = best_first.into_iter().map(|fits| {
+            let all = self.cluster.nodes.iter().filter(|node| fits(node)).flat_map(|node| &node.addresses);
+            all.copied().filter(|it| request.families.contains(&it.is_ipv4())).collect::<BTreeSet<_>>()
+        });
+        choices.find(|it| !it.is_empty()).into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,136 @@
+//! Plans, and statuses, from data.
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::{Object, typed};
+use barque_network::balancer::Holder;
+use barque_network::records::Protocol::{Tcp, Udp};
+use serde_json::{Value, json};
+
+use crate::model::{Candidate, Cluster, Placement, Request};
+use crate::plan::plan;
+use crate::status;
+
+fn cluster(nodes: u8, pools: Value) -> Cluster {
+    let node = |n: u8| Candidate {
+        name: format!("n{n}"),
+        ready: true,
+        addresses: vec![[10, 0, 0, n].into()],
+        ..Candidate::default()
+    };
+    let pools = serde_json::from_value(pools).unwrap();
+    Cluster {
+        revision: 9,
+        pools,
+        nodes: (1..=nodes).map(node).collect(),
+        node_ports: Some(30_000..=32_767),
+        ..Cluster::default()
+    }
+}
+
+fn service(name: &str) -> Request {
+    Request { name: name.into(), ports: vec![(Tcp, 80)], families: vec![true], ..Request::default() }
+}
+
+fn holding(name: &str, last: u8, node: &str) -> Request {
+    Request {
+        holder: Some(Holder { addresses: vec![[10, 0, 0, last].into()], node: node.into(), epoch: 1 }),
+        ..service(name)
+    }
+}
+
+/// Each decision, as text, starts with what is expected.
+#[track_caller]
+fn check(cluster: &Cluster, cases: &[(Request, &str)]) {
+    let requests: Vec<_> = cases.iter().map(|it| it.0.clone()).collect();
+    for (decision, (request, expected)) in plan(cluster, &requests).into_iter().zip(cases) {
+        let placement = match decision.placement {
+            Placement::Pending => "pending".to_owned(),
+            Placement::Nodes(addresses, _) => format!("{addresses:?}"),
+            Placement::Virtual(holder) => holder.to_string(),
+        };
+        let text = format!("{placement}; {}", decision.warning.map_or("ok".to_owned(), |it| it.1));
+        assert!(text.starts_with(expected), "{}: {text}", request.name);
+    }
+}
+
+#[test]
+fn a_port_stays_with_the_service_that_has_it() {
+    check(
+        &cluster(1, json!([])),
+        &[
+            (service("older"), "pending; Port 80/TCP is used by Service owner"),
+            (
+                Request { ports: vec![(Tcp, 80), (Tcp, 81)], granted: vec![(Tcp, 81)], ..service("grown") },
+                "[10.0.0.1]; Port 80/TCP",
+            ),
+            (Request { granted: vec![(Tcp, 80)], ..service("owner") }, "[10.0.0.1]; ok"),
+            (Request { ports: vec![(Udp, 80)], ..service("udp") }, "[10.0.0.1]; ok"),
+            (
+                Request { ports: vec![(Tcp, 30_001)], ..service("high") },
+                "pending; Port 30001/TCP is used by the node port",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn node_addresses_are_bounded_and_outlast_the_loss_of_all_nodes() {
+    let mut cluster = cluster(200, json!([]));
+    assert!(matches!(&plan(&cluster, &[service("a")])[0].placement, Placement::Nodes(all, _) if all.len() == 100));
+    for node in &mut cluster.nodes {
+        node.ready = false;
+    }
+    check(&cluster, &[(Request { shown: vec![[10, 0, 0, 7].into()], ..service("a") }, "[10.0.0.7]; ok")]);
+    check(&cluster, &[(service("a"), "pending; No ready node")]);
+}
+
+#[test]
+fn requests_come_first_and_take_nothing_from_others() {
+    let manual = json!({"name": "manual", "addresses": ["10.0.0.60"], "autoAssign": false});
+    let mut cluster = cluster(2, json!([{"addresses": ["10.0.0.50-10.0.0.53"]}, manual]));
+    cluster.used_addresses.insert([10, 0, 0, 51].into(), "a master".into());
+    let asks = |request: Request, text: &str| Request { requested: vec![text.into()], ..request };
+    check(
+        &cluster,
+        &[
+            (service("a"), "10.0.0.53 held by n1"),
+            (asks(service("b"), "10.0.0.50"), "10.0.0.50 held by n2"),
+            (asks(service("c"), "10.0.0.52"), "pending; The requested address 10.0.0.52 is used by Service d"),
+            (asks(holding("d", 52, "n1"), "typo"), "10.0.0.52 held by n1 since revision 1; The requested address"),
+            (asks(service("e"), "10.0.0.99"), "pending; No matching pool"),
+            (asks(service("f"), "fd00::1"), "pending; Cannot request"),
+            (holding("duplicate", 52, "n2"), "pending; No free address"),
+            (Request { pool: Some("manual".into()), ..service("g") }, "10.0.0.60 held by"),
+            (Request { pool: Some("other".into()), ..service("h") }, "pending; There is no pool"),
+        ],
+    );
+}
+
+#[test]
+fn an_address_moves_only_if_another_node_serves_it_better() {
+    let mut cluster = cluster(3, json!([{"addresses": ["10.0.0.50"]}]));
+    let (held, stays) = (|| holding("a", 50, "n2"), "10.0.0.50 held by n2 since revision 1");
+    cluster.nodes[1].cordoned = true;
+    check(&cluster, &[(held(), stays)]);
+    check(&cluster, &[(Request { local: Some([].into()), ..held() }, stays)]);
+    let local = Some([("n2".to_owned(), false), ("n3".to_owned(), true)].into());
+    check(&cluster, &[(Request { local, ..held() }, "10.0.0.50 held by n3 since revision 9")]);
+    cluster.down.insert("n2".into());
+    check(&cluster, &[(held(), "10.0.0.50 held by n1 since revision 9")]);
+    cluster.pools[0].node_selector.insert("edge".into(), "true".into());
+    check(&cluster, &[(held(), &format!("{stays}; No ready node"))]);
+}
+
+#[test]
+fn a_status_is_read_back_and_one_of_another_controller_is_left_alone() {
+    let holder = holding("a", 50, "n1").holder.unwrap();
+    let placement = Placement::Virtual(holder.clone());
+    let patch = |service: &Object, placement: &Placement| status::patch(service, placement, Timestamp::UNIX_EPOCH);
+    let mut service = Object::from_value(json!({"spec": {"type": "LoadBalancer"}})).unwrap();
+    let written = patch(&service, &placement).unwrap().0;
+    assert_eq!(Holder::of(&typed::from_value(json!({"metadata": {}, "status": written})).unwrap()), Some(holder));
+    service.set(&["status"], written);
+    assert!(status::is_ours(&service) && patch(&service, &placement).is_none());
+    service.remove(&["status", "conditions"]);
+    assert!(!status::is_ours(&service) && patch(&service, &Placement::Pending).is_none());
+}
