@@ -1,6 +1,10 @@
 //! Requests and responses of `/barque/v1/join`.
 
-use barque_config::{PodNetworksConfig, ServicesConfig};
+use std::net::{IpAddr, SocketAddr};
+
+use barque_config::{
+    ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
+};
 use barque_raft::MemberRole;
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +64,37 @@ pub struct ClusterNetworks {
     pub pod_networks: PodNetworksConfig,
     /// The `services` section.
     pub services: ServicesConfig,
+    /// The `loadBalancers` section.
+    #[serde(default)]
+    pub load_balancers: LoadBalancersConfig,
+    /// The API's virtual IP.
+    #[serde(default)]
+    pub vip: Option<IpAddr>,
+    /// The generation of default settings.
+    #[serde(default)]
+    pub defaults: Defaults,
+    /// The `ingress` section.
+    #[serde(default)]
+    pub ingress: IngressConfig,
+    /// The `failover` section.
+    #[serde(default)]
+    pub failover: FailoverConfig,
+}
+
+impl ClusterNetworks {
+    /// The API's addresses that every master's certificate contains.
+    pub fn api_addresses(&self) -> impl Iterator<Item = String> {
+        self.services.api_address().into_iter().chain(self.vip.map(|vip| vip.to_string()))
+    }
+
+    /// Checks the pools and the API's virtual IP for a master with this
+    /// `cluster.advertise` and `api.listen`.
+    ///
+    /// # Errors
+    /// As [`LoadBalancersConfig::check`].
+    pub fn check_virtual_ips(&self, advertise: &str, listen: SocketAddr) -> Result<(), ConfigError> {
+        self.load_balancers.check(self.vip, &self.pod_networks.settings(&self.services)?, advertise, listen)
+    }
 }
 
 /// The front proxy's certificate, PEM.

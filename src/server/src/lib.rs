@@ -17,6 +17,7 @@ mod node_access;
 mod nodes;
 mod otlp;
 mod outside;
+pub mod policy_files;
 mod readiness;
 mod reload;
 mod renewals;
@@ -27,6 +28,7 @@ mod signers;
 mod threads;
 mod tokens;
 mod usage;
+mod vip;
 mod witness;
 
 pub use error::ServerError;

@@ -1,8 +1,11 @@
 //! The network flags of `barque init`.
 
 use barque_admin::join::ClusterNetworks;
-use barque_config::{PodNetworkBackend, PodNetworksConfig, ServicesConfig};
+use barque_config::{Defaults, FailoverConfig, IngressConfig, PodNetworkBackend, PodNetworksConfig, ServicesConfig};
+use barque_devtools::addons::AddonArgs;
 use clap::{Args, ValueEnum};
+
+use crate::cmd::init_addresses::VirtualIpArgs;
 
 /// Address ranges and Pod network of a new cluster.
 #[derive(Debug, Args)]
@@ -17,6 +20,10 @@ pub struct NetworkArgs {
     /// Range of Service addresses; for dual-stack add an IPv6 range after a comma.
     #[arg(long, default_value_t = ServicesConfig::default().cluster_ip_range)]
     service_cidr: String,
+    #[command(flatten)]
+    virtual_ips: VirtualIpArgs,
+    #[command(flatten)]
+    addons: AddonArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -41,6 +48,16 @@ impl NetworkArgs {
             pod_networks.cluster_cidrs = self.pod_cidr.iter().map(|range| range.trim().to_owned()).collect();
         }
         let services = ServicesConfig { cluster_ip_range: self.service_cidr.clone(), ..ServicesConfig::default() };
-        ClusterNetworks { pod_networks, services }
+        let (mut ingress, mut load_balancers) = (IngressConfig::default(), self.virtual_ips.load_balancers());
+        self.addons.apply(&mut ingress, &mut load_balancers);
+        ClusterNetworks {
+            pod_networks,
+            defaults: Defaults::LATEST,
+            vip: self.virtual_ips.vip,
+            load_balancers,
+            ingress,
+            failover: FailoverConfig::default(),
+            services,
+        }
     }
 }
