@@ -15,6 +15,9 @@ pub struct SurvivalReport {
     pub members_without_zone: Vec<String>,
     /// Nodes without a zone.
     pub nodes_without_zone: usize,
+    /// What clients would suffer even if the cluster survives.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// What the loss of one zone would mean.
@@ -31,6 +34,25 @@ pub struct ZoneReport {
     pub nodes_left: usize,
     /// Workloads with Pods in the zone.
     pub workloads: Vec<WorkloadReport>,
+    /// Virtual IPs, LoadBalancer Services, Ingresses and volumes that would be affected.
+    #[serde(default)]
+    pub resources: Vec<ResourceReport>,
+}
+
+/// What would become of a way into the cluster, or of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ResourceReport {
+    /// How it would fare.
+    pub fate: Fate,
+    /// `VirtualIP` for the API's, `Service`, `Ingress` or `PersistentVolumeClaim`.
+    pub kind: String,
+    /// Its namespace; "" for the API's virtual IP.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// What would happen.
+    pub why: String,
 }
 
 /// Whether masters could go on.

@@ -1,0 +1,50 @@
+//! The part of `barque cluster survive` about addresses and volumes.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use barque_admin::survival::{Fate, ResourceReport};
+use serde_json::Value;
+
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Empty if the URL's host cannot be resolved.
+async fn resolve(url: &str) -> BTreeSet<SocketAddr> {
+    let found = tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(url.trim_start_matches("https://"))).await;
+    found.ok().and_then(Result::ok).into_iter().flatten().collect()
+}
+
+/// A warning if the server in use is just one of the masters in a cluster's status.
+pub async fn single_endpoint(server: &str, status: &Value) -> Option<String> {
+    let (addresses, mut reached) = (resolve(server).await, Vec::new());
+    for member in status["members"].as_array()? {
+        let url = member["url"].as_str().unwrap_or_default();
+        if url == server || !resolve(url).await.is_disjoint(&addresses) {
+            reached.push(member["name"].as_str()?);
+        }
+    }
+    let [name] = reached.as_slice() else { return None };
+    Some(format!(
+        "{server} is only the master {name}: kubectl with this address fails without it. \
+         Use a virtual IP, DNS or a balancer; see docs/load-balancers.md"
+    ))
+}
+
+/// Appends a line for each of the first `limit` resources.
+pub fn resources_text(out: &mut String, resources: &[ResourceReport], limit: usize) {
+    for ResourceReport { fate, kind, namespace, name, why } in resources.iter().take(limit) {
+        let fate = match fate {
+            Fate::Lost => "LOST",
+            Fate::Interrupted => "interrupted",
+            Fate::Reduced => "degraded",
+            Fate::Kept => "fails over",
+        };
+        let owner = if namespace.is_empty() { "API" } else { namespace };
+        let _ = writeln!(out, "  {fate}: {owner} {kind}/{name}: {why}");
+    }
+    if resources.len() > limit {
+        let _ = writeln!(out, "  ... and {} more; -o json lists all", resources.len() - limit);
+    }
+}
