@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::Mutex;
 
 pub use barque_netns::bed::NetworkNamespace;
-use barque_netns::bed::{Bed, BedOptions, HostSpec};
+use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, SYSTEMD};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -76,6 +76,8 @@ pub struct Plan {
     pub routed: bool,
     /// Further arguments of `barque init`.
     pub init_arguments: Vec<&'static str>,
+    /// Whether the cluster gets the ingress add-on, whose Pods would disturb most tests.
+    pub ingress: bool,
     /// YAML merged into each master's configuration before its first start.
     pub master_config: Option<String>,
     /// YAML merged into each agent's configuration before its first start.
@@ -139,6 +141,16 @@ impl Hosts {
     /// Boots the hosts with [`docker::IMAGE`] on each engine, and installs nothing.
     /// `None` unless hosts are [`available`].
     pub async fn bare(plan: Plan) -> Option<Self> {
+        Self::boot(plan, Bed::start).await
+    }
+
+    /// As [`Self::bare`], with systemd as each host's first process, for `barque install`.
+    pub async fn with_systemd(plan: Plan) -> Option<Self> {
+        barque_prerequisites::check(Path::new(SYSTEMD).exists(), "systemd (make clients)").then_some(())?;
+        Self::boot(plan, Bed::start_with_systemd).await
+    }
+
+    async fn boot(plan: Plan, start: fn(BedOptions) -> Result<Bed, BedError>) -> Option<Self> {
         if !available().await {
             return None;
         }
@@ -147,7 +159,7 @@ impl Hosts {
             HostSpec { zone: zone(&name), name, docker: !matches!(role, Role::Master | Role::Outside) }
         });
         let options = BedOptions { hosts: specs.collect(), routed: plan.routed, ..BedOptions::default() };
-        let bed = Bed::start(options).expect("the hosts boot");
+        let bed = start(options).expect("the hosts boot");
         bed.load_images(&[docker::IMAGE]).expect("the test image loads");
         let program = plan.program.clone().unwrap_or_else(process::barque);
         let hosts = Self { bed, plan, programs: Mutex::default(), pids: Mutex::default() };
@@ -231,6 +243,7 @@ impl Hosts {
         let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), kubectl::fetched().display());
         let mut command = self.bed.host(host).unwrap().command(program);
         command.args(arguments).env("KUBECONFIG", self.kubeconfig()).env("HOME", self.disk(host)).env("PATH", path);
+        command.envs((!self.plan.ingress).then_some(process::NO_INGRESS));
         let output = process::run(command.into(), b"", DEADLINE).await.unwrap();
         Output {
             call: format!("on {host}: {} {}", program.display(), arguments.join(" ")),

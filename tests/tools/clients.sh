@@ -60,7 +60,7 @@ promtool() {
     unpack promtool usr/bin/promtool --version "$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus)"
 }
 
-for package in containernetworking-plugins e2fsprogs faketime haproxy; do
+for package in systemd containernetworking-plugins e2fsprogs faketime haproxy; do
   packages "$package" || failed "$package"
 done
 browser || failed "Chromium from a Debian package"

@@ -110,7 +110,7 @@ impl Host {
 }
 
 fn enter_other_namespaces(nsenter: &mut Command) {
-    nsenter.args(["--net", "--mount", "--uts", "--ipc", "--", "sh", "-c", IN_DIRECTORY]);
+    nsenter.args(["--net", "--mount", "--uts", "--ipc", "--cgroup", "--", "sh", "-c", IN_DIRECTORY]);
     nsenter.arg(std::env::current_dir().unwrap_or_else(|_| "/".into()));
 }
 

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Process 1 of a host. Sets up its mounts, prints its PID as the machine sees it,
 # and reaps orphans until standard input closes. Its exit kills the whole host.
+# With $CGROUP and the script $SYSTEMD_SCRIPT, it becomes systemd instead.
 #
 #   init.sh NAME DISK GATEWAY
 set -eu
@@ -11,10 +12,12 @@ mount -t tmpfs -o mode=755 tmpfs /run
 echo "$name" >/proc/sys/kernel/hostname
 
 # Overlays, so that not even a mount point is created on the machine.
-for path in /etc /var/lib; do
-  layer=/run/overlay$path
+private="/etc /var/lib" layers=/run/overlay
+[ -z "${SYSTEMD_SCRIPT:-}" ] || private="/etc /var /usr/local" layers=$disk/overlay
+for path in $private; do
+  layer=$layers$path
   mkdir -p "$layer/upper" "$layer/work"
-  mount -t overlay -o "lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work" overlay $path
+  mount -t overlay -o "lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work" overlay "$path"
 done
 for path in /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent /var/lib/docker /var/lib/kubelet; do
   # A symbolic link could lead out of the overlay.
@@ -39,6 +42,13 @@ mount --make-rshared /
 echo 0 >/proc/sys/net/ipv4/ip_forward
 iptables -P FORWARD DROP
 ip6tables -P FORWARD DROP
+
+if [ -n "${SYSTEMD_SCRIPT:-}" ]; then
+  for procs in /sys/fs/cgroup/"$CGROUP"/cgroup.procs /sys/fs/cgroup/*/"$CGROUP"/cgroup.procs; do
+    [ ! -f "$procs" ] || echo 0 >"$procs"
+  done
+  exec unshare --cgroup sh -c "$SYSTEMD_SCRIPT" systemd "$pid" "$disk"
+fi
 
 echo "$pid"
 # Not the last command, which a shell may exec: cat would reap no orphans.

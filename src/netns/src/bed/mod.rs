@@ -24,6 +24,7 @@ mod error;
 mod host;
 mod process;
 mod switch;
+mod systemd;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ pub use self::error::BedError;
 pub use self::host::{Host, NetworkNamespace};
 use self::process::Holder;
 use self::switch::Switch;
+pub use self::systemd::SYSTEMD;
 
 const PROGRAMS: [&str; 8] = ["unshare", "nsenter", "setsid", "flock", "ip", "nft", "iptables", "ip6tables"];
 /// What hosts do not share with the machine.
@@ -86,6 +88,7 @@ pub struct Bed {
     groups: Mutex<Vec<u32>>,
     dir: PathBuf,
     cgroup: String,
+    with_systemd: bool,
 }
 
 impl Bed {
@@ -105,6 +108,16 @@ impl Bed {
 
     /// Creates the switch and boots all hosts.
     pub fn start(options: BedOptions) -> Result<Self, BedError> {
+        Self::create(options, false)
+    }
+
+    /// As [`Bed::start`], with [`SYSTEMD`] as each host's first process. All of `/etc`, `/var`
+    /// and `/usr/local` is then the host's own, and is kept over a reboot.
+    pub fn start_with_systemd(options: BedOptions) -> Result<Self, BedError> {
+        Self::create(options, true)
+    }
+
+    fn create(options: BedOptions, with_systemd: bool) -> Result<Self, BedError> {
         let ports = addresses::assign(&options.hosts, options.routed)?;
         Self::check(options.hosts.iter().any(|host| host.docker))?;
         let cgroup = format!("barque-bed-{:08x}", rand::random::<u32>());
@@ -119,7 +132,7 @@ impl Bed {
         let groups = Mutex::new(vec![0; ports.len()]);
         let slots =
             options.hosts.into_iter().zip(ports).map(|(spec, port)| Slot { spec, port, init: Mutex::default() });
-        let bed = Self { slots: slots.collect(), switch, groups, dir, cgroup };
+        let bed = Self { slots: slots.collect(), switch, groups, dir, cgroup, with_systemd };
         std::thread::scope(|scope| {
             let bed = &bed;
             let boots: Vec<_> = bed.names().map(|name| scope.spawn(move || bed.boot(name))).collect();
@@ -179,13 +192,18 @@ impl Bed {
         std::fs::create_dir_all(&disk).map_err(BedError::io(&disk))?;
         let mut command = Command::new("flock");
         command.args(["--shared", "--close"]).arg(&self.dir);
+        if self.with_systemd {
+            systemd::append_holder(&mut command, &format!("{}/{name}", self.cgroup), slot.spec.docker);
+        }
         command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]);
         process::append_script(&mut command, "init", include_str!("init.sh")).arg(name).arg(&disk);
         command.arg(slot.port.gateway().ipv4(self.range()).to_string());
         let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
         let host = Host::attach(init.pid);
         self.switch.connect(slot.port, &host)?;
-        if slot.spec.docker {
+        if self.with_systemd {
+            systemd::wait_for_boot(&host, &disk)?;
+        } else if slot.spec.docker {
             docker::start(&host, &disk, &format!("/{}/{name}", self.cgroup))?;
         }
         *running = Some(init);

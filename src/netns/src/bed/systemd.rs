@@ -1,0 +1,28 @@
+//! Hosts whose first process is systemd, which also runs their Docker engine.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use super::process::{output, start_failed, wait_until};
+use super::{BedError, Host, docker};
+
+/// The program that [`super::Bed::start_with_systemd`] needs.
+pub const SYSTEMD: &str = "/lib/systemd/systemd";
+const BOOT_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Appends the wrapper of the command that creates a host's namespaces.
+pub fn append_holder(command: &mut Command, cgroup: &str, with_docker: bool) {
+    command.args(["sh", "-c", r#"eval "$HOLDER""#, "holder", cgroup]);
+    command.env("HOLDER", include_str!("systemd-holder.sh")).env("SYSTEMD_SCRIPT", include_str!("systemd.sh"));
+    command.env("DOCKERD", with_docker.then(docker::program).unwrap_or_default());
+}
+
+/// Waits until all enabled units have started.
+pub fn wait_for_boot(host: &Host, disk: &Path) -> Result<(), BedError> {
+    let booted = || output(host.command("systemctl").args(["is-active", "multi-user.target"]), "").is_ok();
+    if wait_until(BOOT_TIMEOUT, || !host.runs(host.pid()) || booted()) && booted() {
+        return Ok(());
+    }
+    Err(start_failed("systemd", &disk.join("console.log")))
+}
