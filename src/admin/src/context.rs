@@ -5,12 +5,15 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use barque_config::Source;
 use barque_kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
 use barque_process::files;
-use kube::config::KubeconfigError;
 
 use crate::transport::Transport;
+
+/// Written on every master but a witness; only root can read it.
+const MASTER_KUBECONFIG: &str = "/etc/barque/kubeconfig";
 
 /// Why a command has no usable kubeconfig.
 #[derive(Debug, thiserror::Error)]
@@ -33,14 +36,17 @@ fn invalid(paths: &[PathBuf], problem: impl Display) -> ContextError {
     ContextError::Invalid { files: files.join(":"), problem: problem.to_string() }
 }
 
-/// The file of `--kubeconfig`, else those of `KUBECONFIG` that exist, else the default.
+/// The file of `--kubeconfig`, else those of `KUBECONFIG` that exist, else the user's, else this master's.
 pub(crate) fn find(named: Option<&Path>, variable: Option<OsString>) -> Vec<PathBuf> {
     if let Some(path) = named {
         return vec![path.to_owned()];
     }
     let mut paths: Vec<PathBuf> = match variable.filter(|list| !list.is_empty()) {
         Some(list) => std::env::split_paths(&list).collect(),
-        None => std::env::home_dir().map(|home| home.join(".kube").join("config")).into_iter().collect(),
+        None => {
+            let own = std::env::home_dir().map(|home| home.join(".kube").join("config"));
+            vec![own.filter(|path| path.is_file()).unwrap_or_else(|| MASTER_KUBECONFIG.into())]
+        }
     };
     paths.retain(|path| path.is_file());
     paths
@@ -66,15 +72,14 @@ impl Context {
         }
         let mut merged = Kubeconfig::default();
         for path in &paths {
-            // After its first line, a parse error quotes the file, which holds secrets.
-            let wrong = |error: KubeconfigError| {
-                let message = error.to_string();
-                invalid(std::slice::from_ref(path), message.lines().next().unwrap_or_default())
-            };
-            let mut next = Kubeconfig::read_from(path).map_err(wrong)?;
-            // kubectl writes an empty name when there is none.
-            next.current_context = next.current_context.filter(|name| !name.is_empty());
-            merged = merged.merge(next).map_err(wrong)?;
+            let wrong = |problem: String| invalid(std::slice::from_ref(path), problem);
+            for source in Source::read_all(path).map_err(|error| wrong(error.detail()))? {
+                let mut next: Kubeconfig = source.parse().map_err(|error| wrong(error.detail()))?;
+                barque_kubeconfig::resolve_paths(&mut next, path.parent().unwrap_or(Path::new("")));
+                // kubectl writes an empty name when there is none.
+                next.current_context = next.current_context.filter(|name| !name.is_empty());
+                merged = merged.merge(next).map_err(|error| wrong(error.to_string()))?;
+            }
         }
         let read = |file: &str| files::read_text(Path::new(file)).map_err(|error| chain(&error));
         let selected =

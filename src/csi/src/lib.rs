@@ -36,6 +36,7 @@ mod proto {
 pub use api::{Host, Request};
 pub use error::Error;
 pub use manager::{Manager, Settings};
+pub use record::recorded_mounts;
 pub use stats::{Usage, VolumeStats};
 pub use volume::Volume;
 

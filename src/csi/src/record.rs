@@ -40,6 +40,13 @@ pub struct Ready {
     pub mount_point: bool,
 }
 
+/// Where volumes may be mounted according to a state directory, in the order for unmounting.
+pub fn recorded_mounts(state_dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    let (targets, staging): (Vec<_>, Vec<_>) =
+        Record::load_all(state_dir)?.into_iter().map(|it| (it.target, it.staging)).unzip();
+    Ok([targets, staging].concat())
+}
+
 impl Record {
     pub fn new(root: &Path, volume: &Volume) -> Self {
         Self {

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, watch};
 use crate::NetworkError;
 use crate::attachments::{self, Attachment, Attachments};
 use crate::cni::CniOptions;
+use crate::dead_peers::DeadPeers;
 use crate::firewall::{self, Firewall};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::{conntrack, routes, veth};
@@ -70,6 +71,7 @@ pub struct NodeNetwork {
     services: watch::Receiver<Arc<Services>>,
     attachments: parking_lot::Mutex<Attachments>,
     effective: parking_lot::Mutex<Effective>,
+    dead: parking_lot::Mutex<Arc<DeadPeers>>,
     state: Mutex<State>,
 }
 
@@ -93,6 +95,7 @@ impl NodeNetwork {
         let firewall = Firewall::new(&config.cluster, config.site.clone());
         Ok(Self {
             tag: Tag::of(&config.cluster),
+            dead: parking_lot::Mutex::default(),
             inputs,
             services,
             attachments: Attachments::open(&config.dir)?.into(),
@@ -113,6 +116,11 @@ impl NodeNetwork {
         self.attachments.lock().iter().filter(|it| matches(it)).cloned().collect()
     }
 
+    /// Sets the peers whose endpoints are avoided from the next [`Self::sync`] on.
+    pub fn avoid(&self, dead: Arc<DeadPeers>) {
+        *self.dead.lock() = dead;
+    }
+
     /// Applies the latest inputs. With `verify`, also repairs what others changed.
     pub async fn sync(&self, verify: bool) -> Result<(), NetworkError> {
         let state = &mut *self.state.lock().await;
@@ -125,6 +133,7 @@ impl NodeNetwork {
         }
         self.render_pods(state, inputs);
         state.firewall.set_services(&services);
+        state.firewall.set_dead(&self.dead.lock(), topology.settings.failover.reset_connections);
         if !verify && state.healthy && topology == self.effective().0 {
             return state.firewall.apply().await;
         }
@@ -275,6 +284,11 @@ impl NodeNetwork {
         let in_range = attachment.addresses.iter().all(|address| plan.pod_cidrs.iter().any(|it| it.contains(address)));
         Ok(in_range && Netlink::open()?.link(&attachment.interface()).await?.is_some())
     }
+}
+
+/// The topology that was last in effect, from [`Config::dir`].
+pub fn stored_topology(dir: &Path) -> Option<Arc<Topology>> {
+    Some(attachments::read::<Effective>(&dir.join("effective.json")).ok()??.topology)
 }
 
 /// Removes a cluster's rules, routes, addresses and tunnel from this machine. Pod

@@ -26,7 +26,7 @@ use crate::{AgentError, Options};
 /// The default of [`Options::kubelet_dir`].
 const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// In the data directory.
-const STATE_DIR: &str = "csi";
+pub(super) const STATE_DIR: &str = "csi";
 /// Asks the attach/detach controller to serve this node.
 const CONTROLLER_MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 

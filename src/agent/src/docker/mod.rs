@@ -28,6 +28,7 @@ mod resolv;
 mod start;
 mod storage;
 mod streams;
+pub mod teardown;
 mod usage;
 pub mod volumes;
 mod worker;

@@ -3,8 +3,10 @@
 
 mod bridge;
 mod condition;
+mod failover;
 mod sandboxes;
 mod view;
+mod virtual_ips;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_network::dead_peers::{DeadPeers, PeerMonitor};
 use barque_network::firewall::VERIFY_PERIOD;
 use barque_network::probe::{Prober, Verdict};
 use barque_network::records::{CONDITION, PeerState};
@@ -40,6 +43,11 @@ const FIRST_PROBE_PERIOD: Duration = Duration::from_millis(200);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the agent's session waits for the network at start.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The Pod network as the agent of a data directory last applied it.
+pub fn stored_topology(data_dir: &Path) -> Option<Arc<barque_network::topology::Topology>> {
+    barque_network::stored_topology(&directory(data_dir))
+}
 
 /// Where the network's state is kept.
 pub fn directory(data_dir: &Path) -> PathBuf {
@@ -70,6 +78,7 @@ pub struct Network {
     services: watch::Sender<Arc<Services>>,
     opened: OnceCell<(NodeNetwork, Mutex<Filter>)>,
     verdict: watch::Sender<Verdict>,
+    dead: watch::Sender<Arc<DeadPeers>>,
     /// When the rules were last up to date; `None` after a failure.
     synced_at: watch::Sender<Option<Timestamp>>,
     tasks: TaskTracker,
@@ -97,6 +106,7 @@ impl Network {
             assigned_services,
             services: watch::Sender::default(),
             opened: OnceCell::new(),
+            dead: watch::Sender::default(),
             verdict: watch::Sender::new(Verdict::Pending),
             synced_at: watch::Sender::default(),
             tasks,
@@ -120,6 +130,8 @@ impl Network {
     /// change it.
     pub async fn start(self: Arc<Self>, member: Arc<Member>) {
         let reported = self.topology().peer(&self.options.node_name).map(|own| own.state);
+        let monitor = PeerMonitor::open(&directory(&self.options.data_dir));
+        self.publish_dead(&monitor);
         let prober = Prober::new(reported);
         self.verdict.send_replace(prober.verdict().clone());
         if self.cluster.get().is_none() || reported.is_some_and(|state| state != PeerState::Up) {
@@ -127,7 +139,13 @@ impl Network {
         }
         let mut synced = self.synced_at.subscribe();
         self.tasks.clone().spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
-            tokio::join!(self.follow(&member), self.probe(prober), self.collect_garbage());
+            tokio::join!(
+                self.follow(&member),
+                self.probe(prober),
+                self.monitor_peers(monitor),
+                self.collect_garbage(),
+                self.hold_virtual_ips()
+            );
         }));
         // Heartbeats matter more.
         let _ = timeout(START_TIMEOUT, synced.changed()).await;
@@ -214,12 +232,14 @@ impl Network {
     async fn sync(&self, verify: bool) -> Result<(), NetworkError> {
         let (node, filter) = self.opened.get_or_try_init(|| self.open()).await?;
         self.filter_services(filter).await;
+        node.avoid(Arc::clone(&self.dead.borrow()));
         node.sync(verify).await
     }
 
     async fn follow(&self, member: &Member) {
         let (mut inputs, mut verdict) = (self.inputs.subscribe(), self.verdict.subscribe());
         let mut services = self.assigned_services.clone();
+        let mut dead = self.dead_peers();
         let mut verify_at = Instant::now();
         loop {
             let verify = verify_at <= Instant::now();
@@ -232,6 +252,7 @@ impl Network {
             tokio::select! {
                 _ = inputs.changed() => {}
                 _ = verdict.changed() => {}
+                _ = dead.changed() => {}
                 Ok(()) = services.changed() => {}
                 () = sleep_until(verify_at) => {}
             }

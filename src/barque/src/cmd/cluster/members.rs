@@ -581,6 +581,6 @@ mod tests {
         let text = survival_text(&report);
         assert!(text.contains("MASTERS STOP: 1 of 3 voters would be left"), "{text}");
         assert!(text.contains("default StatefulSet/db, 0 of 1 Pods: 0/1 nodes are available"), "{text}");
-        assert!(text.contains("masters without a zone: m9\nNobody knows with which zone these"), "{text}");
+        assert!(text.contains("masters without a zone: m9\nThese are counted as surviving"), "{text}");
     }
 }

@@ -1,0 +1,98 @@
+//! `barque doctor`, and the flags that it shares with the commands that install and reset.
+
+use std::path::PathBuf;
+
+use barque_install::doctor::{self, NodeTarget, Roles, Target};
+use barque_install::installed::Installed;
+use barque_install::master::{self, Identity, Place};
+use barque_install::{Error, node};
+use clap::{Args, ValueEnum};
+
+use crate::cmd::output::Output;
+
+/// Options of `barque doctor`.
+#[derive(Debug, Args)]
+pub struct DoctorArgs {
+    /// Role to check for, besides what is installed; default: both, if nothing is.
+    #[arg(long, value_enum)]
+    role: Option<Role>,
+    /// Host name or address at which others reach this machine; default: detected.
+    #[arg(long)]
+    address: Option<String>,
+    /// A master to measure round trip and clock skew against.
+    #[arg(long, short = 's')]
+    server: Option<String>,
+    #[command(flatten)]
+    dirs: DirArgs,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+}
+
+/// What a machine does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Role {
+    Both,
+    #[value(alias = "server", alias = "control-plane")]
+    Master,
+    #[value(alias = "agent", alias = "worker")]
+    Node,
+}
+
+impl From<Role> for Roles {
+    fn from(role: Role) -> Self {
+        Self { master: role != Role::Node, node: role != Role::Master }
+    }
+}
+
+/// Where to look for an installation.
+#[derive(Debug, Args)]
+pub struct DirArgs {
+    /// Directory of server.yaml; default: /etc/barque, unless --agent-dir is given.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Directory of agent.yaml; default: /etc/barque-agent, unless --dir is given.
+    #[arg(long)]
+    agent_dir: Option<PathBuf>,
+}
+
+impl DirArgs {
+    pub fn read(&self) -> Result<Installed, Error> {
+        Installed::read(self.dir.as_deref(), self.agent_dir.as_deref())
+    }
+}
+
+/// Whether to check the machine first.
+#[derive(Debug, Args)]
+pub struct PreflightArgs {
+    /// Skip the preflight checks of `barque doctor`.
+    #[arg(long, env = "BARQUE_SKIP_CHECKS", value_parser = clap::builder::BoolishValueParser::new())]
+    pub skip_checks: bool,
+}
+
+impl PreflightArgs {
+    pub async fn master(&self, identity: &Identity, place: &Place) -> Result<(), Error> {
+        master::check_absent(place)?;
+        let target =
+            Target { address: Some(identity.address.clone()), master: Some(place.clone()), ..Target::default() };
+        if self.skip_checks { Ok(()) } else { doctor::before_writing(&target, &place.dir).await }
+    }
+
+    pub async fn node(&self, spec: &node::Spec) -> Result<(), Error> {
+        node::check_absent(&spec.dir)?;
+        let node = Some(NodeTarget::new(spec.data_dir.clone(), spec.logs_listen));
+        let target = Target { address: Some(spec.identity.address.clone()), node, ..Target::default() };
+        if self.skip_checks { Ok(()) } else { doctor::before_writing(&target, &spec.dir).await }
+    }
+}
+
+/// Runs `barque doctor`.
+pub async fn run(args: DoctorArgs) -> Result<(), Box<dyn std::error::Error>> {
+    let report =
+        doctor::examine(&args.dirs.read()?, args.role.map(Roles::from), args.address, args.server.as_deref()).await?;
+    match args.output {
+        Output::Text => print!("{report}"),
+        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+    }
+    report.failures().map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
+}

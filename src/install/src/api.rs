@@ -1,0 +1,62 @@
+//! API clients made from the credentials on this machine. The caller's own kubeconfig is
+//! never used unasked: it may be for another cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use barque_admin::kubeconfig::{self, Endpoint};
+use barque_admin::remote::{Attempt, Remote, RemoteArgs};
+use barque_admin::status::ClusterStatus;
+use barque_api::world::World;
+use barque_config::ServerConfig;
+use barque_pki::{Authority, CertificatePaths, Subject};
+use barque_process::files;
+use reqwest::Method;
+use serde_json::Value;
+
+use crate::error::Error;
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An administrator's client, if this master has the CA key. Its certificate is new, because
+/// that of the stored kubeconfig may have expired or been revoked.
+pub fn as_admin(config: &ServerConfig, url: &str) -> Result<Option<Remote>, Error> {
+    let Some(key) = config.authority_key() else { return Ok(None) };
+    let directory = scratch()?;
+    let user = CertificatePaths::new(directory.path(), "admin");
+    Authority::open(&config.tls.ca, &key)?.ensure(&user, &Subject::administrator(), World::system().now())?;
+    connect(&config.tls.ca, &user, url).map(Some)
+}
+
+/// A client with the node's identity.
+pub fn as_node(node: &barque_agent::Options, url: &str) -> Result<Remote, Error> {
+    connect(&node.tls.ca, &CertificatePaths { certificate: node.tls.cert.clone(), key: node.tls.key.clone() }, url)
+}
+
+fn connect(ca: &Path, user: &CertificatePaths, url: &str) -> Result<Remote, Error> {
+    let directory = scratch()?;
+    let path = directory.path().join("kubeconfig");
+    let endpoint = Endpoint { context: "barque".into(), url: url.to_owned() };
+    kubeconfig::write(&path, &[endpoint], &files::read_text(ca)?, user)?;
+    Ok(Remote::open(&RemoteArgs { kubeconfig: Some(path), ..RemoteArgs::default() })?)
+}
+
+fn scratch() -> Result<tempfile::TempDir, Error> {
+    tempfile::tempdir().map_err(Error::file("create a directory in", std::env::temp_dir()))
+}
+
+/// One GET from one master. The error is a reason to show.
+pub async fn get(remote: &Remote, path: &str) -> Result<Value, String> {
+    match remote.attempt(Method::GET, path, None, TIMEOUT).await {
+        Attempt::Answered(200, body) => Ok(body),
+        Attempt::Answered(code, body) => {
+            Err(body["message"].as_str().map_or_else(|| format!("{path} returns HTTP {code}"), str::to_owned))
+        }
+        Attempt::Unsent | Attempt::Unanswered => Err(format!("{} does not respond", remote.server())),
+    }
+}
+
+/// The cluster as one master sees it.
+pub async fn status(remote: &Remote) -> Result<ClusterStatus, String> {
+    serde_json::from_value(get(remote, "/barque/v1/cluster").await?).map_err(|error| error.to_string())
+}

@@ -1,0 +1,206 @@
+//! `barque doctor`, and the preflight checks of the commands that install.
+
+mod machine;
+mod peers;
+mod report;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
+use barque_process::errors::chain;
+use barque_process::pidfile;
+use futures::future::join_all;
+
+pub use self::report::Report;
+use self::report::{Finding, Level};
+use crate::error::Error;
+use crate::installed::{Installed, MASTER_DIR, NODE_DATA, NODE_DIR};
+use crate::master::Place;
+use crate::systemd::{self, Unit};
+use crate::{api, detect, node, ready};
+
+/// What a machine does in a cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct Roles {
+    /// It is a master.
+    pub master: bool,
+    /// It runs Pods.
+    pub node: bool,
+}
+
+/// What the machine is checked for.
+#[derive(Debug, Default)]
+pub struct Target {
+    /// Its host name or address; detected if absent.
+    pub address: Option<String>,
+    /// The URL of a master to compare with.
+    pub server: Option<String>,
+    /// Present if it is to be a master.
+    pub master: Option<Place>,
+    /// Present if it is to be a node.
+    pub node: Option<NodeTarget>,
+}
+
+/// What a node needs.
+#[derive(Debug)]
+pub struct NodeTarget {
+    data_dir: PathBuf,
+    listen: SocketAddr,
+    /// Absent for simulated nodes.
+    docker_socket: Option<String>,
+}
+
+impl NodeTarget {
+    /// A node on the default Docker engine.
+    pub fn new(data_dir: PathBuf, listen: SocketAddr) -> Self {
+        Self { data_dir, listen, docker_socket: Some(DEFAULT_DOCKER_SOCKET.to_owned()) }
+    }
+
+    fn of(options: &barque_agent::Options) -> Self {
+        let docker_socket = match &options.runtime {
+            RuntimeOptions::Docker(docker) => Some(docker.socket.clone()),
+            RuntimeOptions::Simulated(_) => None,
+        };
+        Self { data_dir: options.data_dir.clone(), listen: options.logs_listen, docker_socket }
+    }
+}
+
+pub(crate) async fn before_install(target: &Target) -> Report {
+    let mut findings =
+        vec![
+            match target.address.clone().or_else(|| Some(detect::address(target.server.as_deref()).ok()?.to_string())) {
+                Some(address) => machine::address(&address),
+                None => Finding::fail("address", "there is no default route, and no single address", "pass --address"),
+            },
+        ];
+    if let Some(socket) = target.node.as_ref().and_then(|node| node.docker_socket.as_ref()) {
+        findings.extend([machine::docker(socket).await, machine::nftables().await, machine::kernel().await]);
+    }
+    // A running service holds its own ports.
+    if let Some(master) = target.master.as_ref().filter(|it| pidfile::running(&it.data_dir).is_none()) {
+        findings.push(machine::port(master.api_listen, "--api-listen"));
+        findings.push(machine::port(master.cluster_listen, "--cluster-listen"));
+    }
+    if let Some(node) = &target.node {
+        if pidfile::running(&node.data_dir).is_none() {
+            findings.push(machine::port(node.listen, "--logs-listen"));
+        }
+        if barque_agent::stored_topology(&node.data_dir).is_none() {
+            findings.push(machine::tunnel_port());
+        }
+        findings.push(machine::space(&node.data_dir));
+    }
+    if let Some(master) = &target.master {
+        findings.extend([machine::space(&master.data_dir), machine::fsync(&master.data_dir)]);
+    }
+    findings.push(machine::time_sync().await);
+    if let Some(server) = &target.server
+        && let Ok(url) = reqwest::Url::parse(server)
+    {
+        let address =
+            format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+        let (skew, round_trip) = tokio::join!(peers::skew(server), peers::round_trip(&address));
+        findings.extend(skew);
+        findings.push(round_trip);
+    }
+    Report { findings }
+}
+
+/// The checks of `init`, `join` and `join-node`, which write into `dir`. Problems go to standard error.
+///
+/// These commands start nothing, so a script may fix most problems afterwards. Only a wrong address and
+/// a missing Docker are errors, and only in the default directory: other files may be for another machine.
+pub async fn before_writing(target: &Target, dir: &Path) -> Result<(), Error> {
+    let for_this_machine = [MASTER_DIR, NODE_DIR].map(Path::new).contains(&dir);
+    let mut report = before_install(target).await;
+    report.findings.retain(|it| it.level != Level::Ok);
+    for finding in &mut report.findings {
+        if !(for_this_machine && ["address", "docker"].contains(&finding.check)) {
+            finding.level = Level::Warn;
+        }
+    }
+    eprint!("{report}");
+    report.into_preflight_result()
+}
+
+/// Checks what is installed, and that the machine is fit for `roles`: by default both, on a bare machine.
+pub async fn examine(
+    installed: &Installed,
+    roles: Option<Roles>,
+    address: Option<String>,
+    server: Option<&str>,
+) -> Result<Report, Error> {
+    // Without the pid files, a healthy service would look like a stranger on its ports.
+    let data_dirs = installed.master.iter().map(|it| &it.data_dir).chain(installed.node.iter().map(|it| &it.data_dir));
+    if data_dirs
+        .map(|dir| nix::unistd::access(dir.as_path(), nix::unistd::AccessFlags::W_OK))
+        .any(|it| it == Err(nix::errno::Errno::EACCES))
+    {
+        return Err(Error::NotRoot);
+    }
+    let roles = roles.unwrap_or(Roles { master: installed.is_empty(), node: installed.is_empty() });
+    let place = |it: &barque_config::ServerConfig| Place {
+        data_dir: it.data_dir.clone(),
+        api_listen: it.api.listen,
+        cluster_listen: it.cluster.listen,
+        ..Place::default()
+    };
+    let new_node = || NodeTarget::new(NODE_DATA.into(), node::LOGS_LISTEN);
+    let target = Target {
+        address: address.or_else(|| installed.address()),
+        server: server.map(barque_admin::address::server_url).transpose()?,
+        master: installed.master.as_ref().map(place).or_else(|| roles.master.then(Place::default)),
+        node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),
+    };
+    let mut report = before_install(&target).await;
+    report.findings.extend(in_cluster(installed, target.server).await);
+    Ok(report)
+}
+
+async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Finding> {
+    let (mut masters, mut urls) = (installed.known_masters(), installed.api_urls());
+    let mut services = Vec::new();
+    if let Some(config) = &installed.master {
+        let state = async {
+            let admin =
+                urls.first().map_or(Ok(None), |url| api::as_admin(config, url)).map_err(|error| chain(&error))?;
+            if let Some(admin) = &admin
+                && let Ok(status) = api::status(admin).await
+            {
+                masters = status.members.iter().map(|it| it.address.clone()).collect();
+                urls = status.members.into_iter().map(|it| it.url).filter(|url| !url.is_empty()).collect();
+            }
+            ready::master(config, admin.as_ref()).await
+        };
+        services.push(service(&systemd::MASTER, &config.data_dir, state.await));
+    }
+    let mut findings: Vec<_> = join_all(urls.iter().map(|url| peers::skew(url))).await.into_iter().flatten().collect();
+    findings.extend(join_all(masters.iter().map(|address| peers::round_trip(address))).await);
+    if let Some(options) = installed.node.as_ref().filter(|it| matches!(it.runtime, RuntimeOptions::Docker(_))) {
+        match barque_agent::stored_topology(&options.data_dir) {
+            Some(topology) => findings.extend(peers::tunnel(&options.node_name, &topology).await),
+            None => findings.push(Finding::warn(
+                "tunnel",
+                "this node has no Pod network",
+                "start the agent, and see docs/networking.md",
+            )),
+        }
+        let clients: Result<Vec<_>, _> = server.iter().chain(&urls).map(|url| api::as_node(options, url)).collect();
+        let state = async { ready::node(options, &clients.map_err(|error| chain(&error))?).await };
+        services.push(service(&systemd::NODE, &options.data_dir, state.await));
+    }
+    findings.extend(services);
+    findings
+}
+
+fn service(Unit { name, .. }: &Unit, data_dir: &Path, state: Result<(), String>) -> Finding {
+    let log = format!("see `journalctl -u {name}`");
+    match (pidfile::running(data_dir), state) {
+        (None, _) => {
+            Finding::fail("service", format!("{name} is not running"), format!("`systemctl start {name}`; {log}"))
+        }
+        (_, Err(reason)) => Finding::fail("service", format!("{name} is not ready: {reason}"), log),
+        (_, Ok(())) => Finding::ok("service", format!("{name} is ready")),
+    }
+}

@@ -1,0 +1,260 @@
+//! `barque install`: from a bare machine to a running master, node or both.
+//! Every step is skipped if its result exists.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use barque_admin::join::ClusterNetworks;
+use barque_admin::remote::Remote;
+use barque_config::ServerConfig;
+use barque_process::errors::chain;
+use barque_raft::MemberRole;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::config_file::Detail;
+use crate::doctor::{self, Target};
+use crate::error::Error;
+use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
+use crate::invitation::Invitation;
+use crate::{api, detect, master, node, ready, systemd};
+
+const TOKENS: &str = "/barque/v1/cluster/tokens";
+const TOKEN_MINUTES: u64 = 60;
+const APPROVAL_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// What to install. What is `None` is taken from an earlier installation, or detected.
+#[derive(Debug)]
+pub struct Request {
+    /// The cluster to join; without one, a new cluster is initialized.
+    pub invitation: Option<Invitation>,
+    /// By default both, except on a witness and on a machine that is only a node already.
+    pub roles: Option<doctor::Roles>,
+    /// Name of master and node.
+    pub name: Option<String>,
+    /// Host name or address at which others reach this machine.
+    pub address: Option<String>,
+    /// Failure zone.
+    pub zone: Option<String>,
+    /// Further names in the certificates.
+    pub tls_sans: Vec<String>,
+    /// The master's directories and ports.
+    pub place: master::Place,
+    /// The agent's data directory.
+    pub agent_data_dir: PathBuf,
+    /// The agent's port.
+    pub logs_listen: SocketAddr,
+    /// The settings of a new cluster.
+    pub networks: ClusterNetworks,
+    /// Install without preflight checks.
+    pub skip_checks: bool,
+    /// How long each service may take to become ready.
+    pub timeout: Duration,
+}
+
+/// Installs, printing its progress.
+pub async fn run(request: &Request) -> Result<(), Error> {
+    if !detect::is_root() {
+        return Err(Error::NotRoot);
+    }
+    if !systemd::is_running() {
+        return Err(Error::NoSystemd);
+    }
+    let mut installed = Installed::read(None, None)?;
+    let roles = roles(request, &installed)?;
+    let identity = identity(request, &installed, roles)?;
+    let (new_master, new_node) = (roles.master && installed.master.is_none(), roles.node && installed.node.is_none());
+    if (new_master || new_node) && !request.skip_checks {
+        println!("Checking {} ({})", identity.name, identity.address);
+        let target = Target {
+            address: Some(identity.address.clone()),
+            server: request.invitation.as_ref().map(|it| it.server.clone()),
+            master: new_master.then(|| request.place.clone()),
+            node: new_node.then(|| doctor::NodeTarget::new(request.agent_data_dir.clone(), request.logs_listen)),
+        };
+        let report = doctor::before_install(&target).await;
+        print!("{report}");
+        report.into_preflight_result()?;
+    }
+    let mut admin = None;
+    if roles.master {
+        let config = set_up_master(request, &identity, installed.master.take()).await?;
+        admin = start_master(&config, request.timeout).await?;
+        installed.master = Some(config);
+    } else if let Some(config) = &installed.master {
+        admin = local_admin(config)?;
+    }
+    if roles.node && !(request.roles.is_none() && is_witness(&installed)) {
+        let options = set_up_node(request, identity, installed.node.take(), admin.as_ref()).await?;
+        installed.node = Some(options.clone());
+        let urls = request.invitation.iter().map(|it| it.server.clone()).chain(installed.api_urls());
+        let masters = urls.map(|url| api::as_node(&options, &url)).collect::<Result<Vec<_>, _>>()?;
+        println!("Starting {}", systemd::NODE.name);
+        systemd::NODE.start().await?;
+        ready::wait(&systemd::NODE, request.timeout, async || ready::node(&options, &masters).await).await?;
+        println!("Node {} is ready", options.node_name);
+    }
+    // Only a token that has just worked is known not to have expired.
+    let used = request.invitation.as_ref().filter(|_| new_master || (new_node && admin.is_none()));
+    match (&admin, used) {
+        (Some(admin), _) => print_next_steps(admin, used).await,
+        (None, Some(used)) if !roles.master => {
+            println!("\nTo add another node, run there:\n\n  {} --role node", used.command())
+        }
+        (None, _) => {}
+    }
+    Ok(())
+}
+
+fn is_witness(installed: &Installed) -> bool {
+    installed.master.as_ref().is_some_and(|it| it.role() == MemberRole::Witness)
+}
+
+fn roles(request: &Request, installed: &Installed) -> Result<doctor::Roles, Error> {
+    let only_node = installed.master.is_none() && installed.node.is_some();
+    let roles = request.roles.unwrap_or(doctor::Roles { master: !only_node, node: !is_witness(installed) });
+    match &request.invitation {
+        Some(it) if installed.ca().is_some_and(|ca| it.token.trusted(&ca).is_empty()) => {
+            Err(Error::OtherCluster("token: run `barque reset` first"))
+        }
+        None if only_node && roles.master => Err(Error::NeedsToken("a node")),
+        None if installed.is_empty() && !roles.master => Err(Error::NodeAlone),
+        _ => Ok(roles),
+    }
+}
+
+fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> Result<master::Identity, Error> {
+    let choose = |flag, given: &Option<String>, installed: Option<String>| match (given, installed) {
+        (Some(given), Some(installed)) if *given != installed => Err(Error::Differs { flag, installed }),
+        (given, installed) => Ok(installed.or_else(|| given.clone())),
+    };
+    let name = choose("--name", &request.name, installed.name())?.map_or_else(detect::name, Ok)?;
+    if roles.master && installed.master.is_none() && !detect::is_member_name(&name) {
+        return Err(Error::Name(name));
+    }
+    let address = match choose("--address", &request.address, installed.address())? {
+        Some(address) => address,
+        None => detect::address(request.invitation.as_ref().map(|it| it.server.as_str()))?.to_string(),
+    };
+    barque_config::advertised(&address, 0)?;
+    let zone = choose("--zone", &request.zone, installed.zone())?.unwrap_or_default();
+    // It becomes a label, and a Node with a bad one never registers.
+    if let Some(problem) = barque_api::names::label_value(&zone).into_iter().next().filter(|_| roles.node) {
+        return Err(barque_config::ConfigError::Option { option: "--zone", problem }.into());
+    }
+    Ok(master::Identity { name, address, also: request.tls_sans.clone(), zone })
+}
+
+async fn set_up_master(
+    request: &Request,
+    identity: &master::Identity,
+    existing: Option<ServerConfig>,
+) -> Result<ServerConfig, Error> {
+    let config = match (existing, &request.invitation) {
+        (Some(config), _) => {
+            println!(
+                "Master {} is installed; options are not changed here, but in {MASTER_DIR}/{MASTER_CONFIG}",
+                config.name
+            );
+            config
+        }
+        (None, Some(invitation)) => {
+            println!("Joining {} as a master", invitation.server);
+            master::join(identity, &request.place, invitation, Detail::Chosen).await?
+        }
+        (None, None) => {
+            println!("Initializing a new cluster");
+            master::init(identity, &request.place, request.networks.clone(), None, Detail::Chosen).await?
+        }
+    };
+    systemd::MASTER.install().await?;
+    Ok(config)
+}
+
+fn local_admin(config: &ServerConfig) -> Result<Option<Remote>, Error> {
+    barque_server::announce::client_url(config).map_or(Ok(None), |url| api::as_admin(config, &url))
+}
+
+async fn start_master(config: &ServerConfig, timeout: Duration) -> Result<Option<Remote>, Error> {
+    println!("Starting {}", systemd::MASTER.name);
+    systemd::MASTER.start().await?;
+    let admin = local_admin(config)?;
+    ready::wait(&systemd::MASTER, timeout, async || ready::master(config, admin.as_ref()).await).await?;
+    if admin.is_some() {
+        println!("Master {} is ready", config.name);
+    } else {
+        println!(
+            "The {} {} is running; `barque cluster status` on another master shows its vote",
+            config.role(),
+            config.name
+        );
+    }
+    Ok(admin)
+}
+
+async fn set_up_node(
+    request: &Request,
+    identity: master::Identity,
+    existing: Option<barque_agent::Options>,
+    admin: Option<&Remote>,
+) -> Result<barque_agent::Options, Error> {
+    let spec = node::Spec {
+        pin_address: request.address.is_some() || identity.address != barque_agent::node::own_address(&[]).to_string(),
+        identity,
+        dir: NODE_DIR.into(),
+        data_dir: std::path::absolute(&request.agent_data_dir).map_err(Error::file("find", &request.agent_data_dir))?,
+        logs_listen: request.logs_listen,
+        approval_timeout: APPROVAL_TIMEOUT,
+    };
+    let options = match (existing, admin, &request.invitation) {
+        (Some(options), ..) => {
+            println!(
+                "Node {} is installed; options are not changed here, but in {NODE_DIR}/{NODE_CONFIG}",
+                options.node_name
+            );
+            options
+        }
+        // A master invites its own node: the first has no token, and another's may have expired.
+        (None, Some(admin), _) => {
+            let invitation = invite(admin, "node", 5).await?;
+            let identity = master::Identity { also: Vec::new(), ..spec.identity.clone() };
+            let joined = node::join(&node::Spec { identity, ..spec }, &invitation, Detail::Chosen).await;
+            // If this fails, the token expires without anybody having seen it.
+            let _ = admin.json(Method::DELETE, &format!("{TOKENS}/{}", invitation.token.id), None).await;
+            joined?.options
+        }
+        (None, None, Some(invitation)) => {
+            println!("Joining {} as a node", invitation.server);
+            let joined = node::join(&spec, invitation, Detail::Chosen).await?;
+            joined.print_notes();
+            joined.options
+        }
+        (None, None, None) => return Err(Error::NeedsToken("a master without the CA key")),
+    };
+    systemd::NODE.install().await?;
+    Ok(options)
+}
+
+async fn invite(admin: &Remote, role: &str, minutes: u64) -> Result<Invitation, Error> {
+    let created = admin.json(Method::POST, TOKENS, Some(&json!({"role": role, "minutes": minutes}))).await?;
+    Invitation::parse(created["token"].as_str().unwrap_or_default(), admin.server())
+}
+
+/// The machine is installed by now, so nothing here fails the command.
+async fn print_next_steps(admin: &Remote, used: Option<&Invitation>) {
+    admin.learn().await;
+    if let Ok(status) = api::status(admin).await {
+        let advice = if status.voters < 3 { " High availability needs three." } else { "" };
+        println!("\nVoting masters: {}, of which {} may fail.{advice}", status.voters, status.tolerates);
+    }
+    println!("The administrator's kubeconfig is {MASTER_DIR}/kubeconfig.");
+    let (invitation, when) = match used {
+        Some(used) => (Ok(used.clone()), String::new()),
+        None => (invite(admin, "voter", TOKEN_MINUTES).await, format!(" within {TOKEN_MINUTES} minutes")),
+    };
+    match invitation {
+        Ok(it) => println!("On the next machine, run{when} (for a node only, add --role node):\n\n  {}", it.command()),
+        Err(error) => eprintln!("warning: no token for the next machine: {}", chain(&error)),
+    }
+}

@@ -1,0 +1,23 @@
+//! Puts a machine into a cluster, checks it, and takes it out again.
+//!
+//! [`master`] and [`node`] write credentials and configuration, and start nothing.
+//! [`install`] adds the checks of [`doctor`], systemd units and waiting; [`reset`] undoes it.
+//! The configuration file marks a role as installed: it is written last and removed last,
+//! so an interrupted command can be repeated.
+
+mod api;
+pub mod config_file;
+mod detect;
+pub mod doctor;
+mod error;
+pub mod install;
+pub mod installed;
+pub mod invitation;
+pub mod master;
+pub mod node;
+mod program;
+mod ready;
+pub mod reset;
+mod systemd;
+
+pub use error::Error;

@@ -1,0 +1,83 @@
+//! Waits until a service that was started does its job.
+
+use std::time::Duration;
+
+use barque_admin::remote::Remote;
+use barque_config::ServerConfig;
+use barque_raft::MemberRole;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::api;
+use crate::error::Error;
+use crate::systemd::Unit;
+
+const POLL: Duration = Duration::from_millis(300);
+/// Between two lines of progress.
+const REPORT_PERIOD: Duration = Duration::from_secs(10);
+/// Restarts after which waiting is pointless.
+const CRASH_LOOP: u32 = 3;
+
+/// Polls `check`, whose error says what is missing.
+pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Result<(), String>) -> Result<(), Error> {
+    let restarts = async || unit.property("NRestarts").await.parse::<u32>().unwrap_or(0);
+    let (start, before) = (Instant::now(), restarts().await);
+    let mut reported = start;
+    let reason = loop {
+        let Err(reason) = check().await else { return Ok(()) };
+        if restarts().await >= before + CRASH_LOOP {
+            break "it keeps exiting".to_owned();
+        }
+        if start.elapsed() >= timeout {
+            break reason;
+        }
+        if reported.elapsed() >= REPORT_PERIOD {
+            println!("  waiting: {reason}");
+            reported = Instant::now();
+        }
+        sleep(POLL).await;
+    };
+    Err(Error::NotReady { unit: unit.name, reason, journal: unit.journal().await })
+}
+
+/// A master serves, and votes if it is a voter. Without a client, as on a witness, only its port is checked.
+pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(), String> {
+    listens(config.cluster.listen).await?;
+    let Some(admin) = admin else { return Ok(()) };
+    let address = config.cluster.advertise.as_deref().unwrap_or_default();
+    let hint = |reason: String| format!("{reason}; the other masters must reach {address}");
+    api::get(admin, "/readyz").await.map_err(hint)?;
+    let votes = api::status(admin).await?.members.iter().any(|member| member.id == config.id && member.voter);
+    if votes || config.role() == MemberRole::Learner { Ok(()) } else { Err(hint("it has no vote yet".to_owned())) }
+}
+
+/// A node takes Pods, according to the first of the masters that responds.
+pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
+    // The Node stays Ready for a while after its agent has stopped.
+    if options.logs_listen.port() != 0 {
+        listens(options.logs_listen).await?;
+    }
+    let mut reason = "no master is known".to_owned();
+    for master in masters {
+        match api::get(master, &format!("/api/v1/nodes/{}", options.node_name)).await {
+            Ok(node) => return takes_pods(&node),
+            Err(error) => reason = error,
+        }
+    }
+    Err(reason)
+}
+
+async fn listens(address: std::net::SocketAddr) -> Result<(), String> {
+    let connected = tokio::net::TcpStream::connect(address).await;
+    connected.map(drop).map_err(|error| format!("it does not listen on {address}: {error}"))
+}
+
+fn takes_pods(node: &Value) -> Result<(), String> {
+    let find = |kind: &str| node["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == kind);
+    let ready = find("Ready").ok_or("the node has not reported yet")?;
+    let unavailable = find("NetworkUnavailable").filter(|it| it["status"] == "True");
+    match unavailable.or(Some(ready).filter(|it| it["status"] != "True")) {
+        Some(bad) => Err(["reason", "message"].map(|field| bad[field].as_str().unwrap_or_default()).join(": ")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,95 @@
+//! The cluster's side of a reset: finds a master with quorum, and removes member and Node.
+
+use std::path::Path;
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::status::ClusterStatus;
+use barque_admin::token::{authority_hash, key_hash};
+use reqwest::Method;
+
+use crate::api;
+use crate::error::Error;
+use crate::installed::Installed;
+
+/// A change of leader may interrupt a deletion.
+const ATTEMPTS: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A cluster with quorum, reached through another machine if there is one.
+pub struct Cluster {
+    remote: Remote,
+    pub status: ClusterStatus,
+}
+
+/// An administrator's client, if there are credentials for one.
+pub fn credentials(installed: &Installed, kubeconfig: Option<&Path>) -> Result<Option<Remote>, Error> {
+    let Some(path) = kubeconfig else {
+        let (Some(master), Some(url)) = (&installed.master, installed.api_urls().into_iter().next()) else {
+            return Ok(None);
+        };
+        return api::as_admin(master, &url);
+    };
+    let remote = Remote::open(&RemoteArgs { kubeconfig: Some(path.to_owned()), ..RemoteArgs::default() })?;
+    let ours = installed.ca().as_deref().and_then(authority_hash);
+    let theirs = barque_pki::inspect::certificates(remote.certificates()["authority"].as_str().unwrap_or_default());
+    if !theirs.iter().any(|ca| key_hash(ca) == ours) {
+        return Err(Error::OtherCluster("kubeconfig"));
+    }
+    Ok(Some(remote))
+}
+
+impl Cluster {
+    /// Tries `urls`, then the client's own server. The error is a reason to show.
+    pub async fn find(client: &Remote, urls: Vec<String>, own_id: Option<u64>) -> Result<Self, String> {
+        let mut reason = "no master responds: start this one, or name another with --server".to_owned();
+        for remote in urls.iter().map(String::as_str).chain([client.server()]).filter_map(|url| client.at(url)) {
+            let Ok(status) = api::status(&remote).await else { continue };
+            if status.voters == 0 || status.reachable < status.needed {
+                reason = format!("the cluster has no quorum: {} of {} voters respond", status.reachable, status.voters);
+                continue;
+            }
+            // This master stops as soon as it is removed, possibly before it has responded.
+            let other = status.members.iter().find(|it| Some(it.id) != own_id && it.reachable && !it.url.is_empty());
+            let other = other.filter(|_| own_id.is_some()).and_then(|it| client.at(&it.url));
+            return Ok(Self { remote: other.unwrap_or(remote), status });
+        }
+        Err(reason)
+    }
+
+    /// Why a member must stay. Known before the operator is asked; the leader has the last word.
+    pub fn quorum_problem(&self, leaving: u64) -> Option<String> {
+        let rest = || self.status.members.iter().filter(|it| it.voter && it.id != leaving);
+        let (voters, up) = (rest().count(), rest().filter(|it| it.reachable).count());
+        (2 * up <= voters).then(|| format!("without this master the cluster would lose quorum ({up} of {voters} other voters respond): first start or remove the other members"))
+    }
+
+    /// The names of all Nodes but one.
+    pub async fn other_nodes(&self, own: Option<&str>) -> Result<Vec<String>, String> {
+        let list = api::get(&self.remote, "/api/v1/nodes").await?;
+        let names = list["items"].as_array().into_iter().flatten().filter_map(|it| it["metadata"]["name"].as_str());
+        Ok(names.filter(|name| Some(*name) != own).map(str::to_owned).collect())
+    }
+
+    /// The leader refuses this if the remaining voters would have no quorum.
+    pub async fn remove_member(&self, id: u64) -> Result<(), RemoteError> {
+        self.delete(&format!("/barque/v1/cluster/members/{id}")).await
+    }
+
+    /// This also revokes the node's certificates.
+    pub async fn delete_node(&self, name: &str) -> Result<(), RemoteError> {
+        self.delete(&format!("/api/v1/nodes/{name}")).await
+    }
+
+    async fn delete(&self, path: &str) -> Result<(), RemoteError> {
+        let mut attempt = 1;
+        loop {
+            match self.remote.json(Method::DELETE, path, None).await {
+                Ok(_) | Err(RemoteError::Refused { code: 404, .. }) => return Ok(()),
+                Err(RemoteError::Refused { code: 500.., .. }) if attempt < ATTEMPTS => attempt += 1,
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

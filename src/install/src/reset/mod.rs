@@ -1,0 +1,336 @@
+//! `barque reset`: takes this machine out of its cluster and removes what Barque put on it.
+//! [`Plan::make`] changes nothing, so that the operator can be asked in between.
+
+mod cluster;
+mod files;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use barque_admin::network::abridged;
+use barque_agent::docker::teardown;
+use barque_agent::options::RuntimeOptions;
+use barque_process::errors::chain;
+use barque_process::pidfile;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::time::{Instant, sleep};
+
+use self::cluster::Cluster;
+use crate::error::Error;
+use crate::installed::{Installed, MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
+use crate::{detect, systemd};
+
+/// As `TimeoutStopSec` of the units.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(100);
+
+/// How to reset.
+#[derive(Debug)]
+pub struct Options {
+    /// An administrator's kubeconfig, for machines without the CA key.
+    pub kubeconfig: Option<PathBuf>,
+    /// A master to try first.
+    pub server: Option<String>,
+    /// Also delete the data of local volumes.
+    pub delete_volumes: bool,
+    /// Turn refusals into warnings.
+    pub force: bool,
+}
+
+/// What a reset will do; displays as a list.
+pub struct Plan {
+    installed: Installed,
+    options: Options,
+    /// Absent if it cannot be reached, or ends with this machine.
+    cluster: Option<Cluster>,
+    is_last_master: bool,
+}
+
+impl Plan {
+    /// `None` if there is nothing to remove.
+    pub async fn make(installed: Installed, options: Options) -> Result<Option<Self>, Error> {
+        if !detect::is_root() {
+            return Err(Error::NotRoot);
+        }
+        let mut plan = Self { installed, options, cluster: None, is_last_master: false };
+        if plan.doomed().is_empty() {
+            return Ok(None);
+        }
+        plan.check_machine().await?;
+        plan.check_cluster().await?;
+        Ok(Some(plan))
+    }
+
+    fn refuse(&self, reason: String) -> Result<(), Error> {
+        if !self.options.force {
+            return Err(Error::Unsafe(reason));
+        }
+        eprintln!("warning: {reason}");
+        Ok(())
+    }
+
+    async fn check_machine(&self) -> Result<(), Error> {
+        let Installed { master, node, .. } = &self.installed;
+        if let Some(dir) = self.data_dirs().into_iter().flatten().find(|dir| dir.is_relative()) {
+            let problem =
+                format!("{} is relative: make it absolute, so that the right files are removed", dir.display());
+            return Err(barque_config::ConfigError::Option { option: "dataDir", problem }.into());
+        }
+        // A node that was set up by hand keeps its certificates in /etc/barque/pki.
+        let of_node = |path: &PathBuf| {
+            node.as_ref().is_some_and(|it| it.tls.key.starts_with(path) || path.starts_with(&it.data_dir))
+        };
+        for (is_configured, paths, flag) in
+            [(master.is_some(), self.master_files(), "--dir"), (node.is_some(), self.node_files(), "--agent-dir")]
+        {
+            if let Some(path) = paths.iter().find(|path| !is_configured && !of_node(path)) {
+                self.refuse(format!(
+                    "{} has no configuration file: if that is elsewhere, pass {flag}",
+                    path.display()
+                ))?;
+            }
+        }
+        if let Some(socket) = self.docker_socket()
+            && let Err(error) = teardown::engine_version(socket).await
+        {
+            self.refuse(format!("containers cannot be removed until Docker runs: {}", chain(&error)))?;
+        }
+        Ok(())
+    }
+
+    async fn check_cluster(&mut self) -> Result<(), Error> {
+        let own_id = self.installed.master.as_ref().map(|it| it.id);
+        let client = match cluster::credentials(&self.installed, self.options.kubeconfig.as_deref()) {
+            Ok(Some(client)) => client,
+            Ok(None) if own_id.is_none() => return Ok(()),
+            Ok(None) => {
+                return self
+                    .refuse("this member has no CA key: pass --kubeconfig, so that it can leave the cluster".into());
+            }
+            Err(error) => return self.refuse(chain(&error)),
+        };
+        let named = self.options.server.as_deref().map(barque_admin::address::server_url).transpose()?;
+        let cluster =
+            match Cluster::find(&client, named.into_iter().chain(self.installed.api_urls()).collect(), own_id).await {
+                Ok(cluster) => cluster,
+                Err(reason) => return self.refuse(reason),
+            };
+        self.is_last_master = cluster.status.members.iter().all(|it| Some(it.id) == own_id);
+        if !self.is_last_master {
+            match own_id.and_then(|id| cluster.quorum_problem(id)) {
+                Some(problem) => self.refuse(problem)?,
+                None => self.cluster = Some(cluster),
+            }
+            return Ok(());
+        }
+        match cluster.other_nodes(self.installed.node.as_ref().map(|it| it.node_name.as_str())).await {
+            Ok(others) if others.is_empty() => Ok(()),
+            Ok(others) => {
+                self.refuse(format!("this is the last master: first reset and delete the nodes {}", abridged(others)))
+            }
+            Err(reason) => self.refuse(reason),
+        }
+    }
+
+    /// The engine of a node that has run.
+    fn docker_socket(&self) -> Option<&str> {
+        let node = self.installed.node.as_ref().filter(|it| it.data_dir.join("agent").exists())?;
+        match &node.runtime {
+            RuntimeOptions::Docker(docker) => Some(&docker.socket),
+            RuntimeOptions::Simulated(_) => None,
+        }
+    }
+
+    /// Of master and node. Without a configuration, the default directory implies the default data directory.
+    fn data_dirs(&self) -> [Option<&Path>; 2] {
+        let Installed { master, master_dir, node, node_dir } = &self.installed;
+        let implied = |dir: &Option<PathBuf>, default: &str, data: &'static str| {
+            (dir.as_deref() == Some(Path::new(default))).then_some(Path::new(data))
+        };
+        [
+            master.as_ref().map(|it| it.data_dir.as_path()).or(implied(master_dir, MASTER_DIR, MASTER_DATA)),
+            node.as_ref().map(|it| it.data_dir.as_path()).or(implied(node_dir, NODE_DIR, NODE_DATA)),
+        ]
+    }
+
+    fn master_files(&self) -> Vec<PathBuf> {
+        let dir = self.installed.master_dir.as_deref();
+        let mut paths = existing(self.data_dirs()[0], files::MASTER_STATE);
+        paths.extend(existing(dir, files::MASTER_CREDENTIALS));
+        paths.extend(existing(dir, &[MASTER_CONFIG]));
+        paths
+    }
+
+    fn node_files(&self) -> Vec<PathBuf> {
+        let dir = self.installed.node_dir.as_deref();
+        let mut paths = existing(self.data_dirs()[1], files::NODE_STATE);
+        paths.extend(existing(dir, files::NODE_CREDENTIALS));
+        if let Some(node) = &self.installed.node {
+            paths.extend(existing(dir, &[&format!("{}.secret", node.node_name), NODE_CONFIG]));
+        }
+        paths
+    }
+
+    fn volumes(&self) -> Vec<PathBuf> {
+        existing(self.data_dirs()[1], &[files::VOLUMES])
+    }
+
+    /// Everything to delete, with each configuration after the files that it locates.
+    fn doomed(&self) -> Vec<PathBuf> {
+        let mut volumes = self.volumes();
+        volumes.retain(|dir| self.options.delete_volumes || files::entries(dir).is_empty());
+        [volumes, self.node_files(), self.master_files()].concat()
+    }
+
+    /// Carries it out, printing its progress.
+    pub async fn run(self) -> Result<(), Error> {
+        let mut left = Vec::new();
+        // First, because the cluster may refuse.
+        if let Some(master) = self.installed.master.as_ref().filter(|_| !self.is_last_master)
+            && !self.leave(master).await?
+        {
+            left.push(format!("barque cluster remove {}", master.name));
+        }
+        self.stop_services().await?;
+        if let Some(node) = &self.installed.node {
+            self.clean_node(node).await?;
+            // Only now: deleting a Node lets its StatefulSet Pods start elsewhere.
+            if !self.is_last_master && !self.delete_node(&node.node_name).await {
+                left.push(format!("kubectl delete node {}", node.node_name));
+            }
+        }
+        println!("Removing files");
+        self.doomed().iter().try_for_each(|path| files::remove(path))?;
+        let configured = [self.installed.master_dir.as_deref(), self.installed.node_dir.as_deref()];
+        for directory in
+            self.data_dirs().into_iter().chain(configured).flatten().collect::<BTreeSet<_>>().into_iter().rev()
+        {
+            // Fails for a mount point, and if anything is kept.
+            let _ = std::fs::remove_dir(directory);
+            for kept in files::entries(directory) {
+                println!("Kept {}", kept.display());
+            }
+        }
+        println!("This machine is reset.");
+        if !left.is_empty() {
+            println!("To finish, run on a remaining master:\n\n  {}", left.join("\n  "));
+        }
+        Ok(())
+    }
+
+    /// Whether the master is no member any more.
+    async fn leave(&self, master: &barque_config::ServerConfig) -> Result<bool, Error> {
+        let Some(cluster) = &self.cluster else { return Ok(false) };
+        println!("Removing master {} from the cluster", master.name);
+        match cluster.remove_member(master.id).await {
+            Ok(()) => Ok(true),
+            Err(error) => self.refuse(chain(&error).replace(" (it can be forced)", "")).map(|()| false),
+        }
+    }
+
+    async fn delete_node(&self, name: &str) -> bool {
+        let Some(cluster) = &self.cluster else { return false };
+        println!("Deleting Node {name}");
+        cluster.delete_node(name).await.inspect_err(|error| eprintln!("warning: {}", chain(error))).is_ok()
+    }
+
+    async fn stop_services(&self) -> Result<(), Error> {
+        println!("Stopping services");
+        let Installed { master_dir, node_dir, .. } = &self.installed;
+        for (unit, dir, config) in
+            [(systemd::NODE, node_dir, NODE_CONFIG), (systemd::MASTER, master_dir, MASTER_CONFIG)]
+        {
+            if let Some(dir) = dir {
+                unit.remove(&dir.join(config)).await?;
+            }
+        }
+        for data_dir in self.data_dirs().into_iter().flatten() {
+            stop_holder(data_dir).await?;
+        }
+        if let Some(data_dir) = self.data_dirs()[1] {
+            barque_agent::services::dns::stop(data_dir);
+        }
+        Ok(())
+    }
+
+    async fn clean_node(&self, node: &barque_agent::Options) -> Result<(), Error> {
+        let Some(socket) = self.docker_socket() else { return Ok(()) };
+        println!("Removing containers, mounts, firewall rules and links");
+        // Either file may be lost.
+        let ids = [
+            barque_agent::state::stored_cluster_id(&node.data_dir, &node.node_name),
+            self.installed.ca().as_deref().map(barque_pki::cluster_id),
+        ];
+        for cluster in ids.into_iter().flatten().collect::<BTreeSet<_>>() {
+            self.unless_forced(teardown::remove_containers(socket, &cluster).await.map_err(Error::from))?;
+            // Without nftables the agent has set nothing up.
+            if barque_network::check().await.is_ok() {
+                self.unless_forced(barque_network::remove_cluster(&cluster).await.map_err(Error::from))?;
+            }
+        }
+        self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))
+    }
+
+    fn unless_forced(&self, result: Result<(), Error>) -> Result<(), Error> {
+        result.or_else(|error| self.refuse(chain(&error)).map_err(|_| error))
+    }
+}
+
+fn existing(directory: Option<&Path>, names: &[&str]) -> Vec<PathBuf> {
+    directory.map(|directory| files::existing(directory, names)).unwrap_or_default()
+}
+
+/// Stops a master or agent that systemd does not manage.
+async fn stop_holder(data_dir: &Path) -> Result<(), Error> {
+    let Some(pid) = pidfile::running(data_dir) else { return Ok(()) };
+    // It may have just exited; the lock tells.
+    let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
+    let start = Instant::now();
+    while let Some(pid) = pidfile::running(data_dir) {
+        if start.elapsed() > STOP_TIMEOUT {
+            return Err(Error::StillRunning(pid));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Resetting this machine will:")?;
+        if let Some(barque_config::ServerConfig { id, name, .. }) = &self.installed.master {
+            match &self.cluster {
+                Some(Cluster { status, .. }) => {
+                    let voters = status.members.iter().filter(|it| it.voter && it.id != *id).count();
+                    writeln!(f, "  - remove master {name} from the cluster (voters left: {voters})")?;
+                }
+                None if self.is_last_master => {
+                    writeln!(f, "  - DESTROY THE CLUSTER and all its objects: {name} is its last master")?
+                }
+                None => writeln!(
+                    f,
+                    "  - wipe master {name} without telling the cluster, which MAY LOSE QUORUM OR ITS ONLY DATA"
+                )?,
+            }
+        }
+        if let Some(node) = &self.installed.node {
+            writeln!(
+                f,
+                "  - stop the Pods of node {}, and remove its containers, firewall rules and links",
+                node.node_name
+            )?;
+        }
+        let paths = [self.master_files(), self.node_files()].concat();
+        for directory in paths.iter().filter_map(|path| path.parent()).collect::<BTreeSet<_>>() {
+            writeln!(f, "  - delete Barque's files in {}", directory.display())?;
+        }
+        for volumes in self.volumes() {
+            let fate = if self.options.delete_volumes { "DELETE" } else { "keep" };
+            writeln!(f, "  - {fate} the volumes in {}", volumes.display())?;
+        }
+        Ok(())
+    }
+}
