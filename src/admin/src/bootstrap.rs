@@ -8,7 +8,7 @@ use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::address::{CLUSTER_PORT_HINT, completed, is_cluster_port};
+use crate::address::{CLUSTER_PORT_HINT, completed};
 use crate::token::Token;
 
 /// For a connection.
@@ -62,8 +62,9 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
         .build()
         .map_err(http)?;
     let answer = unsure.get(format!("{server}/barque/v1/ca")).send().await.map_err(|error| {
-        if is_cluster_port(server, &error) {
-            RequestError::Refused(format!("{server}: {CLUSTER_PORT_HINT}"))
+        // That port ends the connection of a client without a certificate, after the handshake.
+        if error.is_request() && !error.is_connect() && !error.is_timeout() {
+            RequestError::Refused(format!("{server} closed the connection; {CLUSTER_PORT_HINT}"))
         } else {
             http(error)
         }

@@ -1,5 +1,11 @@
 //! An agent's configuration file.
 
+use std::path::Path;
+
+use barque_input::from_value;
+
+use crate::error::ConfigError;
+use crate::source::Source;
 use crate::telemetry::LogConfig;
 
 /// An agent's configuration (`barque agent --config FILE`).
@@ -12,6 +18,30 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
+    /// Reads a file with `OPTION=VALUE` overrides, without validating the result.
+    pub fn read(path: &Path, sets: &[String]) -> Result<Self, ConfigError> {
+        Self::parse_with(Source::read(path, sets)?, |_| Ok(()))
+    }
+
+    /// Deserializes a file and lets `finish` adjust and validate it.
+    pub fn parse_with(
+        source: Source,
+        finish: impl Fn(&mut Self) -> Result<(), ConfigError>,
+    ) -> Result<Self, ConfigError> {
+        source.abbreviating("runtime", &["docker", "simulated"]).parse_with(|mut document| {
+            let log = document.as_object_mut().and_then(|map| map.remove("log"));
+            let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
+            let mut config = Self { options: from_value(document)?, log: log.unwrap_or_default() };
+            for master in &mut config.options.masters {
+                if let Some(address) = master.strip_prefix("https://") {
+                    *master = address.trim_end_matches('/').into();
+                }
+            }
+            finish(&mut config)?;
+            Ok(config)
+        })
+    }
+
     /// Reads what stands in a file.
     ///
     /// # Errors

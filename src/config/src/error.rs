@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use barque_input::Problem;
+use barque_process::errors::chain;
 use barque_process::files::FileError;
 
 /// Why a configuration is refused.
@@ -39,4 +41,21 @@ pub enum ConfigError {
         /// What is wrong with it.
         problem: String,
     },
+}
+
+impl ConfigError {
+    /// What is wrong, for a caller that names the file itself.
+    pub fn detail(&self) -> String {
+        std::error::Error::source(self).map_or_else(|| self.to_string(), |cause| chain(cause))
+    }
+}
+
+impl From<ConfigError> for Problem {
+    fn from(error: ConfigError) -> Self {
+        match error {
+            ConfigError::Option { option, problem }
+            | ConfigError::Agent(barque_agent::AgentError::Options { option, problem }) => Self::new(option, problem),
+            other => Self::new("", chain(&other)),
+        }
+    }
 }

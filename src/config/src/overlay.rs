@@ -10,9 +10,13 @@ use crate::auth::AuthConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::backup::BackupConfig;
 use crate::connections::ConnectionsConfig;
+use crate::defaults::Defaults;
 use crate::error::ConfigError;
+use crate::failover::FailoverConfig;
 use crate::file::parse;
+use crate::ingress::IngressConfig;
 use crate::leadership::LeadershipConfig;
+use crate::load_balancers::LoadBalancersConfig;
 use crate::pod_networks::PodNetworksConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::server::ServerConfig;
@@ -41,12 +45,20 @@ pub struct Overlay {
     pub tracing: Option<TracingConfig>,
     /// See [`ServerConfig::timings`].
     pub timings: Option<TimingsConfig>,
+    /// See [`ServerConfig::defaults`].
+    pub defaults: Option<Defaults>,
+    /// See [`ServerConfig::failover`].
+    pub failover: Option<FailoverConfig>,
     /// See [`ServerConfig::leadership`].
     pub leadership: Option<LeadershipConfig>,
     /// See [`ServerConfig::services`].
     pub services: Option<ServicesConfig>,
     /// See [`ServerConfig::pod_networks`].
     pub pod_networks: Option<PodNetworksConfig>,
+    /// See [`ServerConfig::ingress`].
+    pub ingress: Option<IngressConfig>,
+    /// See [`ServerConfig::load_balancers`].
+    pub load_balancers: Option<LoadBalancersConfig>,
     /// See [`ServerConfig::autoscaling`].
     pub autoscaling: Option<AutoscalingConfig>,
     /// See [`ServerConfig::storage`].
@@ -109,9 +121,13 @@ impl Overlay {
         set(&mut config.log, self.log.as_ref());
         set(&mut config.tracing, self.tracing.as_ref());
         set(&mut config.timings, self.timings.as_ref());
+        set(&mut config.defaults, self.defaults.as_ref());
+        set(&mut config.failover, self.failover.as_ref());
         set(&mut config.leadership, self.leadership.as_ref());
         set(&mut config.services, self.services.as_ref());
         set(&mut config.pod_networks, self.pod_networks.as_ref());
+        set(&mut config.ingress, self.ingress.as_ref());
+        set(&mut config.load_balancers, self.load_balancers.as_ref());
         set(&mut config.autoscaling, self.autoscaling.as_ref());
         set(&mut config.storage, self.storage.as_ref());
         if let Some(audit) = &self.audit {

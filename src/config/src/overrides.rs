@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::error::ConfigError;
 use crate::server::ServerConfig;
+use crate::source::Source;
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.
@@ -42,22 +43,7 @@ pub fn shape(path: &Path, source: serde_json::Error) -> ConfigError {
 
 /// Reads a file and applies `OPTION=VALUE` overrides to it.
 pub fn read_with(path: &Path, sets: &[String]) -> Result<Value, ConfigError> {
-    let mut document = crate::file::document(path)?;
-    for entry in sets {
-        let problem = |problem: String| ConfigError::Option { option: "set", problem };
-        let (option, value) = entry.split_once('=').ok_or_else(|| problem(format!("{entry:?} is not OPTION=VALUE")))?;
-        let value: Value = serde_yaml::from_str(value).map_err(|e| problem(format!("{entry:?}: {e}")))?;
-        let mut slot = &mut document;
-        for key in option.split('.') {
-            if !slot.is_object() {
-                *slot = json!({});
-            }
-            slot =
-                slot.as_object_mut().expect("made an object just above").entry(key.to_owned()).or_insert(Value::Null);
-        }
-        *slot = value;
-    }
-    Ok(document)
+    Source::read(path, sets)?.parse()
 }
 
 #[cfg(test)]

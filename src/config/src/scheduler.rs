@@ -3,12 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
+use barque_input::Problem;
 use barque_scheduler::SchedulerOptions;
 use barque_scheduler::config::Configuration;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::error::ConfigError;
+use crate::source::Source;
 
 /// `scheduler` in a master's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -26,7 +28,10 @@ impl SchedulerConfig {
     /// When the file cannot be read or makes no sense.
     pub fn options(&self) -> Result<SchedulerOptions, ConfigError> {
         let Some(path) = &self.config_file else { return Ok(SchedulerOptions::default()) };
-        let read = read(path)?;
+        let read = read(path).map_err(|error| ConfigError::Option {
+            option: "scheduler.configFile",
+            problem: barque_process::errors::chain(&error),
+        })?;
         for field in &read.without_effect {
             warn!(file = %path.display(), %field, "has no effect here");
         }
@@ -40,8 +45,13 @@ impl SchedulerConfig {
 /// # Errors
 /// When the file cannot be read or makes no sense.
 pub fn read(path: &Path) -> Result<Configuration, ConfigError> {
-    Configuration::parse(crate::file::document(path)?).map_err(|source| ConfigError::Option {
-        option: "scheduler.configFile",
-        problem: format!("{}: {source}", path.display()),
+    parse(&Source::read(path, &[])?)
+}
+
+/// As [`read`], from a file that is already loaded.
+pub fn parse(source: &Source) -> Result<Configuration, ConfigError> {
+    source.parse_with(|document| {
+        Configuration::parse(document)
+            .map_err(|error| Problem::new(if error.path == "file" { "" } else { error.path.as_str() }, &error.problem))
     })
 }

@@ -4,8 +4,11 @@ use std::path::{Path, PathBuf};
 
 use barque_apiserver::auth::remote::{KubeconfigError, kubeconfig_server};
 use barque_apiserver::outbound::ClientConfig;
+use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files;
+
+use crate::source::Source;
 
 /// A kubeconfig file names no usable server.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +26,9 @@ pub struct WebhookError {
 /// When the file, or one that it names, cannot be read or makes no sense.
 pub fn kubeconfig(path: &Path) -> Result<(ClientConfig, String), WebhookError> {
     let wrong = |source| WebhookError { path: path.to_owned(), source };
-    let document = crate::file::document(path).map_err(|error| wrong(KubeconfigError::Wrong(chain(&error))))?;
     let beside = path.parent().unwrap_or(Path::new(".")).to_owned();
     let read = |file: &str| files::read_text(&beside.join(file)).map_err(|error| chain(&error));
-    kubeconfig_server(&document, read).map_err(wrong)
+    Source::read(path, &[])
+        .and_then(|source| source.parse_with(|document| kubeconfig_server(&document, read).map_err(Problem::parse)))
+        .map_err(|error| wrong(KubeconfigError::Wrong(error.detail())))
 }

@@ -1,6 +1,8 @@
-//! The kubeconfig reader of commands and webhooks. `kube` parses and merges the
+//! The kubeconfig reader of commands and webhooks. `kube` has the types and merges
 //! files; this crate selects a context and loads its credentials as text, which
 //! `kube` does not expose.
+
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -58,6 +60,20 @@ pub fn cluster<'a>(config: &'a Kubeconfig, name: &str) -> Option<&'a Cluster> {
     config.clusters.iter().find(|entry| entry.name == name)?.cluster.as_ref()
 }
 
+/// Makes the paths in a kubeconfig relative to its directory. A plugin's bare name is
+/// left to the search of `PATH`.
+pub fn resolve_paths(config: &mut Kubeconfig, directory: &Path) {
+    let clusters = config.clusters.iter_mut().filter_map(|entry| entry.cluster.as_mut());
+    let mut paths: Vec<_> = clusters.map(|cluster| cluster.certificate_authority.as_mut()).collect();
+    for user in config.auth_infos.iter_mut().filter_map(|entry| entry.auth_info.as_mut()) {
+        let plugin = user.exec.as_mut().and_then(|exec| exec.command.as_mut()).filter(|command| command.contains('/'));
+        paths.extend([user.client_certificate.as_mut(), user.client_key.as_mut(), user.token_file.as_mut(), plugin]);
+    }
+    for path in paths.into_iter().flatten().filter(|path| !path.is_empty()) {
+        *path = directory.join(path.as_str()).to_string_lossy().into_owned();
+    }
+}
+
 /// As for kubectl, an empty field is an absent one.
 fn given(field: Option<&str>) -> Option<&str> {
     field.filter(|text| !text.is_empty())
@@ -84,8 +100,10 @@ pub fn select(
     let file = |path: Option<&str>| given(path).map(&read).transpose().map_err(SelectError::File);
     let pem = |field, data: Option<&str>, path: Option<&str>| -> Result<Option<String>, SelectError> {
         let Some(data) = given(data) else { return file(path) };
-        let bytes = STANDARD.decode(data.trim()).map_err(|source| SelectError::Data { field, source })?;
-        Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+        let bytes = STANDARD
+            .decode(data.split_whitespace().collect::<String>())
+            .map_err(|source| SelectError::Data { field, source })?;
+        Ok(Some(barque_input::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())))
     };
     let insecure = cluster.insecure_skip_tls_verify == Some(true);
     let (ca_data, ca_file) = (cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());

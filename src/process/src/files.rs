@@ -26,12 +26,12 @@ pub fn create_dir(path: &Path) -> Result<(), FileError> {
     fs::create_dir_all(path).map_err(|source| FileError { action: "create", path: path.into(), source })
 }
 
-/// Reads a text file.
+/// Reads a text file in any Unicode encoding; see [`barque_input::text::decode`].
 ///
 /// # Errors
-/// When it cannot be read or is not UTF-8.
+/// When it cannot be read or is not text.
 pub fn read_text(path: &Path) -> Result<String, FileError> {
-    fs::read_to_string(path).map_err(|source| FileError { action: "read", path: path.into(), source })
+    barque_input::text::read(path).map_err(|source| FileError { action: "read", path: path.into(), source })
 }
 
 /// Removes a file.

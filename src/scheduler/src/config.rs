@@ -212,7 +212,9 @@ impl Configuration {
     /// # Errors
     /// Where and why it makes no sense.
     pub fn parse(file: Value) -> Result<Self, ConfigProblem> {
-        let file: File = serde_json::from_value(file).map_err(|error| problem("file", error))?;
+        let file: File = barque_input::from_value(file).map_err(|error| {
+            problem(if error.option.is_empty() { "file" } else { error.option.as_str() }, &error.message)
+        })?;
         if file.api_version != API_VERSION || file.kind != "KubeSchedulerConfiguration" {
             return Err(problem("apiVersion", format!("not a KubeSchedulerConfiguration of {API_VERSION}")));
         }
@@ -374,7 +376,10 @@ fn apply_args(
                 return Err(problem(format!("{path}.args.kind"), format!("must be {name}Args")));
             }
         }
-        serde_json::from_value(args).map_err(|error| problem(format!("{path}.args"), error))
+        barque_input::from_value(args).map_err(|error| {
+            let error = error.within(&format!("{path}.args"));
+            problem(error.option, error.message)
+        })
     }
     let name = config.name.as_str();
     match plugin(&format!("{path}.name"), name)? {

@@ -7,10 +7,7 @@ use std::time::Duration;
 
 use barque_apiserver::auth::node::NodeAuthorizer;
 use barque_apiserver::auth::remote::Server;
-use barque_apiserver::auth::structured::{
-    Anonymous, AuthenticationConfiguration, AuthorizationConfiguration, AuthorizerConfiguration, Issuer,
-    StructuredError,
-};
+use barque_apiserver::auth::structured::{Anonymous, AuthenticationConfiguration, AuthorizerConfiguration, Issuer};
 use barque_apiserver::auth::token::bootstrap::BootstrapTokens;
 use barque_apiserver::auth::token::jwt::{Algorithm, KeyError, PublicKey, SigningKey};
 use barque_apiserver::auth::token::oidc::{OidcAuthenticator, OidcOptions};
@@ -22,12 +19,14 @@ use barque_apiserver::auth::webhook::{WebhookAuthorizer, WebhookOptions, Webhook
 use barque_apiserver::auth::{AlwaysAllow, Attributes, Authorizer, Decision, Privileged, TokenFile};
 use barque_apiserver::{Authenticator, Pipeline, User};
 use barque_config::webhook::{WebhookError, kubeconfig};
-use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig};
+use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig, Source};
 use barque_pki::SERVICE_ACCOUNT_KEY;
 use barque_process::files::{self, FileError};
 use barque_raft::{MemberRole, RaftStore, is_removed};
 use barque_store::{MasterId, Snapshot};
 use tracing::warn;
+
+use crate::policy_files;
 
 /// Why the configuration of access cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -47,27 +46,15 @@ pub enum AccessError {
     /// A kubeconfig file names no server that can be asked.
     #[error(transparent)]
     Kubeconfig(#[from] WebhookError),
-    /// A file is no YAML.
+    /// A token, authentication or authorization file is invalid.
     #[error(transparent)]
-    Document(Box<barque_config::ConfigError>),
-    /// A file that describes authentication or authorization cannot be used.
-    #[error("{} cannot be used", path.display())]
-    Structured {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: StructuredError,
-    },
+    Document(#[from] barque_config::ConfigError),
     /// No such algorithm.
     #[error("auth.oidc.signingAlgs: there is no algorithm {name:?}")]
     Algorithm {
         /// Its name.
         name: String,
     },
-    /// The token file cannot be used.
-    #[error("token file")]
-    Tokens(#[from] barque_apiserver::auth::TokenFileError),
 }
 
 /// What the API server needs to know who asks and what they may.
@@ -127,11 +114,7 @@ pub fn build(config: &ServerConfig, pipeline: &Arc<Pipeline>, group: &RaftStore)
 /// # Errors
 /// When it cannot be read, or something is wrong with it.
 pub fn authentication(config: &ServerConfig, path: &Path) -> Result<AuthenticationConfiguration, AccessError> {
-    let accounts = &config.auth.service_accounts;
-    let own = [std::slice::from_ref(&accounts.issuer), &accounts.accepted_issuers[..]].concat();
-    let document = document(path)?;
-    AuthenticationConfiguration::parse(&document, &own)
-        .map_err(|source| AccessError::Structured { path: path.to_owned(), source })
+    Ok(policy_files::authentication(config, &Source::read(path, &[])?)?)
 }
 
 /// Knows the tokens of all issuers that a file describes.
@@ -149,10 +132,6 @@ pub fn authenticators(
         Arc::new(known) as Arc<dyn TokenAuthenticator>
     };
     config.issuers.iter().map(authenticator).collect()
-}
-
-fn document(path: &Path) -> Result<serde_json::Value, AccessError> {
-    barque_config::document(path).map_err(|source| AccessError::Document(Box::new(source)))
 }
 
 /// Denies witnesses and former members. Their certificates look like a master's,
@@ -186,8 +165,7 @@ pub fn authorizers(
     // Membership first: the certificates of all members name `system:masters`.
     let mut list: Vec<Arc<dyn Authorizer>> = vec![Arc::new(Membership(group.clone())), Arc::new(Privileged)];
     if let Some(path) = &config.config_file {
-        let structured = AuthorizationConfiguration::parse(&document(path)?)
-            .map_err(|source| AccessError::Structured { path: path.clone(), source })?;
+        let structured = policy_files::authorization(&Source::read(path, &[])?)?;
         for authorizer in &structured.authorizers {
             list.push(match authorizer {
                 AuthorizerConfiguration::AlwaysAllow => Arc::new(AlwaysAllow),
@@ -262,7 +240,7 @@ fn provider(
 /// When it cannot be read, or a line is broken.
 pub fn token_file(config: &ServerConfig) -> Result<TokenFile, AccessError> {
     match &config.auth.token_file {
-        Some(path) => Ok(TokenFile::parse(&files::read_text(path)?)?),
+        Some(path) => Ok(policy_files::tokens(path)?),
         None => Ok(TokenFile::default()),
     }
 }

@@ -135,8 +135,13 @@ impl Policy {
         let limits = Limits { max_bytes: MAX_POLICY_BYTES, ..Limits::default() };
         let decoded = barque_api::yaml::decode_yaml(text.as_bytes(), limits)
             .map_err(|error| PolicyError::Syntax(error.message))?;
+        Self::from_document(decoded.value)
+    }
+
+    /// As [`Policy::parse`], from a decoded document.
+    pub fn from_document(document: serde_json::Value) -> Result<Self, PolicyError> {
         let policy: Self =
-            serde_json::from_value(decoded.value).map_err(|error| PolicyError::Syntax(error.to_string()))?;
+            barque_input::from_value(document).map_err(|error| PolicyError::Syntax(error.to_string()))?;
         if (policy.api_version.as_str(), policy.kind.as_str()) != ("audit.k8s.io/v1", "Policy") {
             let text = format!("{}, Kind={} is no audit.k8s.io/v1 Policy", policy.api_version, policy.kind);
             return Err(PolicyError::Invalid(text));

@@ -121,7 +121,7 @@ pub fn kubeconfig_server(
             }
         }
     }
-    let config: Kubeconfig = serde_json::from_value(config).map_err(|error| redacted(&error))?;
+    let config: Kubeconfig = barque_input::from_value(config).map_err(redacted)?;
     let selected = barque_kubeconfig::select(&config, None, read).map_err(|error| match error {
         SelectError::Context(_) => KubeconfigError::Missing("current context"),
         SelectError::Cluster(_) => KubeconfigError::Missing("cluster of the current context"),
@@ -157,10 +157,11 @@ fn or_default<'a>(object: &'a mut Map<String, Value>, field: &str, default: Valu
 }
 
 /// A type error quotes the value, which may be a secret.
-fn redacted(error: &serde_json::Error) -> KubeconfigError {
-    let message = error.to_string();
-    let short = message.rsplit_once(", expected ").map(|(_, wanted)| format!("invalid value, expected {wanted}"));
-    KubeconfigError::Wrong(short.unwrap_or(message))
+fn redacted(mut problem: barque_input::Problem) -> KubeconfigError {
+    if let Some((_, wanted)) = problem.message.rsplit_once(", expected ") {
+        problem.message = format!("invalid type: (not shown), expected {wanted}");
+    }
+    KubeconfigError::Wrong(problem.to_string())
 }
 
 impl Remote for Server {

@@ -25,6 +25,7 @@ pub enum TokenFileError {
 #[derive(Default)]
 pub struct TokenFile {
     users: HashMap<[u8; 32], Arc<User>>,
+    warnings: Vec<TokenFileError>,
 }
 
 impl TokenFile {
@@ -35,7 +36,7 @@ impl TokenFile {
     /// When a line has fewer than three fields, an empty token or user, or a
     /// token occurs twice.
     pub fn parse(text: &str) -> Result<Self, TokenFileError> {
-        let mut users = HashMap::new();
+        let (mut users, mut warnings) = (HashMap::new(), Vec::new());
         for (index, line) in text.lines().enumerate() {
             let line_number = index + 1;
             let wrong = |problem| TokenFileError::Line { line: line_number, problem };
@@ -43,8 +44,11 @@ impl TokenFile {
                 continue;
             }
             let fields = split(line).ok_or_else(|| wrong("a quotation mark is not closed"))?;
+            if fields.iter().all(String::is_empty) {
+                continue;
+            }
             let [token, name, uid, rest @ ..] = fields.as_slice() else {
-                return Err(wrong("expected at least: token,user,uid"));
+                return Err(wrong("expected at least token,user,uid, separated by commas"));
             };
             if token.is_empty() {
                 return Err(wrong("the token is empty"));
@@ -52,6 +56,11 @@ impl TokenFile {
             if name.is_empty() {
                 return Err(wrong("the user is empty"));
             }
+            if is_header(token, name, uid) {
+                warnings.push(wrong("skipped a header, which would make \"token\" a valid token; begin it with #"));
+                continue;
+            }
+            warnings.extend(suspicious(&fields).map(wrong));
             let mut groups: Vec<String> = rest
                 .first()
                 .map(|list| list.split(',').map(str::trim).filter(|g| !g.is_empty()).map(ToOwned::to_owned).collect())
@@ -62,7 +71,13 @@ impl TokenFile {
                 return Err(wrong("the token occurs twice"));
             }
         }
-        Ok(Self { users })
+        Ok(Self { users, warnings })
+    }
+
+    /// Lines that probably do not say what their author meant.
+    #[must_use]
+    pub fn warnings(&self) -> &[TokenFileError] {
+        &self.warnings
     }
 
     /// The user of a token.
@@ -81,6 +96,32 @@ impl TokenFile {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
+    }
+}
+
+fn is_header(token: &str, name: &str, uid: &str) -> bool {
+    let is = |field: &str, titles: &[&str]| titles.contains(&field.to_lowercase().replace([' ', '_'], "").as_str());
+    is(token, &["token"]) && is(name, &["user", "username", "name"]) && is(uid, &["uid", "id", "userid", "useruid"])
+}
+
+/// Why a line may be misread. It is not reinterpreted, since that could grant rights.
+fn suspicious(fields: &[String]) -> Option<&'static str> {
+    let token = fields.first()?;
+    let groups = fields.get(3).map_or("", String::as_str);
+    if token.matches([';', '\t', '|']).count() > 1 {
+        Some("the token seems to hold several columns; separate them by commas")
+    } else if !token.chars().all(|c| c.is_ascii_graphic()) {
+        Some("the token contains a space or a character outside ASCII")
+    } else if fields.iter().any(|field| field.starts_with(['\'', '“', '„', '‘'])) {
+        Some("only straight double quotes (\") enclose a column; others become part of it")
+    } else if fields.iter().skip(4).any(|field| !field.is_empty()) {
+        Some("columns after the fourth are ignored; quote several groups, as in \"dev,ops\"")
+    } else if fields.iter().any(|field| field.contains(" #")) {
+        Some("a comment must be on a line of its own; here it becomes part of a column")
+    } else if groups.contains(';') {
+        Some("a group's name contains a semicolon; write several groups as \"dev,ops\"")
+    } else {
+        None
     }
 }
 

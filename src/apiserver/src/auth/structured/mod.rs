@@ -56,7 +56,7 @@ fn read<T: DeserializeOwned>(document: &Value, expected: &'static str) -> Result
         map.remove("apiVersion");
         map.remove("kind");
     }
-    serde_json::from_value(document).map_err(|error| StructuredError::Shape(error.to_string()))
+    barque_input::from_value(document).map_err(|error| StructuredError::Shape(error.to_string()))
 }
 
 /// Gathers what is wrong with a file.

@@ -1,0 +1,101 @@
+use barque_process::errors::chain;
+use serde_json::json;
+
+use super::*;
+use crate::{AgentConfig, Overlay};
+
+fn source(text: &str, sets: &str) -> Result<Source, ConfigError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    Source::read(file.path(), &sets.split_terminator(',').map(str::to_owned).collect::<Vec<_>>())
+}
+
+fn agent(text: &str, sets: &str) -> Result<Value, String> {
+    let parsed = source(text, sets).and_then(|source| AgentConfig::parse_with(source, |_| Ok(())));
+    parsed.map(|config| config.to_document()).map_err(|error| chain(&error))
+}
+
+#[test]
+fn other_spellings_give_the_clean_result() {
+    for (text, sets, clean) in [
+        ("\u{feff}---\r\nmaxPods:\t5\r\n---\r\n# end\r\n", "", "maxPods: 5"),
+        ("labels:\nzones:\ntls:\nlog:\nruntime:\n  docker:\n", "", "{}"),
+        ("# nothing\n", "", "{}"),
+        ("reservedCpu: 0.5\nreservedMemory: 1", "", "{reservedCpu: '0.5', reservedMemory: '1'}"),
+        ("labels: {a: true, a.b/c: 1.10, d: , e: no}", "", "labels: {a: 'true', a.b/c: '1.10', d: '', e: 'no'}"),
+        (
+            "maxPods: '5'\nreservedPids: 1_000\nlog: {json: yes}",
+            "",
+            "{maxPods: 5, reservedPids: 1000, log: {json: true}}",
+        ),
+        ("maxPods: 5.0\nzones: [1, 2]", "", "{maxPods: 5, zones: ['1', '2']}"),
+        ("runtime: simulated", "", "runtime: {simulated: {}}"),
+        ("labels: {<<: {a: b, c: d}, c: &x e, f: *x}", "", "labels: {a: b, c: e, f: e}"),
+        ("labels: {a: b}\nlabels: {c: d}\nlabels:\n", "", "labels: {a: b, c: d}"),
+        ("masters: ['https://a:1/']", "", "masters: ['a:1']"),
+        ("", "docker.seccompDefault=true", "runtime: {docker: {seccompDefault: true}}"),
+        ("", "simulated.cpu=4", "runtime: {simulated: {cpu: '4'}}"),
+        ("", "masters=[a:1,b:2],labels.a.io/b=1", "{masters: ['a:1', 'b:2'], labels: {a.io/b: '1'}}"),
+        ("", "logsListen=[::]:1,log.level='a,b=c'", "{logsListen: '[::]:1', log: {level: 'a,b=c'}}"),
+    ] {
+        let clean = AgentConfig::from_document(serde_yaml::from_str(clean).unwrap()).unwrap();
+        assert_eq!(agent(text, sets), Ok(clean.to_document()), "{text} {sets}");
+    }
+}
+
+#[test]
+fn errors_name_line_option_and_form() {
+    for (text, sets, expected) in [
+        ("\nmaxPods: 5.000", "", "line 2: option maxPods: expected a whole number"),
+        ("maxPods:", "", "line 1: option maxPods: has no value"),
+        ("log:\n  json: maybe", "", "line 2: option log.json: expected true or false"),
+        ("zones:\n- a\n- [b]", "", "line 3: option zones[1]: expected text"),
+        ("\nmax_pods: 1", "", "line 2: option max_pods: unknown field `max_pods`; did you mean `maxPods`?"),
+        ("maxPods: 1\n---\nzones: []", "", "line 3: a second document"),
+        ("\na: b: c", "", "line 2: "),
+        ("", "fenceAfterSeconds=5s", "--set: fenceAfterSeconds=5s: expected a whole number of seconds"),
+    ] {
+        let error = agent(text, sets).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn scalars_mean_what_they_meant_to_serde_yaml() {
+    let text = "a: [no, 010, 0x1F, 1e3, ~, '', 1_0, ---, -, .inf, !!str 1, !!int '2', True, a:1]\n0x1: |\n  end";
+    assert_eq!(syntax::documents(text).unwrap()[0].value(), serde_yaml::from_str::<Value>(text).unwrap());
+}
+
+#[test]
+fn conflicts_start_as_before_and_fail_a_check() {
+    for (text, message) in [
+        ("log:\n  level: a\nlog:\n  level: b", "option log.level has different values on line 2 and line 4"),
+        ("log:\n  colour: a\nlog:\n  level: b", "option log is repeated on line 1 and line 3; merging fails (line 2"),
+    ] {
+        let source = source(text, "").unwrap();
+        assert_eq!(json!(source.parse::<Overlay>().unwrap())["log"]["level"], "b");
+        let error = chain(&source.strict(true).parse::<Overlay>().unwrap_err());
+        assert!(error.contains(message), "{error}");
+    }
+}
+
+#[test]
+fn pasted_lookalikes_are_located() {
+    let text = "```yaml\na:\u{a0}b\n\u{a0} c: d\ne: [“f”]\ng: say “h” # i:\u{a0}\n";
+    assert_eq!(syntax::paste_damage(text).map(|(line, _)| line).collect::<Vec<_>>(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn aliases_are_bounded() {
+    let text = (1..40).fold("- &a0 x\n".to_owned(), |text, n| format!("{text}- &a{n} [*a{0}, *a{0}]\n", n - 1));
+    assert_eq!(syntax::documents(&text).unwrap_err().message, "aliases expand to too much");
+}
+
+/// Keeps out an upgrade that changes the cluster's id, which is a hash of this text.
+#[test]
+fn certificates_keep_their_line_ends() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let pem = "-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n";
+    std::fs::write(file.path(), pem).unwrap();
+    assert_eq!(files::read_text(file.path()).unwrap(), pem);
+}
