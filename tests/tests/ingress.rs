@@ -32,7 +32,12 @@ async fn shows(kubectl: &Kubectl, arguments: &str, expected: &[&str]) {
         let output = kubectl.run(arguments).await;
         let mut words: Vec<&str> = output.stdout.split_whitespace().collect();
         words.sort_unstable();
-        if output.status.success() && words == expected { Ok(()) } else { Err(format!("{output:?}")) }
+        if output.status.success() && words == expected {
+            return Ok(());
+        }
+        // Each run of kubectl takes CPU time from the cluster.
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        Err(format!("{output:?}"))
     })
     .await;
 }

@@ -17,7 +17,9 @@ if ! docker image inspect $image >/dev/null 2>&1; then
   root=$(mktemp -d)
   trap 'rm -rf "$root"' EXIT
   install --strip -m 755 "$prefix/bin/traefik" "$root/traefik"
-  tar -C "$root" --owner=0 --group=0 -cf "$root/image.tar" traefik
+  # It needs no library, but as a position-independent program it needs the loader.
+  loader=$(readelf --program-headers "$root/traefik" | sed -n 's,.* /\(lib.*\)]$,\1,p')
+  tar --owner=0 --group=0 --dereference -cf "$root/image.tar" -C "$root" traefik ${loader:+-C / "$loader"}
   docker import --change 'ENTRYPOINT ["/traefik"]' "$root/image.tar" $image >/dev/null
 fi
 echo $image

@@ -215,7 +215,7 @@ fn container(options: &TraefikOptions) -> Value {
         "readinessProbe": {"httpGet": ping, "periodSeconds": 2, "timeoutSeconds": 3, "successThreshold": 3},
         "livenessProbe": {"httpGet": ping, "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6},
         "lifecycle": {"preStop": {"sleep": {"seconds": 3}}},
-        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
+        "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}},
         "securityContext": {
             "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]},
         },

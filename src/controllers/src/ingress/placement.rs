@@ -21,6 +21,8 @@ impl Placement {
     pub fn of(snapshot: &Snapshot) -> Self {
         let nodes: Vec<String> = snapshot.list("nodes", None).filter_map(|node| eligible_zone(node)).collect();
         match nodes.iter().filter(|zone| !zone.is_empty()).collect::<BTreeSet<_>>().len() {
+            // Spares a growing cluster a rollout when its second zone joins.
+            1 if nodes.len() == 1 => Self { replicas: 1, topology_key: ZONE },
             0 | 1 => Self { replicas: nodes.len().clamp(1, 2), topology_key: HOSTNAME },
             zones => Self { replicas: zones, topology_key: ZONE },
         }

@@ -1,7 +1,7 @@
 //! The socket by which `barque dev restart`, `unplug` and `plug` reach the
 //! running `barque dev`: one line with a name in, or with `unplug` or `plug` and
 //! names with commas in between; one line with the answer out. The request
-//! `list hosts` is answered with JSON.
+//! `list hosts` is answered with JSON; `power-off` and `power-on` take one host.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::DevError;
 use super::hosts::DevHost;
 use super::layout::{Layout, Member};
 use super::process::Processes;
+use super::{DevError, power};
 
 /// Longest request, in bytes.
 const MAX_REQUEST: u64 = 256;
@@ -26,6 +26,8 @@ const MAX_REQUEST: u64 = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The request for the cluster's hosts.
 const LIST_HOSTS: &str = "list hosts";
+const POWER_OFF: &str = "power-off";
+const POWER_ON: &str = "power-on";
 
 fn socket(dir: &Path) -> PathBuf {
     dir.join("control.sock")
@@ -47,25 +49,31 @@ pub fn listen(
     Ok(tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // One request at a time: starting processes is nothing to hurry.
-            let _ = timeout(REQUEST_TIMEOUT, answer(stream, &layout, &processes, network.as_deref())).await;
+            let _ = answer(stream, &layout, &processes, network.as_deref()).await;
         }
     }))
 }
 
 async fn answer(
     mut stream: UnixStream,
-    layout: &Layout,
-    processes: &Mutex<Processes>,
+    layout: &Arc<Layout>,
+    processes: &Arc<Mutex<Processes>>,
     network: Option<&Network>,
 ) -> std::io::Result<()> {
     let mut request = String::new();
     let (read, mut write) = stream.split();
-    BufReader::new(read.take(MAX_REQUEST)).read_line(&mut request).await?;
+    timeout(REQUEST_TIMEOUT, BufReader::new(read.take(MAX_REQUEST)).read_line(&mut request)).await??;
     let (order, names) = request.trim().split_once(' ').unwrap_or(("", request.trim()));
     let members: Result<Vec<&Member>, &str> =
         names.split(',').map(|name| layout.members.iter().find(|member| member.name == name).ok_or(name)).collect();
     let done = match members.as_deref() {
         _ if request.trim() == LIST_HOSTS => Ok(serde_json::to_string(&layout.hosts).expect("plain data")),
+        _ if matches!(order, POWER_OFF | POWER_ON) => {
+            let (layout, processes) = (Arc::clone(layout), Arc::clone(processes));
+            let (host, on) = (names.to_owned(), order == POWER_ON);
+            let switched = tokio::task::spawn_blocking(move || power::switch(&layout, &processes, &host, on));
+            switched.await?.map(|()| "done".to_owned())
+        }
         Ok([member]) if order.is_empty() => processes.lock().await.start(member).map(|pid| pid.to_string()),
         Ok(members) => match &layout.bed {
             Some(bed) => partition(order, members, bed),
@@ -138,6 +146,31 @@ pub async fn unplug(dir: &Path, names: &[String]) -> Result<(), DevError> {
 /// As [`unplug`].
 pub async fn plug(dir: &Path, names: &[String]) -> Result<(), DevError> {
     ask(dir, &format!("plug {}", names.join(","))).await.map(drop)
+}
+
+/// Cuts the power of hosts.
+///
+/// # Errors
+/// As [`restart`], and when a host is unknown or already off.
+pub async fn power_off(dir: &Path, hosts: &[String]) -> Result<(), DevError> {
+    ask_for_each(dir, POWER_OFF, hosts).await
+}
+
+/// Boots hosts and starts their members.
+///
+/// # Errors
+/// As [`restart`], and when a host is unknown or already on.
+pub async fn power_on(dir: &Path, hosts: &[String]) -> Result<(), DevError> {
+    ask_for_each(dir, POWER_ON, hosts).await
+}
+
+/// Tries all hosts, and returns the first error.
+async fn ask_for_each(dir: &Path, command: &str, hosts: &[String]) -> Result<(), DevError> {
+    let mut result = Ok(());
+    for host in hosts {
+        result = result.and(ask(dir, &format!("{command} {host}")).await.map(drop));
+    }
+    result
 }
 
 async fn ask(dir: &Path, request: &str) -> Result<String, DevError> {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use barque_netns::bed::BedError;
 
-use super::hosts::DevHost;
+use super::hosts::{DevHost, find};
 use super::{DevError, control};
 
 async fn running(dir: &Path) -> Result<Vec<DevHost>, DevError> {
@@ -23,12 +23,9 @@ async fn running(dir: &Path) -> Result<Vec<DevHost>, DevError> {
 /// Replaces this process with a command on a host. Returns only on failure.
 pub async fn exec(dir: &Path, name: &str, command: &[OsString]) -> Result<(), DevError> {
     let hosts = running(dir).await?;
-    let host = hosts.iter().find(|host| host.name == name).ok_or_else(|| {
-        let known: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
-        DevError::Refused(format!("there is no host {name:?}; there are: {}", known.join(", ")))
-    })?;
+    let host = find(&hosts, name)?;
     let (program, arguments) = command.split_first().ok_or_else(|| DevError::Refused("no command given".to_owned()))?;
-    let source = host.handle().command(program).args(arguments).exec();
+    let source = host.running()?.command(program).args(arguments).exec();
     Err(DevError::Start { name: "nsenter".to_owned(), source })
 }
 
@@ -41,7 +38,7 @@ pub async fn load(dir: &Path, images: &[String]) -> Result<(), DevError> {
     }
     let images: Vec<&str> = images.iter().map(String::as_str).collect();
     for host in hosts {
-        host.handle().load_images(&images)?;
+        host.running()?.load_images(&images)?;
         println!("{}: loaded {} image(s)", host.name, images.len());
     }
     Ok(())

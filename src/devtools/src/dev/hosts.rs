@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use barque_netns::bed::{Bed, BedOptions, Host, HostSpec};
+use barque_netns::bed::{Bed, BedError, BedOptions, Host, HostSpec};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -20,20 +22,42 @@ struct Topology {
     zones: Vec<String>,
 }
 
-/// A running host of the cluster.
+/// A host of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DevHost {
     pub name: String,
     pub zone: Option<String>,
     pub address: IpAddr,
     pub docker: bool,
-    pid: u32,
+    /// Of its first process; 0 while it is powered off. Clones share it.
+    pid: Arc<AtomicU32>,
 }
 
 impl DevHost {
     pub fn handle(&self) -> Host {
-        Host::attach(self.pid)
+        Host::attach(self.pid.load(Ordering::Relaxed))
     }
+
+    pub fn is_on(&self) -> bool {
+        self.handle().pid() != 0
+    }
+
+    /// As [`Self::handle`], but an error while the host is powered off.
+    pub fn running(&self) -> Result<Host, BedError> {
+        if self.is_on() { Ok(self.handle()) } else { Err(BedError::PoweredOff(self.name.clone())) }
+    }
+
+    pub fn set_pid(&self, pid: Option<u32>) {
+        self.pid.store(pid.unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+/// The host of that name.
+pub fn find<'a>(hosts: &'a [DevHost], name: &str) -> Result<&'a DevHost, DevError> {
+    hosts.iter().find(|host| host.name == name).ok_or_else(|| {
+        let known: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+        DevError::Refused(format!("there is no host {name:?}; there are: {}", known.join(", ")))
+    })
 }
 
 /// Checks what can be checked before the directory is touched.
@@ -66,7 +90,7 @@ pub fn boot(dir: &Path, args: &DevArgs) -> Result<(Option<Bed>, Vec<DevHost>), D
     remembered::write(&dir.join(FILE), &Topology { range: bed.range(), hosts: count, zones: args.zones.clone() })?;
     let mut hosts = Vec::new();
     for HostSpec { name, zone, docker } in specs {
-        let (address, pid) = (bed.ipv4(&name)?.into(), bed.host(&name)?.pid());
+        let (address, pid) = (bed.ipv4(&name)?.into(), Arc::new(AtomicU32::new(bed.host(&name)?.pid())));
         hosts.push(DevHost { name, zone: (!zone.is_empty()).then_some(zone), address, docker, pid });
     }
     Ok((Some(bed), hosts))

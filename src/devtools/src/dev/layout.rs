@@ -19,6 +19,7 @@ use barque_process::files;
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_raft::MemberRole;
 
+use super::exposure::Exposure;
 use super::hosts::{self, DevHost};
 use super::pod_network::PodNetwork;
 use super::{DevError, network};
@@ -95,6 +96,8 @@ pub struct Layout {
     pub bed: Option<Bed>,
     /// What was decided about the Pod network.
     pub pod_network: PodNetwork,
+    /// How applications are reached.
+    pub exposure: Exposure,
 }
 
 /// The cluster's directory, as an absolute path.
@@ -134,6 +137,7 @@ impl Layout {
     ) -> Result<(Self, Option<Network>), DevError> {
         let dir = directory(args)?;
         let mut overlay = args.config.as_deref().map(Overlay::read).transpose()?.unwrap_or_default();
+        overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
         let keys = directory.join(ENCRYPTION_KEYS);
@@ -151,6 +155,7 @@ impl Layout {
         let names: Vec<String> = (1..=total).map(|id| format!("m{id}")).collect();
         let (bed, hosts) = hosts::boot(&dir, args)?;
         let pod_network = PodNetwork::settle(&dir, args, with_docker, containers_reach.is_some(), &mut overlay)?;
+        let exposure = Exposure::settle(args, with_docker, containers_reach, &hosts, &mut overlay);
         // Masters take the hosts in turn, and so do agents; both count from 1.
         let host_of = |number: u16| hosts.iter().cycle().nth(usize::from(number - 1));
         let zone_of = |number: u16| match host_of(number) {
@@ -249,6 +254,7 @@ impl Layout {
             hosts,
             bed,
             pod_network,
+            exposure,
         };
         Ok((layout, network))
     }

@@ -53,7 +53,7 @@ impl Processes {
             // It need not watch this process: its host ends with it.
             let mut daemon = std::process::Command::new(executable);
             daemon.args([command, "--config"]).arg(&member.config).env_remove(PARENT_VARIABLE);
-            let pid = host.handle().spawn(&daemon, &member.data_dir.join(LOG_FILE))?;
+            let pid = host.running()?.spawn(&daemon, &member.data_dir.join(LOG_FILE))?;
             self.hosted.insert(member.name.clone(), pid);
             return Ok(pid);
         }
@@ -81,6 +81,12 @@ impl Processes {
         let pid = child.id().unwrap_or_default();
         self.children.insert(member.name.clone(), child);
         Ok(pid)
+    }
+
+    /// As [`Self::start`], on a host that has rebooted: the member's old PID may be another process's now.
+    pub fn start_after_boot(&mut self, member: &Member) -> Result<u32, DevError> {
+        self.hosted.remove(&member.name);
+        self.start(member)
     }
 
     /// The pid of a member, if it runs: a child, or a process that somebody

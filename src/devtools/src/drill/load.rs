@@ -153,6 +153,20 @@ impl Load {
         false
     }
 
+    /// Reads an object or a list from the master that answers first.
+    pub async fn read(&self, path: &str) -> Result<Value, String> {
+        let mut attempts: FuturesUnordered<_> =
+            self.masters.iter().map(|master| master.attempt(Method::GET, path, None, CALL_TIMEOUT)).collect();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Attempt::Answered(200, object) => return Ok(object),
+                Attempt::Answered(code @ (403 | 404), _) => return Err(format!("GET {path} returned {code}")),
+                _ => {}
+            }
+        }
+        Err(format!("no master served {path}"))
+    }
+
     /// A last object, which every watcher must come to; its revision.
     ///
     /// # Errors

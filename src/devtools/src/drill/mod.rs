@@ -205,7 +205,8 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     let created = entry.json(Method::POST, "/api/v1/namespaces", Some(&object)).await?;
     let outcome = rounds(&args, &entry, masters, &namespace, &injector, load::revision(&created)).await;
     let path = format!("/api/v1/namespaces/{namespace}");
-    if let Err(error) = entry.json(Method::DELETE, &path, None).await {
+    // On a new connection: after an aborted round the old one may lead to a machine that lost power.
+    if let Err(error) = Remote::open(&args.remote).unwrap_or(entry).json(Method::DELETE, &path, None).await {
         eprintln!("the namespace {namespace} is left behind: {error}");
     }
     let report = outcome?;

@@ -6,6 +6,7 @@ use barque_history::{Operation, Outcome, gaps};
 use clap::ValueEnum;
 use serde::Serialize;
 
+use super::impact::{Impact, Route};
 use super::{DrillError, Fault};
 
 /// Violations shown; the JSON has them all.
@@ -30,12 +31,17 @@ pub struct Round {
     pub watch_gap: Option<u64>,
     /// Until some master knew another leader.
     pub detection: Option<u64>,
+    /// What the application's users saw.
+    pub impact: Impact,
+    /// Why the application did not recover, if it did not.
+    pub unrecovered: Option<String>,
 }
 
 /// All rounds together.
 #[derive(Debug)]
 pub struct Report {
-    rounds: Vec<Round>,
+    pub rounds: Vec<Round>,
+    not_measured: Vec<String>,
     answered: usize,
     unknown: usize,
     violations: Vec<String>,
@@ -62,6 +68,34 @@ struct Line {
     watch: Option<Gap>,
     detection: Option<Gap>,
     longest_write_pause: Option<Gap>,
+    full_strength: Option<Gap>,
+    traffic: Vec<Traffic>,
+}
+
+/// One route over all rounds of a fault.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Traffic {
+    through: Route,
+    requests: usize,
+    failed: usize,
+    longest_outage: Gap,
+    last_failure: Gap,
+}
+
+fn traffic<'a>(route: Route, rounds: impl Iterator<Item = &'a Round>) -> Option<Traffic> {
+    let all: Vec<_> = rounds.filter_map(|round| round.impact.figures(route)).collect();
+    Some(Traffic {
+        through: route,
+        requests: all.iter().map(|figures| figures.requests).sum(),
+        failed: all.iter().map(|figures| figures.failed).sum(),
+        longest_outage: gap(all.iter().map(|figures| Some(figures.longest_outage)))?,
+        last_failure: gap(all.iter().map(|figures| Some(figures.last_failure)))?,
+    })
+}
+
+pub fn seconds(nanoseconds: u64) -> String {
+    format!("{:.2} s", nanoseconds as f64 / 1e9)
 }
 
 fn milliseconds(nanoseconds: u64) -> f64 {
@@ -75,7 +109,7 @@ fn gap(sample: impl Iterator<Item = Option<u64>>) -> Option<Gap> {
 }
 
 /// A name as on the command line.
-fn name(fault: Fault) -> String {
+pub fn name(fault: Fault) -> String {
     fault.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
@@ -83,7 +117,7 @@ impl Round {
     /// One line for people who wait.
     pub fn line(&self) -> String {
         let gap = |gap: Option<u64>| gap.map_or("none".to_owned(), |gap| format!("{:.0} ms", milliseconds(gap)));
-        format!(
+        let mut line = format!(
             "{} {}: {}; next write after {}, read {}, watch {}",
             name(self.fault),
             self.number,
@@ -91,7 +125,26 @@ impl Round {
             gap(self.write_gap),
             gap(self.read_gap),
             gap(self.watch_gap)
-        )
+        );
+        let failed = |route: Route| Some(format!("{} {}", route.label(), self.impact.figures(route)?.failed));
+        let failed: Vec<String> = Route::ALL.into_iter().filter_map(failed).collect();
+        if !failed.is_empty() {
+            line += &format!("; failed requests: {}; {}", failed.join(", "), self.strength());
+        }
+        line
+    }
+
+    /// What became of the application's replicas.
+    pub fn strength(&self) -> String {
+        match self.impact.full_strength() {
+            Some(0) => "no replica lost".to_owned(),
+            Some(time) => format!("full strength after {}", seconds(time)),
+            None => "full strength not reached".to_owned(),
+        }
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.write_gap.is_none() || self.unrecovered.is_some()
     }
 }
 
@@ -100,7 +153,19 @@ impl Report {
     pub fn new(rounds: Vec<Round>, operations: &[Operation], violations: Vec<String>, disturbed: Vec<String>) -> Self {
         let unknown = operations.iter().filter(|operation| operation.open()).count();
         let refused = operations.iter().filter(|operation| operation.outcome == Outcome::Refused).count();
-        Self { rounds, answered: operations.len() - unknown - refused, unknown, violations, disturbed }
+        Self {
+            rounds,
+            answered: operations.len() - unknown - refused,
+            unknown,
+            violations,
+            disturbed,
+            not_measured: Vec::new(),
+        }
+    }
+
+    /// Names the routes that were not measured, each with the reason.
+    pub fn without(self, not_measured: Vec<String>) -> Self {
+        Self { not_measured, ..self }
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -113,12 +178,16 @@ impl Report {
                 Line {
                     fault: name(fault),
                     rounds: of().count(),
-                    unfinished: of().filter(|round| round.write_gap.is_none()).count(),
+                    unfinished: of().filter(|round| round.is_unfinished()).count(),
                     write: gap(of().map(|round| round.write_gap)),
                     read: gap(of().map(|round| round.read_gap)),
                     watch: gap(of().map(|round| round.watch_gap)),
                     detection: gap(of().map(|round| round.detection)),
                     longest_write_pause: gap(of().map(|round| Some(round.longest_write_pause))),
+                    full_strength: gap(of()
+                        .filter(|round| round.impact.wanted > 0)
+                        .map(|round| round.impact.full_strength())),
+                    traffic: Route::ALL.into_iter().filter_map(|route| traffic(route, of())).collect(),
                 }
             })
             .collect()
@@ -132,6 +201,8 @@ impl Report {
             "unknown": self.unknown,
             "violations": self.violations,
             "podsDisturbed": self.disturbed,
+            "notMeasured": self.not_measured,
+            "notRecovered": self.unrecovered(),
         });
         format!("{value:#}")
     }
@@ -141,17 +212,66 @@ impl Report {
         let mut text = String::from(
             "\nFAULT            ROUNDS  WRITE median/p99   READ median/p99    WATCH median/p99   NEW LEADER median\n",
         );
-        let cell = |gap: &Option<Gap>| {
-            gap.as_ref().map_or("-".to_owned(), |gap| format!("{:.0} / {:.0} ms", gap.median_ms, gap.p99_ms))
-        };
-        for line in self.lines() {
-            let leader = line.detection.as_ref().map_or("-".to_owned(), |gap| format!("{:.0} ms", gap.median_ms));
-            let (write, read, watch) = (cell(&line.write), cell(&line.read), cell(&line.watch));
+        for [fault, rounds, write, read, watch, leader] in self.api_rows() {
             // Writing to a String does not fail.
-            let _ =
-                writeln!(text, "{:<16} {:>6}  {write:<17}  {read:<17}  {watch:<17}  {leader}", line.fault, line.rounds);
+            let _ = writeln!(text, "{fault:<18} {rounds:>4}  {write:<17}  {read:<17}  {watch:<17}  {leader}");
         }
-        let _ = writeln!(text, "\n{} calls answered, {} with unknown outcome", self.answered, self.unknown);
+        let rows = self.traffic_rows();
+        if !rows.is_empty() {
+            text.push('\n');
+            let head =
+                ["FAULT", "THROUGH", "FAILED", "LONGEST OUTAGE", "LAST FAILURE", "FULL STRENGTH (median / worst)"];
+            for [fault, route, failed, outage, last, strength] in [head.map(str::to_owned)].into_iter().chain(rows) {
+                let _ = writeln!(text, "{fault:<18} {route:<11} {failed:<14} {outage:<15} {last:<15} {strength}");
+            }
+        }
+        format!("{text}\n{}", self.findings())
+    }
+
+    /// For each fault: name, rounds, the gaps of writes, reads and watches, and the time to a new leader.
+    pub fn api_rows(&self) -> Vec<[String; 6]> {
+        let cell =
+            |gap: Option<Gap>| gap.map_or("-".to_owned(), |gap| format!("{:.0} / {:.0} ms", gap.median_ms, gap.p99_ms));
+        let row = |line: Line| {
+            let leader = line.detection.map_or("-".to_owned(), |gap| format!("{:.0} ms", gap.median_ms));
+            [line.fault, line.rounds.to_string(), cell(line.write), cell(line.read), cell(line.watch), leader]
+        };
+        self.lines().into_iter().map(row).collect()
+    }
+
+    /// For each fault and route: their names, failed requests, longest outage, last failure, time to full strength.
+    pub fn traffic_rows(&self) -> Vec<[String; 6]> {
+        let cell = |gap: &Gap| format!("{:.1} / {:.1} s", gap.median_ms / 1e3, gap.longest_ms / 1e3);
+        let mut rows = Vec::new();
+        for line in self.lines() {
+            rows.extend(line.traffic.iter().map(|traffic| {
+                [
+                    line.fault.clone(),
+                    traffic.through.label().to_owned(),
+                    format!("{} of {}", traffic.failed, traffic.requests),
+                    cell(&traffic.longest_outage),
+                    cell(&traffic.last_failure),
+                    line.full_strength.as_ref().map_or("not reached".to_owned(), cell),
+                ]
+            }));
+        }
+        rows
+    }
+
+    fn unrecovered(&self) -> Option<&str> {
+        self.rounds.last()?.unrecovered.as_deref()
+    }
+
+    /// The reasons for the verdict, one on each line.
+    pub fn findings(&self) -> String {
+        let mut text = String::new();
+        for note in &self.not_measured {
+            let _ = writeln!(text, "Not measured: {note}");
+        }
+        if let Some(why) = self.unrecovered() {
+            let _ = writeln!(text, "The drill stopped because the application did not recover: {why}");
+        }
+        let _ = writeln!(text, "{} calls answered, {} with unknown outcome", self.answered, self.unknown);
         let disturbed = if self.disturbed.is_empty() { "none".to_owned() } else { self.disturbed.join(", ") };
         let _ = writeln!(text, "Pods disturbed: {disturbed}");
         match self.violations.len() {
@@ -171,7 +291,7 @@ impl Report {
     /// # Errors
     /// When it did not.
     pub fn verdict(&self) -> Result<(), DrillError> {
-        let unfinished = self.rounds.iter().filter(|round| round.write_gap.is_none()).count();
+        let unfinished = self.rounds.iter().filter(|round| round.is_unfinished()).count();
         if self.violations.is_empty() && self.disturbed.is_empty() && unfinished == 0 {
             return Ok(());
         }

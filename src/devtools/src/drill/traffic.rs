@@ -1,0 +1,87 @@
+//! HTTP requests to the drill's application. They go out at a fixed rate whatever
+//! happens to earlier ones, each on a new connection and without retries.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_process::errors;
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use super::DrillError;
+use super::impact::{Route, Sample};
+use super::load::Load;
+
+/// Between two requests through a route.
+pub const PERIOD: Duration = Duration::from_millis(50);
+/// A request that takes longer has failed. This also bounds the requests in flight.
+pub const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A route and its addresses, of which there is at least one.
+#[derive(Debug, Clone)]
+pub struct Frontend {
+    pub route: Route,
+    pub addresses: Vec<SocketAddr>,
+}
+
+/// A client of the application, which answers with the name of its namespace.
+#[derive(Clone)]
+pub struct Prober {
+    client: reqwest::Client,
+    namespace: String,
+}
+
+impl Prober {
+    pub fn new(namespace: &str) -> Result<Self, DrillError> {
+        let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).timeout(TIMEOUT).build();
+        let client = client.map_err(|error| DrillError::Unfit(errors::chain(&error)))?;
+        Ok(Self { client, namespace: namespace.to_owned() })
+    }
+
+    /// The host name of the application's Ingress.
+    pub fn host(&self) -> String {
+        format!("{}.invalid", self.namespace)
+    }
+
+    /// Sends one request. The error says why it failed.
+    pub async fn request(&self, address: SocketAddr) -> Result<(), String> {
+        let describe = |error: reqwest::Error| {
+            if error.is_timeout() { format!("{address} timed out") } else { errors::chain(&error) }
+        };
+        let request = self.client.get(format!("http://{address}/")).header("host", self.host());
+        let response = request.send().await.map_err(describe)?;
+        if !response.status().is_success() {
+            return Err(format!("{address} answered {}", response.status()));
+        }
+        let body = response.bytes().await.map_err(describe)?;
+        if body == self.namespace { Ok(()) } else { Err(format!("{address} answered with an unexpected body")) }
+    }
+
+    /// Sends requests until `stop`, and waits for the last of them.
+    pub async fn run(self, frontends: Vec<Frontend>, clock: Arc<Load>, stop: CancellationToken) -> Vec<Sample> {
+        let mut ticks = tokio::time::interval(PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let (mut pending, mut samples, mut turn) = (FuturesOrdered::new(), Vec::new(), 0);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    turn += 1;
+                    pending.extend(frontends.iter().map(|frontend| self.sample(frontend, turn, clock.now())));
+                }
+                Some(sample) = pending.next() => samples.push(sample),
+                () = stop.cancelled() => break,
+            }
+        }
+        samples.extend(pending.collect::<Vec<_>>().await);
+        samples
+    }
+
+    async fn sample(&self, frontend: &Frontend, turn: usize, sent: u64) -> Sample {
+        let address = frontend.addresses[turn % frontend.addresses.len()];
+        Sample { route: frontend.route, sent, failure: self.request(address).await.err() }
+    }
+}
