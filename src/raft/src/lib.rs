@@ -33,6 +33,7 @@ pub mod state;
 pub mod store;
 pub mod types;
 pub mod vault;
+mod write_gaps;
 
 pub use epoch::Epoch;
 pub use error::OpenError;

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::store::Core;
 
 /// Changes of leadership that are remembered.
-const CHANGES: usize = 256;
+pub(crate) const CHANGES: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Write {

@@ -2,17 +2,21 @@
 //! as Events, which outlive the masters that saw it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::StatusError;
 use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
 use barque_raft::{Description, LeaderChange, MemberRole, RaftStore, Status};
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, ObjectName, record_event};
-use barque_store::{Leadership, MasterId, Store};
+use barque_store::{Leadership, MasterId, Store, Term};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
+
+use crate::readiness::{OUTAGE_AFTER, Readiness};
 
 /// What the Events are about: a name under which leadership is known, like
 /// those of Kubernetes' own components.
@@ -27,13 +31,32 @@ fn name_of(status: &Status, id: MasterId) -> String {
 /// Serves `/barque/v1/leadership`.
 pub struct LeadershipPage {
     store: RaftStore,
+    readiness: Arc<Readiness>,
 }
 
 impl LeadershipPage {
     /// Of a replica.
-    pub fn new(store: RaftStore) -> Self {
-        Self { store }
+    pub fn new(store: RaftStore, readiness: Arc<Readiness>) -> Self {
+        Self { store, readiness }
     }
+
+    /// Whether a quorum confirms this master's state, and when none did. A quorum can
+    /// be lost and regained without an election.
+    fn quorum(&self) -> Value {
+        let staleness = self.readiness.staleness();
+        let outages: Vec<Value> = self.readiness.outages().iter()
+            .map(|outage| json!({"agoMs": millis(outage.end.elapsed()), "durationMs": millis(outage.end - outage.start)}))
+            .collect();
+        json!({
+            "confirmed": staleness.is_some_and(|age| age < OUTAGE_AFTER),
+            "confirmedAgoMs": staleness.map(millis),
+            "outages": outages,
+        })
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl OwnPaths for LeadershipPage {
@@ -49,7 +72,9 @@ impl OwnPaths for LeadershipPage {
             let status = self.store.status();
             let leadership = *self.store.leadership().borrow();
             let (told, changes) = (self.store.descriptions(), self.store.leader_changes());
-            Ok(OwnAnswer::Json(StatusCode::OK, document(&status, leadership, &told, &changes)))
+            let mut page = document(&status, leadership, &told, &changes, &self.store.write_gaps());
+            page["quorum"] = self.quorum();
+            Ok(OwnAnswer::Json(StatusCode::OK, page))
         }
         .boxed()
     }
@@ -61,6 +86,7 @@ fn document(
     leadership: Leadership,
     told: &BTreeMap<MasterId, Description>,
     changes: &[LeaderChange],
+    write_gaps: &BTreeMap<Term, Duration>,
 ) -> Value {
     let masters: Vec<Value> = status
         .members
@@ -95,11 +121,12 @@ fn document(
         .iter()
         .map(|change| {
             json!({
-                "agoMs": u64::try_from(change.age.as_millis()).unwrap_or(u64::MAX),
+                "agoMs": millis(change.age),
                 "term": change.term.0,
                 "leader": name_of(status, change.leader),
                 "previous": change.previous.map(|id| name_of(status, id)),
-                "withoutLeaderMs": u64::try_from(change.without.as_millis()).unwrap_or(u64::MAX),
+                "withoutLeaderMs": millis(change.without),
+                "writeGapMs": write_gaps.get(&change.term).copied().map(millis),
             })
         })
         .collect();
@@ -135,13 +162,14 @@ impl Duty for LeaderEvents {
         let changes = self.store.leader_changes();
         let now = changes.iter().rfind(|change| change.leader == own && change.term == context.token.term());
         if let Some(change) = now {
-            record_event(&context, "barque", note(&self.store.status(), change)).await;
+            let write_gap = self.store.write_gaps().get(&change.term).copied();
+            record_event(&context, "barque", note(&self.store.status(), change, write_gap)).await;
         }
         context.token.revoked().await;
     }
 }
 
-fn note(status: &Status, change: &LeaderChange) -> EventNote {
+fn note(status: &Status, change: &LeaderChange, write_gap: Option<Duration>) -> EventNote {
     let name = name_of(status, change.leader);
     let term = change.term;
     let mut message = format!("{name} leads in term {term}");
@@ -151,6 +179,9 @@ fn note(status: &Status, change: &LeaderChange) -> EventNote {
             name_of(status, previous),
             change.without.as_millis()
         ));
+    }
+    if let Some(gap) = write_gap {
+        message.push_str(&format!("; writes stalled for {} ms", gap.as_millis()));
     }
     EventNote {
         resource: "leases.coordination.k8s.io",
@@ -165,10 +196,8 @@ fn note(status: &Status, change: &LeaderChange) -> EventNote {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use barque_raft::{Digest, Measured, Member, MemberStatus, Role};
-    use barque_store::{Revision, Term};
+    use barque_store::Revision;
 
     use super::*;
 
@@ -210,7 +239,8 @@ mod tests {
     #[test]
     fn the_page_names_masters_and_changes() {
         let leadership = Leadership { term: Term(7), leader: Some(MasterId(2)), established: false };
-        let page = document(&status(), leadership, &BTreeMap::new(), &[change(9, None), change(2, Some(9))]);
+        let gaps = BTreeMap::from([(Term(7), Duration::from_millis(470))]);
+        let page = document(&status(), leadership, &BTreeMap::new(), &[change(9, None), change(2, Some(9))], &gaps);
         assert_eq!(page["answeredBy"], "m1");
         assert_eq!(page["leader"], "m2");
         let roles: Vec<_> = page["masters"].as_array().unwrap().iter().map(|m| m["role"].as_str().unwrap()).collect();
@@ -218,7 +248,7 @@ mod tests {
         assert_eq!(page["changes"][0]["leader"], "9", "a master that is no member any more");
         assert_eq!(
             page["changes"][1],
-            json!({"agoMs": 2000, "term": 7, "leader": "m2", "previous": "9", "withoutLeaderMs": 120})
+            json!({"agoMs": 2000, "term": 7, "leader": "m2", "previous": "9", "withoutLeaderMs": 120, "writeGapMs": 470})
         );
     }
 
@@ -231,7 +261,8 @@ mod tests {
         let sync = Measured { last: Duration::ZERO, mean: Duration::from_micros(2_500), age: Duration::ZERO };
         let told =
             Description { disk_free: 7 << 30, version: "1.2.3".to_owned(), sync: Some(sync), ..Description::default() };
-        let page = document(&status, Leadership::default(), &BTreeMap::from([(MasterId(1), told)]), &[]);
+        let page =
+            document(&status, Leadership::default(), &BTreeMap::from([(MasterId(1), told)]), &[], &BTreeMap::new());
         let (first, second) = (&page["masters"][0], &page["masters"][1]);
         assert_eq!(
             (&first["zone"], &first["version"], &first["syncMs"]),
@@ -246,8 +277,8 @@ mod tests {
 
     #[test]
     fn events_say_after_whom_and_how_long_it_took() {
-        assert_eq!(note(&status(), &change(1, None)).message, "m1 leads in term 7");
-        let message = note(&status(), &change(1, Some(2))).message;
-        assert_eq!(message, "m1 leads in term 7, after m2; it knew no leader for 120 ms");
+        assert_eq!(note(&status(), &change(1, None), None).message, "m1 leads in term 7");
+        let message = note(&status(), &change(1, Some(2)), Some(Duration::from_millis(470))).message;
+        assert_eq!(message, "m1 leads in term 7, after m2; it knew no leader for 120 ms; writes stalled for 470 ms");
     }
 }

@@ -3,6 +3,8 @@
 //! hangs follows its leader and answers, but lets each request wait for what it
 //! has not applied.
 
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +19,11 @@ use tokio_util::sync::CancellationToken;
 /// and one slow moment of the group must not leave a balancer without any master.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
+/// Time without a confirmed read that counts as an outage; reads are a second apart.
+pub(crate) const OUTAGE_AFTER: Duration = Duration::from_secs(3);
+/// Past outages that are kept.
+const MAX_OUTAGES: usize = 64;
+
 /// Ready is a master that knows a leader, keeps up with it, and has the namespace
 /// `default`: without it, much of what clients ask for first is refused.
 pub struct Readiness {
@@ -26,12 +33,34 @@ pub struct Readiness {
     patience: Duration,
     /// When this master was last known to have what was acknowledged anywhere.
     fresh_at: Mutex<Option<Instant>>,
+    outages: Mutex<VecDeque<Range<Instant>>>,
 }
 
 impl Readiness {
     /// Judges a replica by what [`Readiness::follow`] finds out.
     pub fn new(store: Arc<dyn Store>, bootstraps: bool, patience: Duration) -> Arc<Self> {
-        Arc::new(Self { store, bootstraps, patience, fresh_at: Mutex::default() })
+        Arc::new(Self { store, bootstraps, patience, fresh_at: Mutex::default(), outages: Mutex::default() })
+    }
+
+    /// Time since a quorum last confirmed that this master is up to date.
+    pub(crate) fn staleness(&self) -> Option<Duration> {
+        self.fresh_at.lock().map(|at| at.elapsed())
+    }
+
+    /// Past periods without such a confirmation, oldest first.
+    pub(crate) fn outages(&self) -> VecDeque<Range<Instant>> {
+        self.outages.lock().clone()
+    }
+
+    fn confirm(&self, now: Instant) {
+        let previous = self.fresh_at.lock().replace(now);
+        if let Some(since) = previous.filter(|since| now - *since >= OUTAGE_AFTER) {
+            let mut outages = self.outages.lock();
+            if outages.len() == MAX_OUTAGES {
+                outages.pop_front();
+            }
+            outages.push_back(since..now);
+        }
     }
 
     /// Asks again and again whether this master is up to date, as a client does
@@ -40,7 +69,7 @@ impl Readiness {
         quorum.confirm();
         loop {
             if self.store.read_barrier(self.patience).await.is_ok() {
-                *self.fresh_at.lock() = Some(Instant::now());
+                self.confirm(Instant::now());
                 quorum.confirm();
             }
             tokio::select! {
@@ -63,8 +92,7 @@ impl HealthCheck for Readiness {
         if self.store.leadership().borrow().leader.is_none() {
             return Err("no leader is known".to_owned());
         }
-        let age = self.fresh_at.lock().map(|at| at.elapsed());
-        match age {
+        match self.staleness() {
             Some(age) if age < self.patience => {}
             Some(age) => return Err(format!("this master lags behind: it was up to date {} s ago", age.as_secs())),
             None => return Err("this master has not caught up yet".to_owned()),

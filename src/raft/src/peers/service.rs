@@ -109,7 +109,9 @@ fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>)
     core.is_complete();
     core.heard.now();
     if core.log.vote() == Some(rpc.vote) {
-        *core.followed.lock() = Some(Instant::now());
+        let now = Instant::now();
+        *core.followed.lock() = Some(now);
+        core.write_gaps.lock().contact(rpc.vote.leader_id.term, now);
     }
     Ok(())
 }

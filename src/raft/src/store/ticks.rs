@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
 use rand::RngExt;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
 
@@ -43,7 +43,12 @@ pub(crate) async fn run(core: Arc<Core>) {
         let now = Instant::now();
         let mut next = core.next_multiple(timeouts.heartbeat);
         if leads {
-            let sends = is_sole_voter || quorum.sends(now, core.quorum_acknowledged(), &timeouts);
+            let acknowledged = core.quorum_acknowledged();
+            if let Some(at) = acknowledged.and_then(|at| now.checked_sub(at.elapsed())) {
+                let term = core.vote().leader_id.term;
+                core.write_gaps.lock().contact(term, at);
+            }
+            let sends = is_sole_voter || quorum.sends(now, acknowledged, &timeouts);
             for (_, link) in core.links.all() {
                 link.pause_heartbeats(!sends);
             }
