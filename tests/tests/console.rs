@@ -1,5 +1,7 @@
 //! The web console in a real browser.
 
+mod command;
+
 use std::path::PathBuf;
 
 use barque_tests::browser::{self, Browser};
@@ -72,6 +74,8 @@ async fn log_in(browser: &Browser, url: &str, token: &str) {
     browser.open("about:blank").await;
     browser.open(&format!("{url}/console/")).await;
     browser.await_text("h1", &["Log in"]).await;
+    // The page polls, which would soon fill the default buffer.
+    browser.script("performance.setResourceTimingBufferSize(100000)").await;
     browser.enter("#token", token).await;
     browser.click(".login button").await;
 }
@@ -150,7 +154,6 @@ async fn the_console_shows_the_cluster_live() {
     // Nothing without a token, and nothing with a wrong one.
     log_in(&browser, &url, "wrong").await;
     browser.await_text(".error", &["not accepted"]).await;
-    picture(&browser, "console-login.png").await;
 
     log_in(&browser, &url, "admin-token").await;
     let leader = shown_leader(&browser, &cluster).await;
@@ -160,9 +163,9 @@ async fn the_console_shows_the_cluster_live() {
     })
     .await;
     let card = format!("[data-master={}]", leader.name);
-    browser.await_text(&card, &["Sync of its log", "Free disk", "Version"]).await;
+    browser.await_text(&card, &["Log fsync", "Free disk", "Version"]).await;
     browser.await_text("main", &["7/7", "2/2", "Deployments complete"]).await;
-    assert_eq!(browser.text("#user").await.unwrap(), "admin");
+    browser.await_text("#user", &["admin"]).await;
 
     // A failover is seen without a reload, and stays in the time line.
     cluster.kill(&leader).await;
@@ -233,7 +236,7 @@ async fn the_console_shows_the_cluster_live() {
     browser.click("a[href='#/pods']").await;
     browser.await_text("main", &["talker"]).await;
     browser.click(&format!("a[href='#/pods/{namespace}/talker']")).await;
-    browser.await_text("main", &["Running", "The whole object"]).await;
+    browser.await_text("main", &["Running", "kind: Pod"]).await;
     let asked =
         "return performance.getEntriesByType('resource').filter(e => e.name.includes('selfsubjectaccess')).length";
     eventually("the page has asked what may be done", || async {

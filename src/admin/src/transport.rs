@@ -25,6 +25,8 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use tower::{BoxError, ServiceBuilder};
 
+use crate::address::{CLUSTER_PORT_HINT, is_cluster_port, is_grpc};
+
 /// Idle time before a TCP keepalive probe, and between probes.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 /// Unanswered probes after which a connection is closed.
@@ -132,6 +134,8 @@ fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
 #[derive(Clone)]
 pub(crate) struct Transport {
     client: kube::Client,
+    /// Sent with every request.
+    pub idempotency_key: Option<String>,
 }
 
 impl Transport {
@@ -172,7 +176,19 @@ impl Transport {
             .layer(config.extra_headers_layer()?)
             .map_err(BoxError::from)
             .service(pool);
-        Ok(Self { client: kube::Client::new(service, config.default_namespace) })
+        Ok(Self { client: kube::Client::new(service, config.default_namespace), idempotency_key: None })
+    }
+
+    /// Sends a prepared request once. The timeout also covers reading the response's body.
+    pub async fn forward(
+        &self,
+        request: Request<Vec<u8>>,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, TransportError> {
+        let deadline = Instant::now() + timeout;
+        let sent = timeout_at(deadline, self.client.send(request.map(Body::from))).await;
+        let response = sent.map_err(|_| TransportError::Timeout)??;
+        Ok(response.map(|body| with_deadline(body, deadline)).into())
     }
 
     /// Sends a request. The timeout also covers reading the response's body.
@@ -188,7 +204,10 @@ impl Transport {
         let url = reqwest::Url::parse(url).map_err(|error| TransportError::Client(error.into()))?;
         let mut retries = 0;
         let response = loop {
-            let request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
+            let mut request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
+            if let Some(key) = &self.idempotency_key {
+                request = request.header("idempotency-key", key.as_str());
+            }
             let request = match body {
                 Some(body) => {
                     request.header(CONTENT_TYPE, "application/json").body(Body::from(body.to_string().into_bytes()))?
@@ -198,6 +217,12 @@ impl Transport {
             let sent = timeout_at(deadline, self.client.send(request)).await.map_err(|_| TransportError::Timeout)?;
             match sent.map_err(TransportError::from) {
                 Err(error) if error.is_unprocessed() && retries < RETRIES => retries += 1,
+                Ok(response) if is_grpc(response.headers()) => {
+                    return Err(TransportError::Client(CLUSTER_PORT_HINT.into()));
+                }
+                Err(TransportError::Connection(error)) if is_cluster_port(url.as_str(), &error) => {
+                    return Err(TransportError::Client(CLUSTER_PORT_HINT.into()));
+                }
                 result => break result?,
             }
         };

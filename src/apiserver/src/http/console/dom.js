@@ -2,14 +2,13 @@
 // markup.
 
 const SVG = "http://www.w3.org/2000/svg";
+const HANDLERS = ["onchange", "onclick", "onclose", "oninput"];
 
 function fill(element, properties, children) {
   for (const [name, value] of Object.entries(properties || {})) {
     if (value === undefined || value === null || value === false) continue;
-    if (name.startsWith("on")) {
-      element.addEventListener(name.slice(2), value);
-      element.listens = true;
-    } else element.setAttribute(name, value === true ? "" : value);
+    if (HANDLERS.includes(name)) element[name] = value;
+    else element.setAttribute(name, value === true ? "" : value);
   }
   element.append(...children.flat(Infinity).filter((child) => child !== undefined && child !== null && child !== false));
   return element;
@@ -19,9 +18,10 @@ export const h = (tag, properties, ...children) => fill(document.createElement(t
 export const svg = (tag, properties, ...children) => fill(document.createElementNS(SVG, tag), properties, children);
 
 function syncAttributes(old, next) {
+  // A button that looks the same may now stand for another object.
+  for (const name of HANDLERS) if (old[name] !== next[name]) old[name] = next[name];
   for (const { name } of [...old.attributes]) {
-    // Whether details are open is the reader's choice.
-    if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);
+    if (!next.hasAttribute(name)) old.removeAttribute(name);
   }
   for (const { name, value } of [...next.attributes]) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
@@ -33,31 +33,23 @@ function syncAttributes(old, next) {
 // something else has changed. An element with `data-keep` stands for the kept
 // one of that key.
 export function sync(parent, wanted, kept) {
+  const nodes = [...wanted];
   let at = parent.firstChild;
-  for (const next of [...wanted]) {
+  for (const next of nodes) {
     const key = next.dataset?.keep;
-    const real = key === undefined ? next : kept.get(key);
-    if (at === real) {
-      at = at.nextSibling;
-    } else if (key !== undefined || !at || at.dataset?.keep !== undefined) {
-      parent.insertBefore(real, at);
-    } else if (at.isEqualNode(next)) {
-      at = at.nextSibling;
-    } else if (at.nodeType === Node.ELEMENT_NODE && at.nodeName === next.nodeName && !at.listens && !next.listens) {
-      syncAttributes(at, next);
-      sync(at, next.childNodes, kept);
-      at = at.nextSibling;
-    } else {
-      const after = at.nextSibling;
-      at.replaceWith(next);
-      at = after;
+    const isReusable = at?.nodeName === next.nodeName && at.dataset?.keep === undefined;
+    const real = key !== undefined ? kept.get(key) : isReusable ? at : next.cloneNode(false);
+    if (!at) parent.append(real);
+    else if (at !== real) at.replaceWith(real);
+    if (next.nodeType === Node.TEXT_NODE) {
+      if (real.data !== next.data) real.data = next.data;
+    } else if (key === undefined) {
+      syncAttributes(real, next);
+      sync(real, next.childNodes, kept);
     }
+    at = real.nextSibling;
   }
-  while (at) {
-    const after = at.nextSibling;
-    at.remove();
-    at = after;
-  }
+  while (parent.childNodes.length > nodes.length) parent.lastChild.remove();
 }
 
 export function table(headings, rows, empty = "Nothing here.") {
@@ -74,26 +66,4 @@ export function card(title, pairs, properties = {}) {
   return h("section", { class: "card", ...properties }, h("h3", null, title),
     h("dl", null, pairs.filter(([, value]) => value !== undefined && value !== "")
       .map(([name, value]) => [h("dt", null, name), h("dd", null, value)])));
-}
-
-// How long ago, as kubectl says it.
-export function age(time) {
-  const seconds = Math.max(0, Math.floor((Date.now() - new Date(time).getTime()) / 1000));
-  if (Number.isNaN(seconds)) return "";
-  if (seconds < 120) return `${seconds}s`;
-  const minutes = Math.floor(seconds / 60);
-  if (minutes < 120) return `${minutes}m`;
-  const hours = Math.floor(minutes / 60);
-  return hours < 48 ? `${hours}h` : `${Math.floor(hours / 24)}d`;
-}
-
-export function bytes(count) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  let at = 0;
-  let value = count;
-  while (value >= 1024 && at < units.length - 1) {
-    value /= 1024;
-    at += 1;
-  }
-  return `${value >= 10 || at === 0 ? Math.round(value) : value.toFixed(1)} ${units[at]}`;
 }

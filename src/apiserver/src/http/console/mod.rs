@@ -26,22 +26,44 @@ const IMAGE: &str = "image/svg+xml";
 /// File name, content type, content.
 const ASSETS: &[(&str, &str, &str)] = &[
     ("", HTML, include_str!("index.html")),
-    ("app.js", SCRIPT, include_str!("app.js")),
+    ("actions.js", SCRIPT, include_str!("actions.js")),
     ("api.js", SCRIPT, include_str!("api.js")),
+    ("app.js", SCRIPT, include_str!("app.js")),
+    ("claims.js", SCRIPT, include_str!("claims.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
+    ("drain.js", SCRIPT, include_str!("drain.js")),
+    ("health.js", SCRIPT, include_str!("health.js")),
+    ("kinds.js", SCRIPT, include_str!("kinds.js")),
+    ("nodes.js", SCRIPT, include_str!("nodes.js")),
+    ("overview.js", SCRIPT, include_str!("overview.js")),
+    ("parts.js", SCRIPT, include_str!("parts.js")),
+    ("pods.js", SCRIPT, include_str!("pods.js")),
+    ("resources.js", SCRIPT, include_str!("resources.js")),
+    ("services.js", SCRIPT, include_str!("services.js")),
+    ("session.js", SCRIPT, include_str!("session.js")),
+    ("sources.js", SCRIPT, include_str!("sources.js")),
+    ("state.js", SCRIPT, include_str!("state.js")),
+    ("status.js", SCRIPT, include_str!("status.js")),
     ("timeline.js", SCRIPT, include_str!("timeline.js")),
+    ("units.js", SCRIPT, include_str!("units.js")),
     ("views.js", SCRIPT, include_str!("views.js")),
+    ("workloads.js", SCRIPT, include_str!("workloads.js")),
     ("style.css", LOOKS, include_str!("style.css")),
     ("icon.svg", IMAGE, include_str!("icon.svg")),
 ];
 
-/// A file of the console.
+/// Serves a file of the console.
 ///
 /// # Errors
 /// 404 when there is no such file.
 pub(super) fn answer(name: &str) -> Result<Response<Body>, StatusError> {
-    let (_, content_type, content) = ASSETS.iter().find(|(known, ..)| *known == name).ok_or_else(no_such_resource)?;
-    let mut response = Response::new(Body::from(*content));
+    Ok(console_asset(name).ok_or_else(no_such_resource)?.map(Body::from))
+}
+
+/// A file below `/console/`, with its security headers. The page has the empty name.
+pub fn console_asset(name: &str) -> Option<Response<&'static str>> {
+    let (_, content_type, content) = ASSETS.iter().find(|(known, ..)| *known == name)?;
+    let mut response = Response::new(*content);
     set(
         response.headers_mut(),
         &[
@@ -52,7 +74,7 @@ pub(super) fn answer(name: &str) -> Result<Response<Body>, StatusError> {
             (REFERRER_POLICY, "no-referrer"),
         ],
     );
-    Ok(response)
+    Some(response)
 }
 
 fn set(headers: &mut HeaderMap, values: &[(HeaderName, &'static str)]) {
@@ -70,7 +92,8 @@ mod tests {
     #[test]
     fn the_page_is_whole_and_keeps_to_its_policy() {
         let page = ASSETS[0].2;
-        for (_, _, text) in ASSETS {
+        for (file, _, text) in ASSETS {
+            assert!(*file == "session.js" || !text.contains("localStorage"), "{file} stores data");
             for part in text.split("/console/").skip(1) {
                 let name: String =
                     part.chars().take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-')).collect();
@@ -80,8 +103,7 @@ mod tests {
                 let name = part.split('"').next().unwrap_or_default();
                 assert!(ASSETS.iter().any(|(known, ..)| *known == name), "{name} is not served");
             }
-            for foreign in ["http://", "https://", "innerHTML", "insertAdjacentHTML", "localStorage", "sessionStorage"]
-            {
+            for foreign in ["http://", "https://", "innerHTML", "insertAdjacentHTML", "sessionStorage"] {
                 assert!(!text.replace("http://www.w3.org/2000/svg", "").contains(foreign), "{foreign}");
             }
         }

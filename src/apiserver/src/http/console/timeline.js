@@ -1,55 +1,55 @@
-// Elections and failovers as a drawing: one lane for each master, a bar where
-// it led, red where nobody did.
+// Failovers as a drawing and a table: a lane for each master, a bar where it led,
+// and red where writes stalled.
 
 import { h, svg, table } from "./dom.js";
+import { duration } from "./units.js";
 
 const WIDTH = 1000;
-const LEFT = 70;
-const LANE = 26;
+const LEFT = 110;
+const RIGHT = WIDTH - 10;
+const LANE = 22;
 const SHOWN = 20;
 
-export function timeline(changes, masters, minutes) {
-  const now = Date.now();
-  const from = now - minutes * 60_000;
-  const events = changes.map((change) => ({ ...change, at: now - change.agoMs }));
-  const names = [...new Set([...masters.map((master) => master.name), ...events.map((event) => event.leader)])].sort();
-  const x = (time) => LEFT + ((Math.max(time, from) - from) / (now - from)) * (WIDTH - LEFT - 10);
-  const height = names.length * LANE + 30;
-  const parts = names.map((name, lane) => [
-    svg("text", { x: 8, y: lane * LANE + 22 }, name),
-    svg("rect", { class: "lane", x: LEFT, y: lane * LANE + 8, width: WIDTH - LEFT - 10, height: LANE - 8, rx: 3 }),
-  ]);
-  events.forEach((event, index) => {
-    const end = index + 1 < events.length ? events[index + 1].at - events[index + 1].withoutLeaderMs : now;
-    const lane = names.indexOf(event.leader);
-    if (end >= from) {
-      const text = `${event.leader} led in term ${event.term}`;
-      parts.push(svg("rect", { class: `s${lane % 5}`, x: x(event.at), y: lane * LANE + 8, width: Math.max(2, x(end) - x(event.at)),
-        height: LANE - 8, rx: 3 }, svg("title", null, text)));
-    }
-    if (event.previous && event.withoutLeaderMs > 0 && event.at >= from) {
-      const start = event.at - event.withoutLeaderMs;
-      parts.push(svg("rect", { class: "gap", x: x(start), y: 4, width: Math.max(2, x(event.at) - x(start)), height: names.length * LANE },
-        svg("title", null, `${event.withoutLeaderMs} ms without a leader`)));
-    }
+// `withoutLeaderMs` is not used: it leaves out the time to detect the failure.
+function elections({ changes, at }) {
+  return changes.map(({ agoMs, leader, previous, term, writeGapMs }) => {
+    const what = !previous ? "was found leading" : previous === leader ? "was elected again" : `took over from ${previous}`;
+    return { at: at - agoMs, leader, term, text: `${leader} ${what}`, gapMs: writeGapMs };
   });
-  const base = names.length * LANE + 10;
-  parts.push(svg("line", { class: "axis", x1: LEFT, x2: WIDTH - 10, y1: base, y2: base }));
-  for (let step = 0; step <= 4; step += 1) {
-    const time = new Date(from + ((now - from) * step) / 4);
-    const anchor = step === 0 ? "start" : step === 4 ? "end" : "middle";
-    parts.push(svg("text", { x: x(time.getTime()), y: base + 15, "text-anchor": anchor }, time.toLocaleTimeString()));
-  }
-  return svg("svg", { class: "timeline", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Who led when" }, parts);
 }
 
-export function changeTable(changes) {
-  const rows = changes.slice(-SHOWN).reverse().map((change) => [
-    new Date(Date.now() - change.agoMs).toLocaleTimeString(),
-    h("b", null, change.leader),
-    change.previous && change.previous !== change.leader ? `took over from ${change.previous}` : change.previous ? "was elected again" : "was found leading",
-    `term ${change.term}`,
-    change.previous && change.withoutLeaderMs > 0 ? h("span", { class: "bad" }, `${change.withoutLeaderMs} ms without a leader`) : "without a gap",
+function outages({ quorum, at }) {
+  const past = (quorum?.outages || []).map(({ agoMs, durationMs }) => ({ at: at - agoMs, text: "quorum restored", gapMs: durationMs }));
+  return quorum?.confirmed === false ? [...past, { at, text: "no quorum, ongoing", gapMs: quorum.confirmedAgoMs }] : past;
+}
+
+// It ends at the master's last response: who has led since is not known.
+export function timeline(group, minutes) {
+  const span = minutes * 60_000;
+  const from = group.at - span;
+  const terms = elections(group);
+  const names = [...new Set([...group.masters.map((master) => master.name), ...terms.map((term) => term.leader)])].sort();
+  const x = (time) => LEFT + (Math.max(time - from, 0) / span) * (RIGHT - LEFT);
+  const bar = (style, start, end, y, height, title) =>
+    end >= from && svg("rect", { class: style, x: x(start), y, width: Math.max(2, x(end) - x(start)), height }, svg("title", null, title));
+  const base = names.length * LANE + 10;
+  return svg("svg", { class: "timeline", viewBox: `0 0 ${WIDTH} ${base + 20}`, role: "img", "aria-label": "Who led when" },
+    names.map((name, lane) => [svg("text", { x: 8, y: lane * LANE + 19 }, name), bar("lane", from, group.at, lane * LANE + 8, LANE - 8, name)]),
+    terms.map(({ at, leader, term }, index) =>
+      bar("led", at, terms[index + 1]?.at ?? group.at, names.indexOf(leader) * LANE + 8, LANE - 8, `${leader} led in term ${term}`)),
+    [...terms, ...outages(group)].filter(({ gapMs }) => gapMs)
+      .map(({ at, gapMs }) => bar("gap", at - gapMs, at, 4, names.length * LANE, `writes stalled for ${duration(gapMs)}`)),
+    svg("line", { class: "axis", x1: LEFT, x2: RIGHT, y1: base, y2: base }),
+    ["start", "middle", "middle", "middle", "end"].map((anchor, step) => {
+      const time = from + (span * step) / 4;
+      return svg("text", { x: x(time), y: base + 14, "text-anchor": anchor }, new Date(time).toLocaleTimeString());
+    }));
+}
+
+export function changeTable(group) {
+  const rows = [...elections(group), ...outages(group)].sort((a, b) => b.at - a.at).slice(0, SHOWN).map(({ at, text, term, gapMs }) => [
+    new Date(at).toLocaleTimeString(), text, term,
+    Number.isFinite(gapMs) ? h("span", { class: "bad" }, duration(gapMs)) : h("span", { class: "faint" }, "not measured"),
   ]);
-  return table(["Time", "Leader", "What happened", "Term", "Gap"], rows, "No change has been seen.");
+  return table(["Time", "What happened", "Term", "Writes stalled for"], rows, "No change has been seen.");
 }

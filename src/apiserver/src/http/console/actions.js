@@ -1,0 +1,56 @@
+// Confirming, running and reporting changes to the cluster.
+
+import { json } from "./api.js";
+import { h } from "./dom.js";
+import { apiPath } from "./kinds.js";
+
+// Resolves to whether the user agrees.
+export function confirm(title, ...details) {
+  return new Promise((resolve) => {
+    const closed = () => {
+      dialog.remove();
+      resolve(dialog.returnValue === "yes");
+    };
+    const dialog = h("dialog", { onclose: closed }, h("h2", null, `${title}?`), details,
+      h("div", { class: "actions" },
+        h("button", { type: "button", id: "cancel", onclick: () => dialog.close() }, "Cancel"),
+        h("button", { type: "button", id: "confirm", class: "danger", onclick: () => dialog.close("yes") }, "Confirm")));
+    document.body.append(dialog);
+    dialog.showModal();
+  });
+}
+
+// Runs `work` as a task that stays on the page until it is dismissed.
+export async function runTask(state, title, work) {
+  const task = { title, text: "in progress", tone: "warn", running: true };
+  const report = (changes) => {
+    Object.assign(task, changes);
+    state.set({});
+  };
+  state.set({ tasks: [...state.tasks.filter((other) => other.running), task] });
+  try {
+    report({ text: "accepted", tone: "good", ...await work(report), running: false });
+  } catch (error) {
+    const isUnknown = !error.status || error.status === 502 || error.status === 504;
+    report({ text: `${isUnknown ? "outcome unknown" : "failed"}: ${error.message}`, tone: "bad", running: false });
+  }
+}
+
+export function taskList(state) {
+  return state.tasks.map((task) => h("div", { class: "notice task" },
+    h("span", null, h("b", null, `${task.title}: `), h("span", { class: task.tone }, task.text)),
+    task.running
+      ? task.stop && h("button", { type: "button", onclick: task.stop }, "Stop")
+      : h("button", { type: "button", onclick: () => state.set({ tasks: state.tasks.filter((other) => other !== task) }) }, "Dismiss")));
+}
+
+// Sends one request after confirmation.
+export async function act(state, title, send) {
+  if (await confirm(title)) await runTask(state, title, async () => { await send(); });
+}
+
+// Disabled while the page is stale: the user would act on a state that may be gone.
+export const button = (state, label, onclick) => h("button", { type: "button", "data-action": label, disabled: state.isStale, onclick }, label);
+
+export const patch = (kind, object, type, body, subresource = "") =>
+  json(`${apiPath(kind, object.metadata)}${subresource}?fieldManager=barque-console`, { method: "PATCH", type: `application/${type}-patch+json`, body });

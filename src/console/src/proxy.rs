@@ -1,0 +1,140 @@
+//! The HTTP server: the page from this binary, everything else from a master.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_apiserver::http::console_asset;
+use barque_process::errors::chain;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use reqwest::Body;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+
+use crate::guard::{Guard, is_same_origin};
+use crate::stream;
+use crate::upstream::Upstream;
+
+const MAX_CONNECTIONS: usize = 512;
+const MAX_BODY_BYTES: usize = 3 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+/// After a failed `accept`, as when descriptors have run out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// What connections share.
+pub struct Proxy {
+    pub guard: Guard,
+    pub upstream: Upstream,
+}
+
+fn failure(code: StatusCode, message: &str) -> Response<Body> {
+    let status =
+        json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(), "message": message});
+    let mut response = Response::new(Body::from(status.to_string()));
+    *response.status_mut() = code;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+impl Proxy {
+    /// Accepts connections, forever.
+    pub async fn serve(self: &Arc<Self>, listener: TcpListener) {
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+            let Ok((connection, _)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let (proxy, slot) = (Arc::clone(self), Arc::new(slot));
+            let service = service_fn(move |request| Arc::clone(&proxy).respond(request, Arc::clone(&slot)));
+            // The timer enables hyper's timeout for request headers.
+            tokio::spawn(
+                http1::Builder::new()
+                    .timer(TokioTimer::new())
+                    .serve_connection(TokioIo::new(connection), service)
+                    .with_upgrades(),
+            );
+        }
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        slot: Arc<OwnedSemaphorePermit>,
+    ) -> Result<Response<Body>, Infallible> {
+        let asset = match request.uri().path() {
+            "/" | "/console" => console_asset(""),
+            path => path.strip_prefix("/console/").and_then(console_asset),
+        };
+        let mut response = if !is_same_origin(request.headers()) {
+            failure(StatusCode::FORBIDDEN, "only the console's own page at 127.0.0.1 or localhost is served")
+        } else if let Some(asset) = asset {
+            // Tells the page to expect a session key and to use WebSockets.
+            asset.map(|text| Body::from(text.replacen("<body>", "<body data-local>", 1)))
+        } else if !self.guard.admits(request.headers()) {
+            failure(StatusCode::UNAUTHORIZED, "open the link that `barque console` printed")
+        } else if request.headers().contains_key(UPGRADE) {
+            self.upgrade(request, slot)
+        } else {
+            self.forward(request).await
+        };
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        Ok(response)
+    }
+
+    fn upgrade(self: Arc<Self>, mut request: Request<Incoming>, slot: Arc<OwnedSemaphorePermit>) -> Response<Body> {
+        let mut response = match create_response_with_body(&request, || Body::from("")) {
+            Ok(response) => response,
+            Err(error) => return failure(StatusCode::BAD_REQUEST, &error.to_string()),
+        };
+        if let Some(protocol) = request.headers().get(SEC_WEBSOCKET_PROTOCOL) {
+            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol.clone());
+        }
+        let upgraded = hyper::upgrade::on(&mut request);
+        let (head, _) = request.into_parts();
+        tokio::spawn(async move {
+            if let Ok(connection) = upgraded.await {
+                stream::relay(&self.upstream, &head, connection).await;
+            }
+            drop(slot);
+        });
+        response
+    }
+
+    async fn forward(&self, request: Request<Incoming>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let body = match Limited::new(body, MAX_BODY_BYTES).collect().await {
+            Ok(body) => body.to_bytes().to_vec(),
+            Err(error) => return failure(StatusCode::BAD_REQUEST, &format!("cannot read the request body: {error}")),
+        };
+        let master = self.upstream.current();
+        let problem = tokio::select! {
+            sent = self.upstream.forward(&master, &head, body, REQUEST_TIMEOUT) => match sent {
+                Ok(response) => return relayed(response.into()),
+                Err(error) => chain(&error),
+            },
+            // A write may still succeed, so its response is worth waiting for.
+            () = master.replaced.cancelled(), if head.method == Method::GET => "switching masters".to_owned(),
+        };
+        failure(StatusCode::BAD_GATEWAY, &format!("no response from {}: {problem}", master.url))
+    }
+}
+
+/// A master's response without headers, such as cookies and redirects, that the page does not need.
+fn relayed(upstream: Response<Body>) -> Response<Body> {
+    let (head, body) = upstream.into_parts();
+    let mut response = Response::new(body);
+    *response.status_mut() = head.status;
+    if let Some(media_type) = head.headers.get(CONTENT_TYPE) {
+        response.headers_mut().insert(CONTENT_TYPE, media_type.clone());
+    }
+    response
+}

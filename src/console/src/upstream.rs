@@ -1,0 +1,176 @@
+//! Chooses the master that requests go to. It stays with one while that is ready, and
+//! without a quorum takes any that responds, so that the outage can be looked at.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use barque_admin::masters::url_of;
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::transport::TransportError;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::request::Parts;
+use http::{Method, Request};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+const PROBE_PERIOD: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The master in use.
+#[derive(Clone)]
+pub struct Master {
+    pub url: String,
+    /// Cancelled when another takes its place. A hung master ends no stream itself.
+    pub replaced: CancellationToken,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Unreachable,
+    NotReady,
+    Ready,
+}
+
+/// The masters of one cluster, and the user's credentials.
+pub struct Upstream {
+    remote: Remote,
+    /// `--server` names the only one to use.
+    is_pinned: bool,
+    current: Mutex<Master>,
+    known: Mutex<Vec<String>>,
+}
+
+impl Upstream {
+    pub fn new(remote: Remote, is_pinned: bool) -> Self {
+        let current = Mutex::new(Master { url: remote.server().to_owned(), replaced: CancellationToken::new() });
+        let known = Mutex::new(remote.fallbacks().to_vec());
+        Self { remote, is_pinned, current, known }
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.remote.namespace()
+    }
+
+    pub fn current(&self) -> Master {
+        self.current.lock().clone()
+    }
+
+    /// Checks the credentials, finds the masters, and returns the user's name.
+    pub async fn log_in(&self) -> Result<String, RemoteError> {
+        let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+        let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+        let review = self.remote.json(Method::POST, path, Some(&review)).await?;
+        self.select().await;
+        self.discover().await;
+        Ok(review["status"]["userInfo"]["username"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Forwards a request. Of the browser's headers only the media types pass.
+    pub async fn forward(
+        &self,
+        master: &Master,
+        head: &Parts,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, TransportError> {
+        let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+        let url = format!("{}/{}", master.url, target.trim_start_matches('/'));
+        let mut request = Request::builder().method(head.method.clone()).uri(url);
+        for name in [ACCEPT, CONTENT_TYPE] {
+            if let Some(value) = head.headers.get(&name) {
+                request = request.header(name, value);
+            }
+        }
+        self.remote.forward(request.body(body)?, timeout).await
+    }
+
+    /// Follows the masters' health and membership, forever.
+    pub async fn monitor(&self) {
+        tokio::join!(self.keep_selecting(), self.keep_discovering());
+    }
+
+    async fn keep_selecting(&self) {
+        loop {
+            sleep(PROBE_PERIOD).await;
+            self.select().await;
+        }
+    }
+
+    async fn keep_discovering(&self) {
+        loop {
+            sleep(DISCOVERY_PERIOD).await;
+            self.discover().await;
+        }
+    }
+
+    async fn get(&self, url: String, timeout: Duration) -> Option<reqwest::Response> {
+        self.remote.forward(Request::get(url).body(Vec::new()).ok()?, timeout).await.ok()
+    }
+
+    async fn probe(&self, url: String) -> (Health, String) {
+        let health = match self.get(format!("{url}/readyz"), PROBE_TIMEOUT).await {
+            Some(response) if response.status().is_success() => Health::Ready,
+            Some(_) => Health::NotReady,
+            None => Health::Unreachable,
+        };
+        (health, url)
+    }
+
+    async fn select(&self) {
+        let current = self.current();
+        let mut best = self.probe(current.url.clone()).await;
+        let mut others = self.known.lock().clone();
+        others.push(self.remote.server().to_owned());
+        let mut probes: FuturesUnordered<_> =
+            others.into_iter().filter(|url| *url != current.url).map(|url| self.probe(url)).collect();
+        while best.0 != Health::Ready
+            && let Some(other) = probes.next().await
+        {
+            if other.0 > best.0 {
+                best = other;
+            }
+        }
+        if best.1 != current.url {
+            eprintln!("{} is unavailable; switched to {}", current.url, best.1);
+            *self.current.lock() = Master { url: best.1, replaced: CancellationToken::new() };
+            current.replaced.cancel();
+        }
+    }
+
+    async fn read(&self, path: &str) -> Option<Value> {
+        let response = self.get(format!("{}{path}", self.current().url), DISCOVERY_TIMEOUT).await?;
+        response.error_for_status().ok()?.json().await.ok()
+    }
+
+    /// Administrators may read the membership, viewers the `kubernetes` Service's endpoints.
+    async fn discover(&self) {
+        if self.is_pinned {
+            return;
+        }
+        if let Some(status) = self.read("/barque/v1/cluster").await {
+            self.remote.remember(&status);
+            *self.known.lock() = items(&status["members"]).filter_map(url_of).map(str::to_owned).collect();
+        } else if let Some(endpoints) = self.read("/api/v1/namespaces/default/endpoints/kubernetes").await {
+            *self.known.lock() = endpoint_urls(&endpoints).chain(self.remote.fallbacks().iter().cloned()).collect();
+        }
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn endpoint_urls(endpoints: &Value) -> impl Iterator<Item = String> {
+    items(&endpoints["subsets"]).flat_map(|subset| {
+        items(&subset["addresses"]).filter_map(move |address| {
+            let port = u16::try_from(subset["ports"][0]["port"].as_u64()?).ok()?;
+            Some(format!("https://{}", SocketAddr::new(address["ip"].as_str()?.parse().ok()?, port)))
+        })
+    })
+}
