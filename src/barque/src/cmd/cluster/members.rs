@@ -221,7 +221,11 @@ async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(
             let answer = remote.json(Method::POST, PATH, Some(&body)).await?;
             output.print(&answer, text(&answer["token"]));
             eprintln!("A {role} may join with it until {}:", text(&answer["expires"]));
-            let flag = if role == "node" { " --role node" } else { "" };
+            let flag = match role.as_str() {
+                "node" => " --role node",
+                "witness" => " --role master",
+                _ => "",
+            };
             eprintln!("  sudo barque install --server {} TOKEN{flag}\nor, without systemd:", remote.server());
             let command = if role == "node" { "join-node" } else { "join" };
             eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.server());
