@@ -363,6 +363,20 @@ async fn admitted(cluster: &Cluster, k: &Kubectl, namespace: &str, [stamp, check
     let refused = k.run("create configmap bad --from-literal=forbidden=1").await.fails();
     let why = "admission webhook \"check.example.com\" denied the request: it holds what is forbidden";
     assert!(refused.contains(why), "{refused}");
+
+    let atomic = async |keys: [&str; 2]| {
+        let items = keys.map(|key| json!({"metadata": {"name": key}, "data": {key: "1"}}));
+        let path = format!("/barque/v1/apply?fieldManager=test&namespace={namespace}");
+        cluster
+            .client()
+            .post(&path, &json!({"apiVersion": "v1", "kind": "ConfigMapList", "items": items}))
+            .await
+            .unwrap()
+    };
+    assert!(atomic(["old", "forbidden"]).await.expect(403).text().contains("configmap/forbidden: admission webhook"));
+    let items = atomic(["old", "new"]).await.expect(200).json()["items"].take();
+    assert_eq!((&items[0]["result"], &items[0]["warnings"]), (&json!("created"), &json!(["it is old"])));
+    assert_eq!(items[1]["object"]["data"]["stamped"], "barque-admin");
 }
 
 /// Objects are written and read in two versions, of which one is stored.

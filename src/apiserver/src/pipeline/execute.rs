@@ -62,7 +62,7 @@ pub(super) enum Planned {
 }
 
 /// A transaction in the making.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Plan {
     pub preconditions: Vec<Precondition>,
     pub ops: Vec<Op>,

@@ -3,8 +3,8 @@
 //! Each object gets the plan that it would get alone, but over a private snapshot
 //! that shows the plans before it. Quotas therefore add up, Services get distinct
 //! addresses, and a Pod finds its new Namespace. The plans are merged and proposed
-//! once. Every object, changed or not, is a precondition; if one fails, all are
-//! planned again.
+//! once. Every object, changed or not, is a precondition; if one fails, the next
+//! attempt keeps the plans that still hold, so that it can overtake controllers.
 
 mod order;
 mod resolve;
@@ -56,6 +56,7 @@ pub(crate) struct Item {
 /// What planning an object came to.
 #[derive(Default)]
 pub(crate) struct Report {
+    plan: Option<Plan>,
     error: Option<StatusError>,
     pub warnings: Vec<String>,
     pub annotations: BTreeMap<String, String>,
@@ -172,17 +173,22 @@ impl Pipeline {
         });
         for item in queue {
             let Ok(address) = item.address.clone() else { continue };
-            match self.plan_with_webhooks(item, &address, &stage, deadline).await {
-                Ok(plan) => stage.add(&address.key, plan, item.context.memo.now(&self.world)),
-                Err(error) => item.report.error = Some(error),
+            if item.report.plan.as_ref().is_none_or(|plan| !stage.can_reuse(plan)) {
+                match self.plan_with_webhooks(item, &address, &stage, deadline).await {
+                    Ok(plan) => item.report.plan = Some(plan),
+                    Err(error) => item.report.error = Some(error),
+                }
+                // Other connections share this thread.
+                tokio::task::yield_now().await;
+            }
+            if let Some(plan) = item.report.plan.clone() {
+                stage.add(&address.key, plan, item.context.memo.now(&self.world));
             }
             if stage.bytes > MAX_STORED_BYTES {
                 let why =
                     format!("the objects take more than {MAX_STORED_BYTES} bytes when stored; nothing was changed");
                 return Err(StatusError::new(Reason::RequestEntityTooLarge, why));
             }
-            // Other connections share this thread.
-            tokio::task::yield_now().await;
         }
         Ok(stage)
     }
@@ -199,8 +205,12 @@ impl Pipeline {
         loop {
             let notes = Notes::default();
             let plan = self.plan_item(item, address, stage, &notes);
-            item.report =
-                Report { error: None, warnings: notes.take_warnings(), annotations: notes.take_annotations() };
+            item.report = Report {
+                plan: None,
+                error: None,
+                warnings: notes.take_warnings(),
+                annotations: notes.take_annotations(),
+            };
             if plan.is_err() && self.answer_conversions(&item.context).await? {
                 remaining(*deadline)?;
                 continue;

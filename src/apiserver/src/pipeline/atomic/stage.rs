@@ -11,6 +11,7 @@ use barque_store::{Draft, Key, Op, Precondition, Record, Revision, Snapshot};
 use serde_json::Value;
 
 use super::{Address, Change};
+use crate::admission::{ACCOUNTS, NAMESPACES};
 use crate::pipeline::execute::Plan;
 
 /// Groups that decide who may write what. A request is judged by their committed
@@ -62,6 +63,18 @@ impl Stage {
         row.filter(|row| row.storage == key.resource && row.namespaced != key.object.namespace.is_empty())
     }
 
+    /// Whether a plan of an earlier attempt can be added as it is. One that charges
+    /// a quota or takes an address depends on the plans before it, and cannot.
+    pub(super) fn can_reuse(&self, plan: &Plan) -> bool {
+        let holds = |condition: &Precondition| match (condition, self.snapshot.get(condition.key())) {
+            (Precondition::Absent(_), None) => true,
+            (Precondition::Revision(_, revision), Some(record)) => record.revision() == *revision,
+            _ => false,
+        };
+        matches!(plan.ops.as_slice(), [only] if !self.written.contains_key(only.key()))
+            && plan.preconditions.iter().all(holds)
+    }
+
     /// Adds the plan for the object at `key`, which was made over [`Stage::snapshot`].
     pub(super) fn add(&mut self, key: &Key, plan: Plan, now: Timestamp) {
         for condition in plan.preconditions {
@@ -76,6 +89,7 @@ impl Stage {
         match &*key.resource {
             crd::STORAGE => self.define(key, now),
             QUOTAS => self.recount(key, now),
+            NAMESPACES | ACCOUNTS => self.skip_bookkeeping(key),
             _ => {}
         }
     }
@@ -105,6 +119,19 @@ impl Stage {
 
     fn object(&self, key: &Key) -> Option<Object> {
         self.snapshot.get(key).map(|record| Arc::unwrap_or_clone(record.object_once()))
+    }
+
+    /// A manifest with only a name, usual for these kinds, owns no fields. Applying it
+    /// again would only give the defaults to `before-first-apply`, which is no change.
+    fn skip_bookkeeping(&mut self, key: &Key) {
+        const MANAGED: &[&str] = &["metadata", "managedFields"];
+        let old = self.base.get(key).map(|record| record.object_once());
+        let Some(old) = old.filter(|old| old.get(MANAGED).is_none()) else { return };
+        let Some(mut new) = self.object(key) else { return };
+        let Some(Value::Array(entries)) = new.remove(MANAGED) else { return };
+        if entries.iter().all(|entry| entry["operation"] != "Apply") && new == *old {
+            self.write(Op::Put(key.clone(), Draft::encode(&old)));
+        }
     }
 
     /// Establishes a new definition as its controller would, so that its objects

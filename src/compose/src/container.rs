@@ -1,0 +1,186 @@
+//! The container of a service: image, command, environment, health check,
+//! resources and privileges.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::dotenv::EnvFile;
+use crate::node::Node;
+use crate::project::{Project, object_name, secret};
+use crate::{Error, Variables};
+
+/// Docker's default interval and timeout of a health check.
+const HEALTH_SECONDS: u64 = 30;
+
+/// The container, without ports and mounts. A Secret that it reads is also added to `inputs`.
+pub fn convert(
+    project: &mut Project<'_>,
+    name: &str,
+    service: &Node<'_>,
+    inputs: &mut Vec<Value>,
+) -> Result<Value, Error> {
+    let image = service.get("image").text()?.filter(|image| !image.is_empty());
+    let image = image.ok_or_else(|| service.error("no image: build and push one, and name it under `image`"))?;
+    service.get("build").skip("build and push the image first");
+    let pull = service.get("pull_policy");
+    let pull = match pull.text()? {
+        Some("always") => "Always",
+        Some("never") => "Never",
+        None | Some("missing" | "if_not_present") => "IfNotPresent",
+        Some(_) => {
+            pull.skip("the image is pulled if it is missing");
+            "IfNotPresent"
+        }
+    };
+    let (entrypoint, arguments) = (service.get("entrypoint"), service.get("command"));
+    let (command, args) = match (words(&entrypoint)?, words(&arguments)?) {
+        // Kubernetes takes an empty command for the image's entrypoint.
+        (Some(command), Some(args)) if command.iter().all(String::is_empty) => (Some(args), None),
+        (Some(command), None) if command.iter().all(String::is_empty) => {
+            entrypoint.skip("an empty entrypoint needs a command");
+            (None, None)
+        }
+        (None, Some(args)) if args.is_empty() => {
+            arguments.skip("an empty command needs an entrypoint");
+            (None, None)
+        }
+        both => both,
+    };
+    let mut env = Vec::new();
+    for (variable, value) in service.get("environment").entries()? {
+        match value.text()?.or(project.variables.get(variable).map(String::as_str)) {
+            Some(text) => env.push(json!({"name": variable, "value": literal(text)})),
+            None => value.warn("not carried over: it has no value here or in the environment"),
+        }
+    }
+    let from_files = env_files(project, service)?;
+    let mut env_from = Vec::new();
+    if !from_files.is_empty() {
+        let object = secret(from_files.iter().map(|(key, value)| (key.as_str(), value.as_bytes())));
+        inputs.push(object.clone());
+        env_from.push(json!({"secretRef": {"name": project.add(service, &format!("{name}-env"), object)?}}));
+    }
+    Ok(json!({
+        "name": object_name(name), "image": image, "imagePullPolicy": pull,
+        "command": command, "args": args, "env": env, "envFrom": env_from,
+        "workingDir": service.get("working_dir").text()?,
+        "stdin": service.get("stdin_open").flag()?,
+        "tty": service.get("tty").flag()?,
+        "readinessProbe": probe(&service.get("healthcheck"))?,
+        "resources": resources(service)?,
+        "securityContext": security(service)?,
+    }))
+}
+
+/// Protects a text from Kubernetes, which expands `$(NAME)` and turns `$$` into `$`.
+fn literal(text: &str) -> String {
+    if text.contains("$(") || text.contains("$$") { text.replace('$', "$$") } else { text.to_owned() }
+}
+
+fn words(node: &Node<'_>) -> Result<Option<Vec<String>>, Error> {
+    match node.value {
+        Value::Null => Ok(None),
+        Value::String(line) => {
+            // shlex would start a comment at `#`; Compose does not. No argument can hold a NUL.
+            let words = shlex::split(&line.replace('#', "\0")).ok_or_else(|| node.error("a quote is not closed"))?;
+            Ok(Some(words.iter().map(|word| literal(&word.replace('\0', "#"))).collect()))
+        }
+        _ => Ok(Some(node.texts()?.into_iter().map(literal).collect())),
+    }
+}
+
+fn env_files(project: &Project<'_>, service: &Node<'_>) -> Result<Variables, Error> {
+    let mut found = Variables::new();
+    for item in service.get("env_file").items() {
+        let file = EnvFile {
+            path: Path::new(item.short_for("path").required()?),
+            required: item.option("required").flag()?.unwrap_or(true),
+            raw: item.option("format").parse("raw", |format| (format == "raw").then_some(()))?.is_some(),
+        };
+        file.read(project.files, project.variables, &mut found, service.log).map_err(|error| item.error(error))?;
+    }
+    Ok(found)
+}
+
+/// A readiness probe only: Compose does not restart an unhealthy container either.
+fn probe(check: &Node<'_>) -> Result<Value, Error> {
+    let test = check.get("test");
+    let words = test.texts()?;
+    if check.get("disable").flag()? == Some(true) || words == ["NONE"] {
+        check.ignore();
+        return Ok(Value::Null);
+    }
+    let shell = |script: &str| vec!["/bin/sh".to_owned(), "-c".to_owned(), literal(script)];
+    let command = match words.as_slice() {
+        [] if !check.value.is_object() => return Ok(Value::Null),
+        [] => {
+            check.skip("it has no test, and the image's HEALTHCHECK is not used");
+            return Ok(Value::Null);
+        }
+        [script] if test.value.is_string() => shell(script),
+        ["CMD-SHELL", script, rest @ ..] => {
+            shell(script).into_iter().chain(rest.iter().copied().map(literal)).collect()
+        }
+        ["CMD", command @ ..] if !command.is_empty() => command.iter().copied().map(literal).collect(),
+        _ => return Err(test.error("expected CMD or CMD-SHELL with a command, or NONE")),
+    };
+    // A container is not ready until its first success, however long that takes.
+    check.get("start_period").seconds()?;
+    let or_default = |seconds: Option<u64>| seconds.filter(|seconds| *seconds > 0).unwrap_or(HEALTH_SECONDS);
+    Ok(json!({
+        "exec": {"command": command},
+        "periodSeconds": or_default(check.get("interval").seconds()?),
+        "timeoutSeconds": or_default(check.get("timeout").seconds()?),
+        "failureThreshold": check.get("retries").number::<u32>()?.filter(|retries| *retries > 0),
+    }))
+}
+
+fn resources(service: &Node<'_>) -> Result<Value, Error> {
+    let resources = service.get("deploy").get("resources");
+    let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
+    let cpus = |node: Node<'_>| {
+        let cpus = node.parse("a number of CPUs", |text| text.parse::<f64>().ok().filter(|cpus| *cpus >= 0.0))?;
+        Ok::<_, Error>(cpus.filter(|cpus| *cpus > 0.0).map(|cpus| format!("{}m", (cpus * 1000.0).round())))
+    };
+    let cpu_limit = cpus(limits.get("cpus").or(service.get("cpus")))?;
+    let memory_limit = limits.get("memory").or(service.get("mem_limit")).size()?.filter(|size| size != "0");
+    // Without a request Kubernetes would reserve the whole limit.
+    let nothing = |limit: &Option<String>| limit.is_some().then(|| "0".to_owned());
+    let cpu = cpus(reservations.get("cpus"))?.or(nothing(&cpu_limit));
+    let memory = reservations.get("memory").or(service.get("mem_reservation")).size()?.or(nothing(&memory_limit));
+    Ok(json!({"limits": {"cpu": cpu_limit, "memory": memory_limit}, "requests": {"cpu": cpu, "memory": memory}}))
+}
+
+fn security(service: &Node<'_>) -> Result<Value, Error> {
+    let capabilities = |key: &str| {
+        let names = service.get(key).texts()?.into_iter().map(str::to_ascii_uppercase);
+        Ok::<Vec<String>, Error>(names.map(|name| name.trim_start_matches("CAP_").to_owned()).collect())
+    };
+    let mut context = json!({
+        "privileged": service.get("privileged").flag()?,
+        "readOnlyRootFilesystem": service.get("read_only").flag()?,
+        "capabilities": {"add": capabilities("cap_add")?, "drop": capabilities("cap_drop")?},
+        // Docker's default, but not that of Kubernetes.
+        "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    let user = service.get("user");
+    for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(user.text()?.unwrap_or_default().splitn(2, ':')) {
+        context[field] = match (id, id.parse::<u32>()) {
+            ("", _) => Value::Null,
+            ("root", _) => json!(0),
+            (_, Ok(number)) => json!(number),
+            // Leaving it out could run the container as root.
+            _ => return Err(user.error(format!("Kubernetes needs a numeric id instead of {id:?}"))),
+        };
+    }
+    for option in service.get("security_opt").items() {
+        match option.required()?.replace('=', ":").as_str() {
+            "no-new-privileges" | "no-new-privileges:true" => context["allowPrivilegeEscalation"] = json!(false),
+            "seccomp:unconfined" => context["seccompProfile"] = json!({"type": "Unconfined"}),
+            "apparmor:unconfined" => context["appArmorProfile"] = json!({"type": "Unconfined"}),
+            _ => option.skip("set it in the securityContext of a manifest"),
+        }
+    }
+    Ok(context)
+}

@@ -1,0 +1,176 @@
+//! Host names and ports. Compose services reach each other by name on any port,
+//! declared or not, so each name becomes a headless Service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use serde_json::{Value, json};
+
+use crate::Error;
+use crate::node::Node;
+use crate::project::{Project, object_name};
+
+pub const ONE_NETWORK: &str = "all Pods share one network; isolate them with a NetworkPolicy";
+/// Ports in one range.
+const MAX_RANGE: usize = 1_000;
+
+/// One entry of `ports` or `expose`, as written.
+struct Mapping<'a> {
+    host: &'a str,
+    published: &'a str,
+    target: &'a str,
+    protocol: &'a str,
+}
+
+impl<'a> Mapping<'a> {
+    fn read(item: &Node<'a>) -> Result<Self, Error> {
+        let Some(text) = item.value.as_str() else {
+            return Ok(Self {
+                host: item.get("host_ip").text()?.unwrap_or_default(),
+                published: item.get("published").text()?.unwrap_or_default(),
+                target: item.get("target").required()?,
+                protocol: item.get("protocol").text()?.unwrap_or("tcp"),
+            });
+        };
+        let (rest, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let (rest, target) = rest.rsplit_once(':').unwrap_or(("", rest));
+        let (host, published) = rest.rsplit_once(':').unwrap_or(("", rest));
+        Ok(Self { host: host.trim_matches(['[', ']']), published, target, protocol })
+    }
+
+    fn protocol(&self, item: &Node<'_>) -> Result<&'static str, Error> {
+        let known = ["TCP", "UDP", "SCTP"].into_iter().find(|known| known.eq_ignore_ascii_case(self.protocol));
+        known.ok_or_else(|| item.error(format!("expected tcp, udp or sctp, found {:?}", self.protocol)))
+    }
+}
+
+fn range(item: &Node<'_>, text: &str) -> Result<RangeInclusive<u16>, Error> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first @ 1..), Ok(last)) if first <= last && usize::from(last - first) < MAX_RANGE => Ok(first..=last),
+        _ => Err(item.error(format!("expected a port or a range of at most {MAX_RANGE} ports, found {text:?}"))),
+    }
+}
+
+/// A port and its protocol.
+type Port = (u16, &'static str);
+
+fn service_ports(targets: impl IntoIterator<Item = (Port, u16)>) -> Vec<Value> {
+    let entry = |((port, protocol), target): (Port, u16)| {
+        let name = format!("{}-{port}", protocol.to_ascii_lowercase());
+        json!({"name": name, "port": port, "protocol": protocol, "targetPort": target})
+    };
+    targets.into_iter().map(entry).collect()
+}
+
+/// Adds the Services of a Compose service, and returns its container's ports.
+pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Result<Vec<Value>, Error> {
+    // Each with its port on the host, if it has one.
+    let mut container: BTreeMap<Port, Option<u16>> = BTreeMap::new();
+    let (mut published, mut random) = (BTreeMap::new(), BTreeMap::new());
+    for item in service.get("expose").items() {
+        let mapping = Mapping::read(&item)?;
+        let protocol = mapping.protocol(&item)?;
+        container.extend(range(&item, mapping.target)?.map(|port| ((port, protocol), None)));
+    }
+    for item in service.get("ports").items() {
+        let mapping = Mapping::read(&item)?;
+        let (protocol, targets) = (mapping.protocol(&item)?, range(&item, mapping.target)?);
+        let mode =
+            item.option("mode").parse("host or ingress", |mode| matches!(mode, "host" | "ingress").then_some(mode))?;
+        for target in targets.clone() {
+            container.entry((target, protocol)).or_default();
+        }
+        if !mapping.host.is_empty() && !mapping.host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified()) {
+            item.skip(format!("publishing would expose it beyond {}; use kubectl port-forward", mapping.host));
+        } else if matches!(mapping.published, "" | "0") {
+            random.extend(targets.map(|target| ((target, protocol), target)));
+        } else {
+            let ports = range(&item, mapping.published)?;
+            if targets.len() > 1 && ports.len() != targets.len() {
+                return Err(item.error("the two port ranges differ in length"));
+            }
+            for (port, target) in ports.zip(targets) {
+                let is_taken = if mode == Some("host") {
+                    container.insert((target, protocol), Some(port)).flatten().is_some_and(|other| other != port)
+                } else {
+                    published.insert((port, protocol), target).is_some_and(|other| other != target)
+                };
+                if is_taken {
+                    return Err(item.error("conflicts with an earlier entry"));
+                }
+                if matches!((port, protocol), (80 | 443, "TCP")) {
+                    item.warn("an ingress controller may hold this port; if so, use an Ingress or another port");
+                }
+            }
+        }
+    }
+
+    let selector = project.selector(name);
+    let ports = service_ports(container.keys().map(|port| (*port, port.0)));
+    for host in host_names(project, name, service)? {
+        let spec = json!({"clusterIP": "None", "selector": selector, "ports": ports});
+        project.add(service, &host, json!({"apiVersion": "v1", "kind": "Service", "spec": spec}))?;
+    }
+    for (suffix, kind, targets) in [("published", "LoadBalancer", published), ("nodeport", "NodePort", random)] {
+        if !targets.is_empty() {
+            let spec = json!({"type": kind, "selector": selector, "ports": service_ports(targets)});
+            let object = json!({"apiVersion": "v1", "kind": "Service", "spec": spec});
+            project.add(service, &format!("{name}-{suffix}"), object)?;
+        }
+    }
+    let entry = |((port, protocol), host): (Port, Option<u16>)| json!({"containerPort": port, "protocol": protocol, "hostPort": host});
+    Ok(container.into_iter().map(entry).collect())
+}
+
+/// The names under which other services reach this one.
+fn host_names(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<BTreeSet<String>, Error> {
+    let own = object_name(name);
+    if !own.eq_ignore_ascii_case(name) {
+        service.warn(format!("its host name becomes {own:?}; update the clients that use {name:?}"));
+    }
+    let mut aliases = service.get("container_name").items();
+    for (network, settings) in service.get("networks").entries()? {
+        aliases.extend(settings.get("aliases").items());
+        if network != "default" && project.root.value["networks"].is_null() {
+            settings.warn(format!("not carried over: {ONE_NETWORK}"));
+        }
+    }
+    let mut names = BTreeSet::from([own]);
+    for alias in aliases {
+        let text = alias.required()?.to_ascii_lowercase();
+        if barque_api::names::dns_1035_label(&text).is_empty() {
+            names.insert(text);
+        } else {
+            alias.skip("a host name must be a DNS label");
+        }
+    }
+    Ok(names)
+}
+
+/// `extra_hosts` as `hostAliases`.
+pub fn host_aliases(hosts: &Node<'_>) -> Result<Vec<Value>, Error> {
+    let mut pairs = Vec::new();
+    if hosts.value.is_object() {
+        for (host, addresses) in hosts.entries()? {
+            for item in addresses.items() {
+                pairs.push((host, item.required()?, item));
+            }
+        }
+    } else {
+        for item in hosts.items() {
+            let (host, address) =
+                item.required()?.split_once(['=', ':']).ok_or_else(|| item.error("expected HOST=IP"))?;
+            pairs.push((host, address, item));
+        }
+    }
+    let mut names: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
+    for (host, address, item) in pairs {
+        match address.trim_matches(['[', ']']).parse() {
+            Ok(address) => names.entry(address).or_default().push(host),
+            Err(_) => item.skip(format!("{address:?} is not an IP address")),
+        }
+    }
+    Ok(names.into_iter().map(|(address, names)| json!({"ip": address.to_string(), "hostnames": names})).collect())
+}

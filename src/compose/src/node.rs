@@ -1,0 +1,210 @@
+//! A Compose document that knows the path of each value and which keys were used.
+//! All scalars are text, as they are after interpolation.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use crate::{Error, Warning};
+
+#[derive(Default)]
+pub struct Log {
+    used: RefCell<BTreeSet<String>>,
+    /// Keys that are accounted for with everything below them.
+    closed: RefCell<BTreeSet<String>>,
+    warnings: RefCell<BTreeSet<Warning>>,
+}
+
+impl Log {
+    pub fn warn(&self, key: &str, message: impl Display) {
+        self.warnings.borrow_mut().insert(Warning { key: key.to_owned(), message: message.to_string() });
+    }
+
+    pub fn warnings(&self) -> Vec<Warning> {
+        self.warnings.take().into_iter().collect()
+    }
+}
+
+/// A value, or null where a key is absent.
+#[derive(Clone)]
+pub struct Node<'a> {
+    pub value: &'a Value,
+    pub log: &'a Log,
+    path: String,
+}
+
+pub fn join(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}
+
+impl<'a> Node<'a> {
+    pub fn root(value: &'a Value, log: &'a Log) -> Self {
+        Self { value, log, path: String::new() }
+    }
+
+    fn child(&self, key: &str) -> Self {
+        Self { value: &self.value[key], log: self.log, path: join(&self.path, key) }
+    }
+
+    /// The value of a key, which counts as used from now on.
+    pub fn get(&self, key: &str) -> Self {
+        if !self.value.is_object() {
+            self.skip("expected a mapping");
+        }
+        let child = self.child(key);
+        self.log.used.borrow_mut().insert(child.path.clone());
+        child
+    }
+
+    /// A key of an entry that has a short syntax too: absent in the short one.
+    pub fn option(&self, key: &str) -> Self {
+        if self.value.is_string() { self.child(key) } else { self.get(key) }
+    }
+
+    /// The key of the long syntax that the short syntax stands for.
+    pub fn short_for(&self, key: &str) -> Self {
+        if self.value.is_string() { self.clone() } else { self.get(key) }
+    }
+
+    /// This key if it is set, and otherwise its older spelling.
+    pub fn or(self, other: Self) -> Self {
+        if !self.is_set() {
+            return other;
+        }
+        if self.value != other.value {
+            other.skip(format!("{} takes precedence", self.path));
+        }
+        self
+    }
+
+    pub fn is_set(&self) -> bool {
+        !self.value.is_null()
+    }
+
+    pub fn entries(&self) -> Result<Vec<(&'a str, Self)>, Error> {
+        match self.value {
+            Value::Null => Ok(Vec::new()),
+            Value::Object(map) => Ok(map.keys().map(|key| (key.as_str(), self.get(key))).collect()),
+            _ => Err(self.error("expected a mapping")),
+        }
+    }
+
+    /// The items of a list. A single value counts as a list of one.
+    pub fn items(&self) -> Vec<Self> {
+        let item =
+            |(index, value): (usize, &'a Value)| Self { value, log: self.log, path: format!("{}[{index}]", self.path) };
+        match self.value {
+            Value::Null => Vec::new(),
+            Value::Array(items) => items.iter().enumerate().map(item).collect(),
+            _ => vec![self.clone()],
+        }
+    }
+
+    pub fn text(&self) -> Result<Option<&'a str>, Error> {
+        match self.value {
+            Value::Null => Ok(None),
+            Value::String(text) => Ok(Some(text.as_str())),
+            _ => Err(self.error("expected a single value, not a list or mapping")),
+        }
+    }
+
+    pub fn required(&self) -> Result<&'a str, Error> {
+        self.text()?.ok_or_else(|| self.error("a value is required"))
+    }
+
+    pub fn texts(&self) -> Result<Vec<&'a str>, Error> {
+        self.items().iter().map(Self::required).collect()
+    }
+
+    pub fn parse<T>(&self, expected: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Result<Option<T>, Error> {
+        let Some(text) = self.text()? else { return Ok(None) };
+        parse(text).map(Some).ok_or_else(|| self.error(format!("expected {expected}, found {text:?}")))
+    }
+
+    pub fn number<T: FromStr>(&self) -> Result<Option<T>, Error> {
+        self.parse("a non-negative integer", |text| text.parse().ok())
+    }
+
+    pub fn flag(&self) -> Result<Option<bool>, Error> {
+        self.parse("true or false", |text| match text.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "y" | "on" => Some(true),
+            "false" | "no" | "n" | "off" => Some(false),
+            _ => None,
+        })
+    }
+
+    /// A duration, rounded up to seconds.
+    pub fn seconds(&self) -> Result<Option<u64>, Error> {
+        self.parse("a duration such as 30s or 1m30s", |text| {
+            Some(u64::try_from(barque_cel::parse_go_duration(text)?).ok()?.div_ceil(1_000_000_000))
+        })
+    }
+
+    /// A size as a Kubernetes quantity.
+    pub fn size(&self) -> Result<Option<String>, Error> {
+        self.parse("a size such as 512m or 2g", quantity)
+    }
+
+    pub fn error(&self, message: impl Display) -> Error {
+        Error::new(&self.path, message)
+    }
+
+    pub fn warn(&self, message: impl Display) {
+        self.log.warn(&self.path, message);
+    }
+
+    /// Reports the key, if it is set, as not carried over.
+    pub fn skip(&self, why: impl Display) {
+        if self.is_set() {
+            self.warn(format!("not carried over: {why}"));
+            self.ignore();
+        }
+    }
+
+    /// Accounts for a key that needs no counterpart.
+    pub fn ignore(&self) {
+        self.log.closed.borrow_mut().insert(self.path.clone());
+    }
+
+    /// Reports every key below this one that the conversion has not used.
+    pub fn report_unused(&self) {
+        if self.log.closed.borrow().contains(&self.path) {
+            return;
+        }
+        if self.value.is_array() {
+            self.items().iter().for_each(Self::report_unused);
+        }
+        for (key, _) in self.value.as_object().into_iter().flatten() {
+            let child = self.child(key);
+            let is_used = self.log.used.borrow().contains(&child.path);
+            if is_used {
+                child.report_unused();
+            } else if !(self.path.is_empty() && key.starts_with("x-")) {
+                child.warn("not carried over");
+            }
+        }
+    }
+}
+
+/// Compose's units are binary: `512m` is `512Mi`.
+pub fn quantity(text: &str) -> Option<String> {
+    let lower = text.to_ascii_lowercase();
+    let number = lower.trim_end_matches(|c: char| !c.is_ascii_digit());
+    let shift = match lower[number.len()..].trim().trim_end_matches('b').trim_end_matches('i') {
+        "" => 0,
+        "k" => 10,
+        "m" => 20,
+        "g" => 30,
+        "t" => 40,
+        _ => return None,
+    };
+    let number: f64 = number.parse().ok().filter(|number| *number >= 0.0)?;
+    let bytes = (number * (1_u64 << shift) as f64) as u64;
+    let units = [(30, "Gi"), (20, "Mi"), (10, "Ki")];
+    let (shift, unit) =
+        units.into_iter().find(|(shift, _)| bytes > 0 && bytes.trailing_zeros() >= *shift).unwrap_or((0, ""));
+    Some(format!("{}{unit}", bytes >> shift))
+}

@@ -1,0 +1,126 @@
+//! What the services of a project share: its name, variables, and the objects
+//! made so far.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::load::PROJECT_NAME;
+use crate::node::Node;
+use crate::{Error, Files, Input, Variables};
+
+const NAME_LABEL: &str = "app.kubernetes.io/name";
+const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
+
+pub struct Project<'a> {
+    pub root: Node<'a>,
+    pub variables: &'a Variables,
+    pub files: &'a dyn Files,
+    pub namespace: String,
+    pub objects: Vec<Value>,
+    name: String,
+    profiles: Vec<&'a str>,
+    /// The Compose name behind each kind and name.
+    origins: BTreeMap<(String, String), String>,
+}
+
+/// The nearest name that Kubernetes allows.
+pub fn object_name(name: &str) -> String {
+    name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
+}
+
+/// Ten hexadecimal digits that change with the text.
+pub fn checksum(text: &str) -> String {
+    barque_api::hex::encode(&Sha256::digest(text.as_bytes())[..5])
+}
+
+/// Removes what is null or empty, so that builders can list optional fields.
+fn prune(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        Value::Object(map) => map.retain(|key, value| {
+            prune(value);
+            match value {
+                Value::Null => false,
+                Value::Array(items) => !items.is_empty(),
+                Value::Object(map) => !map.is_empty() || key == "emptyDir",
+                _ => true,
+            }
+        }),
+        _ => {}
+    }
+}
+
+/// A Secret with these files or variables.
+pub fn secret<'k>(data: impl IntoIterator<Item = (&'k str, &'k [u8])>) -> Value {
+    let data: BTreeMap<&str, String> = data.into_iter().map(|(key, bytes)| (key, STANDARD.encode(bytes))).collect();
+    json!({"apiVersion": "v1", "kind": "Secret", "data": data})
+}
+
+impl<'a> Project<'a> {
+    pub fn new(
+        root: Node<'a>,
+        input: &'a Input,
+        variables: &'a Variables,
+        files: &'a dyn Files,
+    ) -> Result<Self, Error> {
+        root.get("name").text()?;
+        let given = variables.get(PROJECT_NAME).map_or("", String::as_str);
+        let name = object_name(given);
+        if name.is_empty() || !given.is_ascii() {
+            return Err(Error::new(
+                "name",
+                format!("{given:?} cannot name a project; set one of ASCII letters, digits and dashes"),
+            ));
+        }
+        let profiles = match variables.get("COMPOSE_PROFILES") {
+            Some(list) if input.profiles.is_empty() => list.split(',').map(str::trim).collect(),
+            _ => input.profiles.iter().map(String::as_str).collect(),
+        };
+        let (namespace, objects) = match &input.namespace {
+            Some(namespace) => (namespace.clone(), Vec::new()),
+            None => (name.clone(), vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})]),
+        };
+        Ok(Self { root, variables, files, namespace, objects, name, profiles, origins: BTreeMap::new() })
+    }
+
+    pub fn is_active(&self, service: &Node<'_>) -> Result<bool, Error> {
+        let profiles = service.get("profiles").texts()?;
+        Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
+    }
+
+    /// The labels of a service's Pods.
+    pub fn selector(&self, service: &str) -> Value {
+        json!({NAME_LABEL: object_name(service), PROJECT_LABEL: self.name})
+    }
+
+    /// Adds an object unless the same one is there, and returns its Kubernetes name.
+    pub fn add(&mut self, at: &Node<'_>, compose_name: &str, mut object: Value) -> Result<String, Error> {
+        let (kind, name) = (object["kind"].as_str().unwrap_or_default().to_owned(), object_name(compose_name));
+        object["metadata"]["name"] = json!(name);
+        object["metadata"]["namespace"] = json!(self.namespace);
+        object["metadata"]["labels"] = json!({PROJECT_LABEL: self.name});
+        prune(&mut object);
+        match self.origins.insert((kind.clone(), name.clone()), compose_name.to_owned()) {
+            None => self.objects.push(object),
+            Some(other) if other == compose_name && self.objects.contains(&object) => {}
+            Some(other) => {
+                return Err(
+                    at.error(format!("the {kind} name {name:?} is already taken by {other:?}; rename one of them"))
+                );
+            }
+        }
+        Ok(name)
+    }
+
+    /// The top-level definition of a volume, secret or config that `at` refers to.
+    pub fn definition(&self, at: &Node<'_>, section: &str, name: &str) -> Result<Node<'a>, Error> {
+        if self.root.value[section].get(name).is_none() {
+            return Err(at.error(format!("{name:?} is not defined in the top-level {section}")));
+        }
+        Ok(self.root.get(section).get(name))
+    }
+}

@@ -1,0 +1,30 @@
+//! A Compose application on two hosts, used from a third.
+
+use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
+use barque_tests::hosts::{Hosts, Plan};
+use barque_tests::{data, eventually, process};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compose_application_runs() {
+    let Some(hosts) = Hosts::launch(Plan::new(&[MasterAndNode, Node, Outside])).await else { return };
+    let command = format!("'{}' apply -f '{}'", process::barque().display(), data("compose/shop").display());
+    let fetch = format!("timeout 5 busybox wget -qO- http://{}:8080/", hosts.ipv4("h1"));
+    // The second time only a secret differs: that restarts the Pods that use it.
+    for (environment, key, changed) in [("", "first", 0), ("SHOP_KEY=second", "second", 2)] {
+        let output = hosts.sh("h1", &format!("{environment} {command}")).await;
+        assert!(output.stderr.contains("services.web.ulimits: not carried over"), "{}", output.stderr);
+        let lines = output.ok();
+        assert_eq!(lines.matches(" configured").count(), changed, "{lines}");
+        let expected = format!("hello, world|$(GREETING) costs 5$|yes|EUR|1000|{key}|7 apples\n");
+        eventually("the published port serves the page", || async {
+            let output = hosts.sh("h3", &fetch).await;
+            if output.stdout == expected { Ok(()) } else { Err(output.stdout + &output.stderr) }
+        })
+        .await;
+    }
+    eventually("both replicas are healthy", || async {
+        let status = hosts.get("/apis/apps/v1/namespaces/shop/deployments/web").await?["status"].take();
+        if status["updatedReplicas"] == 2 && status["readyReplicas"] == 2 { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+}
