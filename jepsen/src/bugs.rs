@@ -143,6 +143,7 @@ const WRITES: &[&str] = &[
     "foreign-conflict",
     "lists-disagree",
     "half-seen",
+    "wrong-total",
     "locked-twice",
     "unfenced-write",
     "over-quota",

@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::verdict::{self, violation};
 use crate::workload::once::SERVICES;
 use crate::workload::{
-    Run, Workload, append, apply, backup, count, identity, large, lock, once, pair, placement, quota, register,
+    Run, Workload, append, apply, backup, bank, count, identity, large, lock, once, pair, placement, quota, register,
     rollout, watcher,
 };
 
@@ -45,6 +45,8 @@ pub struct Seen {
     pub appends: Arc<append::Seen>,
     /// What they did with large objects.
     pub large: Arc<large::Seen>,
+    /// Their transfers.
+    pub bank: Arc<bank::Seen>,
     onces: Arc<once::Seen>,
     locks: Arc<lock::Seen>,
     applies: Arc<apply::Seen>,
@@ -67,6 +69,7 @@ impl Seen {
         let mut found = lock::check(&self.locks);
         found.extend(apply::check(&self.applies));
         found.extend(pair::check(&self.pairs));
+        found.extend(bank::check(&self.bank));
         found.extend(quota::check(&self.quotas));
         found.extend(backup::check(&self.backups));
         found
@@ -106,6 +109,7 @@ impl Part {
         let seen = Seen {
             registers: Arc::new(register::Seen::of(number)),
             large: Arc::new(large::Seen::of(number)),
+            bank: Arc::new(bank::Seen::of(number)),
             ..Seen::default()
         };
         let mut part = Self {
@@ -136,6 +140,7 @@ impl Part {
                     Workload::Once => clients.spawn(once::client(run, seen.onces.clone())),
                     Workload::Count => clients.spawn(count::client(run, seen.counts.clone())),
                     Workload::Pairs => clients.spawn(pair::client(run, seen.pairs.clone())),
+                    Workload::Bank => clients.spawn(bank::client(run, seen.bank.clone(), number)),
                     Workload::Lock => clients.spawn(lock::client(run, seen.locks.clone())),
                     Workload::Apply => clients.spawn(apply::client(run, seen.applies.clone())),
                     Workload::Quota => clients.spawn(quota::client(run, seen.quotas.clone())),
@@ -195,6 +200,9 @@ impl Part {
     pub async fn judge(mut self, plan: &Plan, found: &mut Vec<Violation>) -> Harness<Watched> {
         found.extend(self.seen.alone());
         println!("{} backups were taken and checked", self.seen.backups.taken());
+        if self.load.workloads.contains(&Workload::Bank) {
+            println!("{}", self.seen.bank.summary());
+        }
         if self.load.nodes {
             found.extend(rollout::finish(&self.run).await);
         }

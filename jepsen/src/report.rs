@@ -59,6 +59,8 @@ pub fn write(store: &Path, summary: &Summary, parts: &[Record], faults: &[Event]
         .collect();
     lines(&store.join("history.jsonl"), &operations)?;
     lines(&store.join("appends.jsonl"), &transactions)?;
+    let banks: Vec<_> = parts.iter().map(|part| part.seen.bank.history().clone()).collect();
+    lines(&store.join("bank.jsonl"), &banks)?;
     export(store, &operations, parts)?;
     let watched: Vec<_> = parts.iter().flat_map(|part| &part.watched).map(|(_, watcher)| watcher).collect();
     std::fs::write(store.join("watchers.json"), serde_json::to_vec(&watched)?)?;

@@ -3,6 +3,7 @@
 pub mod append;
 pub mod apply;
 pub mod backup;
+pub mod bank;
 pub mod count;
 pub mod identity;
 pub mod large;
@@ -70,6 +71,8 @@ pub enum Workload {
     Identity,
     /// Objects of up to 1 MiB are written and read.
     Large,
+    /// Money moves between objects by atomic apply.
+    Bank,
 }
 
 impl Workload {
@@ -78,7 +81,7 @@ impl Workload {
         match self {
             Self::Registers | Self::Append | Self::Once | Self::Placement => usize::MAX,
             Self::Pairs | Self::Large => 2,
-            Self::Lock | Self::Apply | Self::Quota => 3,
+            Self::Lock | Self::Apply | Self::Quota | Self::Bank => 3,
             Self::Lists | Self::Count | Self::Backup | Self::Rollout | Self::Identity => 1,
         }
     }

@@ -11,12 +11,14 @@
 //!   claims, with real time;
 //! * [`watches`]: what each watcher was told, against what was written;
 //! * [`cycles`]: dependency cycles between transactions over several objects;
+//! * [`bank`]: atomic transfers between accounts;
 //! * [`gaps`]: how long clients had to wait.
 //!
 //! [`edn`] exports histories for Jepsen's own checkers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+pub mod bank;
 pub mod cycles;
 pub mod edn;
 pub mod gaps;
