@@ -87,7 +87,7 @@ impl ClusterClient {
     /// servers of the kubeconfig and the addresses that masters announce. Some
     /// may lead to the same master, or to none.
     pub async fn masters(&self, named: &[String]) -> BTreeSet<String> {
-        let mut servers: BTreeSet<String> = named.iter().map(|url| url.trim_end_matches('/').to_owned()).collect();
+        let mut servers: BTreeSet<String> = named.iter().map(|url| crate::address::completed(url)).collect();
         if servers.is_empty() {
             servers.extend(self.servers.iter().cloned());
             for server in self.servers.iter().chain(&self.remembered) {
@@ -152,8 +152,8 @@ fn urls(status: &Value) -> Vec<String> {
 }
 
 fn server_of(cluster: &Cluster) -> Option<String> {
-    let server = cluster.server.as_deref()?.trim_end_matches('/');
-    server.starts_with("https://").then(|| server.to_owned())
+    let server = crate::address::completed(cluster.server.as_deref()?);
+    server.starts_with("https://").then_some(server)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The administrative API (`/barque/v1`): its request and response types, and the
 //! client that commands use.
 
+pub mod address;
 pub mod authority;
 pub mod bootstrap;
 pub mod clients;

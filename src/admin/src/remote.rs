@@ -405,7 +405,7 @@ users: [{name: u, user: {tokenFile: token}}]
     async fn a_server_that_is_not_there_is_named() {
         let remote = open(FINE).unwrap();
         let error = remote.json(Method::GET, "/x", None).await.unwrap_err();
-        assert!(error.to_string().contains("cannot ask https://127.0.0.1:1"), "{error}");
+        assert!(error.to_string().contains("cannot reach https://127.0.0.1:1"), "{error}");
     }
 
     /// Keeps out commands that fail because the kubeconfig names the one master that

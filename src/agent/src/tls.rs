@@ -14,8 +14,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 window of one stream, in bytes: an assignment must not stall.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-fn read(path: &Path) -> Result<Vec<u8>, AgentError> {
-    std::fs::read(path).map_err(AgentError::file("read", path))
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, AgentError> {
+    pem(path).map_err(AgentError::file("read", path))
+}
+
+/// A PEM file as UTF-8. Text around its blocks may be in any encoding.
+pub(crate) fn pem(path: &Path) -> std::io::Result<Vec<u8>> {
+    let bytes = std::fs::read(path)?;
+    Ok(barque_input::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
 /// An endpoint of a master, ready to connect with the agent's certificate. It sends

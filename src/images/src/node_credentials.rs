@@ -56,7 +56,10 @@ pub async fn lookup(files: &[PathBuf], image: &Reference) -> Vec<Credentials> {
 
 async fn read(files: &[PathBuf]) -> Value {
     for file in files {
-        match tokio::fs::read(file).await.and_then(|bytes| Ok(serde_json::from_slice::<Value>(&bytes)?)) {
+        match tokio::fs::read(file)
+            .await
+            .and_then(|bytes| Ok(serde_json::from_str::<Value>(&barque_input::text::decode(&bytes)?)?))
+        {
             Ok(auths) if file.ends_with(LEGACY_FILE) => return serde_json::json!({"auths": auths}),
             Ok(config) => return config,
             // A file that was configured by name should exist.

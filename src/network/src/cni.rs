@@ -49,7 +49,7 @@ impl CniOptions {
         let file =
             files.filter(|it| it.extension().is_some_and(|it| it == "conflist" || it == "conf" || it == "json")).min();
         let file = file.ok_or_else(|| NetworkError::file(dir, "no CNI configuration"))?;
-        let text = std::fs::read_to_string(&file).map_err(|error| NetworkError::file(&file, error))?;
+        let text = barque_input::text::read(&file).map_err(|error| NetworkError::file(&file, error))?;
         self.parse(text.trim_start_matches('\u{feff}'), pod_cidrs).map_err(|problem| NetworkError::file(&file, problem))
     }
 

@@ -161,10 +161,10 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
-    let heard = duties::Heard { liveness: machines, usage: agents.usage(), live_masters: live };
+    let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
-    all.push(duties::load_balancers(&config, store.clone(), agents.liveness()));
+    all.push(duties::load_balancers(&config, store.clone(), machines));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;

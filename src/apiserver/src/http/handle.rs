@@ -472,7 +472,8 @@ impl Call {
         if self.body.iter().all(u8::is_ascii_whitespace) {
             return Err(StatusError::bad_request("the body of the request is empty"));
         }
-        if std::str::from_utf8(&self.body).is_err() {
+        let utf16_yaml = format == BodyFormat::Yaml && matches!(self.body[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
+        if !utf16_yaml && std::str::from_utf8(&self.body).is_err() {
             return Err(StatusError::bad_request("the body of the request is not valid UTF-8"));
         }
         let limits = Limits { max_bytes: api.options.body_limit_bytes, ..Limits::default() };

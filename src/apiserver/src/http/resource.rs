@@ -43,7 +43,13 @@ impl Api {
             self.pipeline.snapshot(Consistency::Linearizable).await?;
             row = find();
         }
-        let row = row.ok_or_else(no_such_resource)?;
+        let row = row.ok_or_else(|| {
+            let mut error = no_such_resource();
+            if let Some(hint) = barque_api::removed::hint(&format!("{}/{}", path.group, path.version), &path.plural) {
+                error.message = format!("{}: {hint}", error.message);
+            }
+            error
+        })?;
         subject.group = row.group.to_string();
         subject.version = row.version.to_string();
         subject.resource = row.plural.to_string();

@@ -87,7 +87,7 @@ fn load_profile(root: &Path, name: &str) -> std::io::Result<String> {
     }
     let mut text = Vec::new();
     std::fs::File::open(path)?.take(MAX_PROFILE).read_to_end(&mut text)?;
-    let profile: serde_json::Value = serde_json::from_slice(&text)?;
+    let profile: serde_json::Value = serde_json::from_str(&barque_input::text::decode(&text)?)?;
     // The engine would run the container unconfined.
     if profile["defaultAction"].as_str().is_none_or(str::is_empty) {
         return Err(std::io::Error::other("it has no defaultAction"));
