@@ -18,6 +18,7 @@ pub mod hosts;
 pub mod kubeconfig;
 pub mod kubectl;
 pub mod load;
+pub mod markdown;
 pub mod ports;
 pub mod process;
 pub mod script;

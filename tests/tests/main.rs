@@ -30,6 +30,7 @@ mod monitoring;
 mod network;
 mod node;
 mod packages;
+mod quick_start;
 mod reach;
 mod releases;
 mod revocation;

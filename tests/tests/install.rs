@@ -1,0 +1,253 @@
+//! `barque install`, `doctor` and `reset` on hosts with systemd, by the commands of docs/installation.md.
+
+use barque_tests::hosts::{Hosts, NO_EVICTION, Plan, Role};
+use barque_tests::kubectl::Output;
+use barque_tests::markdown::Page;
+use barque_tests::{docker, process};
+use serde_json::{Value, json};
+
+const KUBECTL: &str = "kubectl --kubeconfig /etc/barque/kubeconfig";
+/// What a reset must leave as it was before the installation.
+const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net
+    find /etc/systemd/system /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent ! -type d
+    { nft list tables; iptables -S; ip6tables -S; cat /proc/[0-9]*/comm; } | sed -n /barque/p
+    awk '$2 ~ /^.var.lib.barque/ {print $2}' /proc/mounts";
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is missing from:\n{text}");
+}
+
+struct Site {
+    hosts: Hosts,
+    /// The first one that a command has printed.
+    token: std::sync::OnceLock<String>,
+}
+
+impl Site {
+    async fn boot(roles: &[Role]) -> Option<Self> {
+        let hosts = Hosts::with_systemd(Plan { ingress: true, ..Plan::new(roles) }).await?;
+        std::os::unix::fs::symlink(process::barque(), hosts.bed().dir().join("barque")).unwrap();
+        for host in hosts.bed().names() {
+            hosts
+                .sh(
+                    host,
+                    &format!("echo {} >/etc/barque-agent/environment", NO_EVICTION.replace("--set", "BARQUE_SET")),
+                )
+                .await
+                .ok();
+        }
+        Some(Self { hosts, token: std::sync::OnceLock::new() })
+    }
+
+    /// Replaces the page's addresses, image and token.
+    fn fill(&self, text: &str) -> String {
+        let text =
+            text.replace("TOKEN", self.token.get().map_or("TOKEN", String::as_str)).replace("app:1.4", docker::IMAGE);
+        self.hosts
+            .bed()
+            .names()
+            .fold(text, |text, host| text.replace(&host.replace('h', "10.0.0."), &self.hosts.ipv4(host).to_string()))
+    }
+
+    /// Runs as root without a kubeconfig, in a directory that the hosts share.
+    async fn sh(&self, host: &str, script: &str) -> Output {
+        let setup = format!(
+            "cd '{}'; PATH=$PWD:$PATH; unset KUBECONFIG; sudo() {{ \"$@\"; }}",
+            self.hosts.bed().dir().display()
+        );
+        let output = self.hosts.sh(host, &format!("{setup}\n{}", self.fill(script))).await;
+        eprint!("{host}$ {script}\n{}{}", output.stdout, output.stderr);
+        if let Some(token) = output.stdout.split_whitespace().find(|word| word.starts_with("barque1.")) {
+            self.token.get_or_init(|| token.to_owned());
+        }
+        output
+    }
+
+    async fn until(&self, host: &str, script: &str) {
+        self.sh(host, &format!("until {script}; do sleep 0.5; done >/dev/null 2>&1")).await.ok();
+    }
+
+    async fn refused(&self, host: &str, script: &str, reason: &str) {
+        let output = self.sh(host, script).await;
+        assert_has(&[output.stdout.clone(), output.fails()].concat(), reason);
+    }
+
+    /// Runs a section's commands, and finds each line of output that it shows.
+    async fn follow(&self, heading: &str) {
+        for command in Page::read("docs/installation.md").commands(heading) {
+            let printed = self.sh(&command.host, &command.text).await.ok();
+            for line in command.output.iter().filter(|line| *line != "...") {
+                assert_has(&printed, &self.fill(line));
+            }
+        }
+    }
+
+    async fn await_voters(&self, reachable: usize) {
+        for host in ["h1", "h3"] {
+            self.until(host, &format!("barque cluster status -o json | grep '\"reachable\": {reachable}'")).await;
+        }
+    }
+
+    async fn config(&self, host: &str, path: &str) -> Value {
+        serde_yaml::from_str(&self.sh(host, &format!("cat {path}")).await.ok()).unwrap()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let bed = self.hosts.bed();
+        for host in bed.names().filter(|_| std::thread::panicking()).filter_map(|name| bed.host(name).ok()) {
+            let _ = host.command("journalctl").args(["--unit=barque*", "--lines=30", "--no-pager"]).status();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
+    let Some(site) = Site::boot(&[Role::Spare; 4]).await else { return };
+    let pristine = site.sh("h3", TRACES).await.ok();
+    site.sh("h2", "docker rmi app:1.4").await.ok();
+    for heading in ["Air gap", "Install three machines", "Add a node"] {
+        site.follow(heading).await;
+    }
+    site.until("h2", "barque doctor | grep 'reaches h1, h3, h4' && barque doctor").await;
+    site.follow("Check a machine").await;
+    only_choices_are_written(&site).await;
+    start_pods(&site).await;
+    repeating_is_harmless(&site).await;
+    a_blocked_tunnel_is_found(&site).await;
+    quorum_is_kept_and_services_start_at_boot(&site).await;
+
+    site.refused("h3", "echo n | barque reset", "nothing was changed").await;
+    site.refused("h3", "barque reset", "--yes").await;
+    site.until("h1", "barque cluster status | grep 'h3 *leader' || barque cluster transfer-leader h3").await;
+    site.follow("Uninstall").await;
+    assert_eq!(site.sh("h3", TRACES).await.ok(), pristine);
+    assert_has(&site.sh("h3", "barque reset").await.ok(), "not installed");
+    assert_has(&site.sh("h3", "barque install -s 10.0.0.2 TOKEN").await.ok(), "Voting masters: 3");
+    a_node_keeps_its_volumes(&site).await;
+}
+
+async fn only_choices_are_written(site: &Site) {
+    let master = site.config("h2", "/etc/barque/server.yaml").await;
+    assert_eq!(master["podNetworks"], json!({"backend": "vxlan", "clusterCidrs": ["10.244.0.0/16"]}));
+    assert_eq!(master["services"], json!({"clusterIpRange": "10.96.0.0/16"}));
+    let node = site.config("h2", "/etc/barque-agent/agent.yaml").await;
+    for default in [&master["timings"], &master["admission"], &node["maxPods"], &node["runtime"]] {
+        assert_eq!(default, &Value::Null);
+    }
+}
+
+/// A Pod on each node, and on `h4` one that writes to a volume when it is stopped.
+async fn start_pods(site: &Site) {
+    let spec = |volume: Value| {
+        json!({"volumes": [volume], "containers": [{
+            "name": "main", "image": docker::IMAGE, "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+            "command": ["sh", "-c", "trap 'echo flushed >/data/file; exit' TERM; sleep 9999 & wait"],
+        }]})
+    };
+    let mut writer = spec(json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}}));
+    writer["nodeSelector"] = json!({"kubernetes.io/hostname": "h4"});
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": [
+        {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "all"}, "spec": {
+            "selector": {"matchLabels": {"app": "all"}},
+            "template": {"metadata": {"labels": {"app": "all"}},
+                         "spec": spec(json!({"name": "data", "emptyDir": {"medium": "Memory"}}))}}},
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"},
+         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}},
+        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "writer"}, "spec": writer},
+    ]});
+    site.sh("h1", &format!("{KUBECTL} create --validate=false -f - <<'END'\n{list}\nEND")).await.ok();
+    site.until("h1", &format!("{KUBECTL} get pods | grep -c Running | grep 5")).await;
+    site.until("h2", &format!("{KUBECTL} exec writer -- nslookup kubernetes.default.svc.cluster.local")).await;
+}
+
+async fn repeating_is_harmless(site: &Site) {
+    let state = "systemctl show -p MainPID barque barque-agent; cksum /etc/barque*/*.yaml /etc/barque-agent/*.key";
+    for (host, arguments) in [("h1", ""), ("h2", "-s 10.0.0.1 TOKEN"), ("h4", "")] {
+        let before = site.sh(host, state).await.ok();
+        assert_has(&site.sh(host, &format!("barque install {arguments}")).await.ok(), "is installed");
+        assert_eq!(site.sh(host, state).await.ok(), before);
+    }
+    let containers = "docker ps -q --filter label=barque.io/namespace=default";
+    let before = site.sh("h4", containers).await.ok();
+    site.refused("h4", "systemctl stop barque-agent; barque doctor", "barque-agent.service is not running").await;
+    site.sh("h4", "barque install").await.ok();
+    assert_eq!(site.sh("h4", containers).await.ok(), before);
+
+    site.refused("h2", "barque install --name other", "installed with --name \"h2\"").await;
+    site.refused("h4", "barque install --role master", "pass a token").await;
+    let foreign = format!("barque install -s 10.0.0.1 barque1.abcdef.{:032}.{:064}", 0, 0);
+    site.refused("h2", &foreign, "another cluster").await;
+    let again = "barque join-node TOKEN -s 10.0.0.1 --name h4 --address 10.0.0.4";
+    site.refused("h4", again, "has already joined as node h4").await;
+}
+
+async fn a_blocked_tunnel_is_found(site: &Site) {
+    site.sh("h4", "nft 'table inet wall { chain in { type filter hook input priority -9; udp dport 8472 drop; }; }'")
+        .await
+        .ok();
+    let output = site.sh("h4", "barque doctor -o json").await;
+    site.sh("h4", "nft delete table inet wall").await.ok();
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    let tunnel = report["findings"].as_array().unwrap().iter().find(|it| it["check"] == "tunnel").unwrap();
+    assert_has(tunnel["remedy"].as_str().unwrap(), "allow UDP 8472");
+    assert_has(&output.fails(), "tunnel");
+}
+
+async fn quorum_is_kept_and_services_start_at_boot(site: &Site) {
+    site.hosts.bed().power_off("h2").unwrap();
+    site.await_voters(2).await;
+    site.refused("h3", "barque reset --yes", "quorum").await;
+    site.sh("h3", "systemctl is-active barque; systemctl is-active barque-agent").await.ok();
+    site.hosts.bed().boot("h2").unwrap();
+    site.until("h2", "barque doctor").await;
+    site.await_voters(3).await;
+}
+
+async fn a_node_keeps_its_volumes(site: &Site) {
+    site.sh("h4", "docker run -d --name foreign app:1.4 sleep 9999; echo mine >/var/lib/barque-agent/notes").await.ok();
+    assert_has(&site.sh("h4", "echo yes | barque reset").await.ok(), "kubectl delete node h4");
+    let left = "docker ps -a --format '{{.Names}}'; cat /var/lib/barque-agent/volumes/*/file";
+    assert_eq!(site.sh("h4", left).await.ok(), "foreign\nflushed\n");
+    site.sh("h4", "barque reset --yes --delete-volumes").await.ok();
+    assert_eq!(site.sh("h4", "ls /var/lib/barque-agent").await.ok(), "notes\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
+    let Some(site) = Site::boot(&[Role::Master, Role::Spare]).await else { return };
+    for (command, reason) in [
+        ("doctor", "apt-get install docker.io"),
+        ("install", "preflight checks failed (docker)"),
+        ("install --role master --address 10.0.0.2", "is not an address of this machine"),
+        ("init --address 10.0.0.2", "is not an address of this machine"),
+        ("install --role master --name 'a b'", "cannot be this machine's name"),
+        ("install --role master --tls-san bäd", "bäd"),
+        ("install --role node", "pass a token"),
+        ("install --server 10.0.0.2", "required"),
+        ("install --server 10.0.0.2 x --pod-cidr 10.9.0.0/16", "cannot be used with"),
+        ("doctor --role master --server 10.0.0.2", "cannot reach"),
+    ] {
+        site.refused("h1", &format!("barque {command}"), reason).await;
+    }
+    assert_eq!(site.sh("h1", "find /etc/barque /var/lib/barque /etc/systemd/system -type f").await.ok(), "");
+    // Scripts may prepare the files of another machine.
+    assert_has(
+        &site.sh("h1", "barque init --address 10.0.0.2 --dir etc --data-dir data 2>&1").await.ok(),
+        "WARN  address",
+    );
+
+    site.sh("h1", "barque install --role master --disable ingress --pod-cidr 10.9.0.0/16 --zone a").await.ok();
+    site.refused("h1", "barque join-node TOKEN -s 10.0.0.1 --name h1 --address 10.0.0.1", "failed (docker)").await;
+    site.refused("h1", "barque install --logs-listen 0.0.0.0:6443", "TCP 6443 is in use").await;
+    site.sh("h2", "barque install -s 10.0.0.1 TOKEN --role node; ip address | grep 'inet 10\\.9\\.'").await.ok();
+
+    site.refused("h1", "barque reset --yes", "this is the last master").await;
+    site.refused("h2", "barque reset --yes --kubeconfig etc/kubeconfig", "another cluster").await;
+    site.sh("h2", "barque reset --yes --kubeconfig h1/etc/barque/kubeconfig").await.ok();
+    site.sh("h1", "barque reset --yes --force --dir etc; test ! -e data; systemctl is-active barque").await.ok();
+    assert_has(&site.sh("h1", "barque reset --yes").await.ok(), "DESTROY THE CLUSTER");
+    assert_eq!(site.sh("h1", "find /etc/barque /var/lib/barque -mindepth 1").await.ok(), "");
+}
