@@ -96,17 +96,20 @@ pub async fn init(
     networks.pod_networks.check_this_machine().await?;
     networks.check_virtual_ips(&advertise, place.api_listen)?;
     barque_config::check_vip_segment(networks.vip).await?;
-    check_absent(place)?;
-    let pki = place.dir.join(PKI);
-    files::create_dir(&pki)?;
-    let now = World::system().now();
-    let authority = Authority::open_or_create(&pki, now)?;
     let names: Vec<String> = [identity.address.clone(), identity.name.clone()]
         .into_iter()
         .chain(identity.also.iter().cloned())
         .chain(networks.api_addresses())
         .collect();
-    authority.ensure(&CertificatePaths::new(&pki, "master"), &Subject::master(FIRST, &names), now)?;
+    let subject = Subject::master(FIRST, &names);
+    // A trial, so that a bad name leaves no CA behind.
+    barque_pki::request_for(&subject)?;
+    check_absent(place)?;
+    let pki = place.dir.join(PKI);
+    files::create_dir(&pki)?;
+    let now = World::system().now();
+    let authority = Authority::open_or_create(&pki, now)?;
+    authority.ensure(&CertificatePaths::new(&pki, "master"), &subject, now)?;
     files::write_secret(&pki.join(ENCRYPTION_KEYS), barque_raft::KeyRing::new_line().as_bytes())?;
     // Whoever has a certificate of this authority may speak for everybody.
     let front_authority = Authority::open_or_create(&pki.join(FRONT_PROXY_AUTHORITY), now)?;
