@@ -70,9 +70,26 @@ async fn picture(browser: &Browser, name: &str) {
     }
 }
 
+/// Loads the page afresh. Chromium aborts requests when a network interface appears, so
+/// this repeats until the scripts have run.
+async fn load(browser: &Browser, url: &str) {
+    eventually("the page has loaded", || async {
+        browser.open("about:blank").await;
+        browser.open(url).await;
+        if browser.count(".login, #tabs:not([hidden])").await > 0 { Ok(()) } else { Err("its scripts did not run") }
+    })
+    .await;
+}
+
+/// Finds and clicks in one step: a banner may move or disable the element in between.
+async fn press(browser: &Browser, selector: &str) {
+    let script = format!("const found = document.querySelector({selector:?}); found?.click(); return !!found");
+    eventually(selector, || async { if browser.script(&script).await == true { Ok(()) } else { Err("not found") } })
+        .await;
+}
+
 async fn log_in(browser: &Browser, url: &str, token: &str) {
-    browser.open("about:blank").await;
-    browser.open(&format!("{url}/console/")).await;
+    load(browser, &format!("{url}/console/")).await;
     browser.await_text("h1", &["Log in"]).await;
     // The page polls, which would soon fill the default buffer.
     browser.script("performance.setResourceTimingBufferSize(100000)").await;
@@ -174,6 +191,7 @@ async fn the_console_shows_the_cluster_live() {
     assert_ne!(successor.name, leader.name);
     browser.await_text("main", &[&successor.name, &format!("took over from {}", leader.name)]).await;
     assert!(browser.count("svg.timeline rect").await >= 4, "lanes and bars");
+    browser.await_text("#live", &["live"]).await;
     picture(&browser, "console-overview.png").await;
     let restarted = cluster.restart(&leader.name).await;
     cluster.await_ready(&restarted).await;
@@ -184,13 +202,15 @@ async fn the_console_shows_the_cluster_live() {
         browser.await_text(&format!("[data-zone={zone}]"), &["Ready", "sim-"]).await;
     }
     browser.await_text("main", &["Cordon"]).await;
+    browser.await_text("#live", &["live"]).await;
     picture(&browser, "console-nodes.png").await;
 
     // Workloads and their Pods.
     browser.click("a[href='#/workloads']").await;
     browser.await_text("main", &["web", "cart", "5/5", "3/3"]).await;
-    browser.click(&format!("a[href='#/workloads/deployments/{namespace}/web']")).await;
+    press(&browser, &format!("a[href='#/workloads/deployments/{namespace}/web']")).await;
     browser.await_text("main", &["5/5 ready", "Running", "Restart"]).await;
+    browser.await_text("#live", &["live"]).await;
     picture(&browser, "console-workload.png").await;
 
     // What comes while one looks is there at once.
@@ -205,12 +225,13 @@ async fn the_console_shows_the_cluster_live() {
         if pod["status"]["phase"] == "Running" { Ok(()) } else { Err(pod["status"].to_string()) }
     })
     .await;
-    browser.click(&format!("a[href='#/pods/{namespace}/talker']")).await;
+    press(&browser, &format!("a[href='#/pods/{namespace}/talker']")).await;
     browser.await_text("main", &["Running", "Scheduled", "Delete"]).await;
     let runs_pods = barque_prerequisites::check(barque_tests::docker::available().await, "Docker, for Pod logs");
     if runs_pods {
         browser.await_text("#log", &["ahoy number 2"]).await;
     }
+    browser.await_text("#live", &["live"]).await;
     picture(&browser, "console-pod.png").await;
     if runs_pods {
         the_log_goes_on_without_its_master(&browser, &cluster).await;
@@ -235,7 +256,7 @@ async fn the_console_shows_the_cluster_live() {
     browser.await_text("main", &["Masters cannot be shown", "cannot get path"]).await;
     browser.click("a[href='#/pods']").await;
     browser.await_text("main", &["talker"]).await;
-    browser.click(&format!("a[href='#/pods/{namespace}/talker']")).await;
+    press(&browser, &format!("a[href='#/pods/{namespace}/talker']")).await;
     browser.await_text("main", &["Running", "kind: Pod"]).await;
     let asked =
         "return performance.getEntriesByType('resource').filter(e => e.name.includes('selfsubjectaccess')).length";

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{TOKENS, assert_no_faults, picture};
+use super::{TOKENS, assert_no_faults, load, picture, press};
 
 /// A running `barque console`.
 struct Console {
@@ -45,16 +45,11 @@ async fn visit(browser: &Browser, page: &str, expected: &[&str]) -> String {
 async fn reload(browser: &Browser) {
     let address = browser.script("return location.href").await;
     assert!(!address.to_string().contains("key="), "the key stays in the address bar");
-    browser.open("about:blank").await;
-    browser.open(address.as_str().unwrap()).await;
+    load(browser, address.as_str().unwrap()).await;
 }
 
-/// Clicks in the same step that finds the button enabled, then confirms.
 async fn perform(browser: &Browser, action: &str) {
-    let click =
-        format!("const b = document.querySelector('[data-action=\"{action}\"]:enabled'); b?.click(); return !!b");
-    eventually(action, || async { if browser.script(&click).await == true { Ok(()) } else { Err("not offered") } })
-        .await;
+    press(browser, &format!("[data-action='{action}']:enabled")).await;
     browser.await_text("dialog", &[action]).await;
     browser.click("#confirm").await;
 }
@@ -101,7 +96,7 @@ async fn views_show_their_objects(browser: &Browser) {
     let yaml = visit(browser, "resources/configmaps/default/markup", &["kind: ConfigMap", "<img src=x>", "uid:"]).await;
     assert!(!yaml.contains("fieldsV1"), "{yaml}");
     assert!(!visit(browser, "resources/secrets/default/password", &["Reveal"]).await.contains("c2VzYW1l"));
-    browser.click("#reveal").await;
+    press(browser, "#reveal").await;
     browser.await_text("#yaml", &["password: c2VzYW1l"]).await;
 }
 
@@ -158,7 +153,7 @@ async fn a_viewer_sees_the_outage_and_changes_nothing(browser: &Browser, cluster
     kubectl.ok("config set-credentials viewer --token viewer-token").await;
     kubectl.ok(&format!("config set-context {master} --user viewer")).await;
     let console = Console::start(cluster, &kubeconfig, master).await;
-    browser.open(&console.link).await;
+    load(browser, &console.link).await;
     browser.await_text("#user", &["viewer"]).await;
     await_pods(browser, "8", "4").await;
     assert_eq!(browser.text("#nodes-ready").await.unwrap(), "–", "hidden nodes are not 0/0");
@@ -184,7 +179,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
     // The context names only the leader.
     let mut console = Console::start(&cluster, &cluster.kubeconfig(), &cluster.leader().await.name).await;
     the_listener_serves_only_its_own_page(&console).await;
-    browser.open(&console.link).await;
+    load(&browser, &console.link).await;
     await_pods(&browser, "12", "0").await;
     views_show_their_objects(&browser).await;
     workloads_roll_back_and_restart(&browser, &kubectl).await;
@@ -214,7 +209,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
     // Without a quorum the page still loads, and says so.
     let second = cluster.masters().into_iter().find(|master| master.name != leader.name).unwrap();
     cluster.kill(&second).await;
-    browser.open(&console.link).await;
+    load(&browser, &console.link).await;
     browser.await_text("#banner", &["No quorum", "stale data as of"]).await;
     await_pods(&browser, "8", "4").await;
     picture(&browser, "console-no-quorum.png").await;

@@ -6,20 +6,21 @@ import { isReady, zoneOf } from "./nodes.js";
 import { byName, eventTable, latestEvents, podTable, unavailable } from "./parts.js";
 import { backendsOf } from "./services.js";
 import { groupBy, podStatus, workloadStatus } from "./status.js";
-import { changeTable, timeline } from "./timeline.js";
+import { changeTable, stallBadge, timeline } from "./timeline.js";
 import { UNKNOWN, bytes } from "./units.js";
 
 const SHOWN = 10;
 const SPANS = [[5, "5 minutes"], [15, "15 minutes"], [60, "1 hour"], [360, "6 hours"]];
 
-function masterCard(master, isStale) {
+function masterCard(group, master, isStale) {
   // A master without a quorum may go on calling itself leader.
   const role = !master.connected ? "not reachable" : isStale ? `was ${master.role}` : master.role;
   return card([master.name, badge(role, { leader: "good", "not reachable": "bad" }[role] || "faint")], [
     ["Zone", master.zone],
     ["Voter", master.voter ? "yes" : "no"],
     ...(master.connected ? [
-      ["Lag", master.lag === null ? "" : `${master.lag} entries`],
+      // A follower cannot know what it lacks.
+      ["Lag", master.lag === null || group.answeredBy !== group.leader ? "" : `${master.lag} entries`],
       ["Log fsync", master.syncMs === null ? "" : `${master.syncMs.toFixed(1)} ms`],
       ["Free disk", master.diskFreeBytes === null ? "" : bytes(master.diskFreeBytes)],
       ["Version", master.version || ""],
@@ -79,9 +80,9 @@ export function overview(state) {
       h("h2", null, "Pods in trouble", troubled.length > SHOWN && ` (first ${SHOWN} of ${troubled.length})`),
       podTable(state, troubled.slice(0, SHOWN)),
     ]),
-    h("h2", null, "Masters ", group && !leadership.error && quorumBadge(group)),
+    h("h2", null, "Masters ", group && !leadership.error && quorumBadge(group), " ", group && stallBadge(group, state.minutes)),
     unavailable(leadership, "Masters") || [
-      h("div", { class: "cards", id: "masters" }, group.masters.map((master) => masterCard(master, leadership.error || state.health.problem()))),
+      h("div", { class: "cards", id: "masters" }, group.masters.map((master) => masterCard(group, master, leadership.error || state.health.problem()))),
       failovers(state, group),
     ],
     h("h2", null, "Latest warnings"),

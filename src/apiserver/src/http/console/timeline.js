@@ -1,7 +1,7 @@
 // Failovers as a drawing and a table: a lane for each master, a bar where it led,
 // and red where writes stalled.
 
-import { h, svg, table } from "./dom.js";
+import { badge, h, svg, table } from "./dom.js";
 import { duration } from "./units.js";
 
 const WIDTH = 1000;
@@ -44,6 +44,13 @@ export function timeline(group, minutes) {
       const time = from + (span * step) / 4;
       return svg("text", { x: x(time), y: base + 14, "text-anchor": anchor }, new Date(time).toLocaleTimeString());
     }));
+}
+
+// The longest stall of the last minutes, if there was any.
+export function stallBadge(group, minutes) {
+  const recent = [...elections(group), ...outages(group)].filter(({ at, gapMs }) => gapMs && at >= group.at - minutes * 60_000);
+  const [longest] = recent.sort((a, b) => b.gapMs - a.gapMs);
+  return longest && badge(`writes stalled for ${duration(longest.gapMs)} at ${new Date(longest.at - longest.gapMs).toLocaleTimeString()}`, "warn");
 }
 
 export function changeTable(group) {
