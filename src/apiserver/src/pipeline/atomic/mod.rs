@@ -27,7 +27,7 @@ use super::execute::{Attempts, Plan, Planned, remaining};
 use super::patch::read_intent;
 use super::{Door, Fingerprint, Notes, Pipeline, RequestContext, Target, model, shown};
 use crate::admission::{ACCOUNTS, DEFAULT_ACCOUNT};
-use stage::Stage;
+use stage::{Stage, holds};
 
 /// The stored size of all objects of a request. With their keys and conditions
 /// they stay below the limit of a Raft proposal.
@@ -137,6 +137,18 @@ impl Pipeline {
                 return Ok(Outcome::Applied(addresses(items).map(preview).collect()));
             }
             let Stage { preconditions, mut ops, .. } = stage;
+            // A proposal that is bound to fail would cost a log entry, and a round trip
+            // in which more objects change.
+            let latest = self.store.view().snapshot();
+            let outdated = preconditions.iter().find(|condition| !holds(condition, &latest));
+            drop(latest);
+            if let Some(outdated) = outdated {
+                remaining(deadline)?;
+                if &*outdated.key().resource == QUOTAS && turn.is_none() {
+                    turn = self.gates.enter(&outdated.key().object.namespace, deadline).await;
+                }
+                continue;
+            }
             ops.extend(request.fingerprint.map(Fingerprint::op));
             let request_id = attempts.id().unwrap_or_else(|| RequestId(self.world.new_request_id()));
             let txn = Txn { request_id, actor_term: None, preconditions, ops };

@@ -24,6 +24,17 @@ pub(crate) fn uncommitted(resource: &str) -> String {
     format!("uncommitted/{resource}")
 }
 
+/// Whether a precondition is met in a snapshot.
+pub(super) fn holds(condition: &Precondition, snapshot: &Snapshot) -> bool {
+    let current = snapshot.get(condition.key());
+    match condition {
+        Precondition::Exists(_) => current.is_some(),
+        Precondition::Absent(_) => current.is_none(),
+        Precondition::Revision(_, revision) => current.is_some_and(|record| record.revision() == *revision),
+        Precondition::Uid(_, uid) => current.is_some_and(|record| record.uid() == uid),
+    }
+}
+
 pub(super) struct Stage {
     base: Arc<Snapshot>,
     registry: Arc<Registry>,
@@ -66,13 +77,11 @@ impl Stage {
     /// Whether a plan of an earlier attempt can be added as it is. One that charges
     /// a quota or takes an address depends on the plans before it, and cannot.
     pub(super) fn can_reuse(&self, plan: &Plan) -> bool {
-        let holds = |condition: &Precondition| match (condition, self.snapshot.get(condition.key())) {
-            (Precondition::Absent(_), None) => true,
-            (Precondition::Revision(_, revision), Some(record)) => record.revision() == *revision,
-            _ => false,
-        };
         matches!(plan.ops.as_slice(), [only] if !self.written.contains_key(only.key()))
-            && plan.preconditions.iter().all(holds)
+            && plan.preconditions.iter().all(|condition| {
+                matches!(condition, Precondition::Absent(_) | Precondition::Revision(..))
+                    && holds(condition, &self.snapshot)
+            })
     }
 
     /// Adds the plan for the object at `key`, which was made over [`Stage::snapshot`].
@@ -179,5 +188,31 @@ impl Stage {
             }
             _ => (Change::Unchanged, old.cloned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn outdated_preconditions_are_detected() {
+        let key = || Key::new("configmaps", "default", "a");
+        let conditions = [
+            Precondition::Absent(key()),
+            Precondition::Exists(key()),
+            Precondition::Revision(key(), Revision(0)),
+            Precondition::Revision(key(), Revision(1)),
+            Precondition::Uid(key(), "one".to_owned()),
+            Precondition::Uid(key(), "two".to_owned()),
+        ];
+        let met = |snapshot: &Snapshot| conditions.each_ref().map(|condition| holds(condition, snapshot));
+        let mut snapshot = Snapshot::default();
+        assert_eq!(met(&snapshot), [true, false, false, false, false, false]);
+        let object = Object::from_value(json!({"metadata": {"name": "a", "uid": "one"}})).unwrap();
+        snapshot.stage(&Op::Put(key(), Draft::encode(&object)));
+        assert_eq!(met(&snapshot), [false, true, true, false, true, false]);
     }
 }
