@@ -36,6 +36,7 @@ pub struct Overlay {
     /// See [`ServerConfig::admission`].
     pub admission: Option<AdmissionConfig>,
     /// See [`ServerConfig::duties`].
+    #[serde(alias = "controllers")]
     pub duties: Option<Vec<String>>,
     /// See [`ServerConfig::scheduler`].
     pub scheduler: Option<SchedulerConfig>,

@@ -81,7 +81,7 @@ pub struct ServerConfig {
     pub admission: AdmissionConfig,
     /// Duties that this master does when it leads: `*` for all, `-name`
     /// switches one off.
-    #[serde(default = "all_duties")]
+    #[serde(default = "all_duties", alias = "controllers")]
     pub duties: Vec<String>,
     /// How Pods are placed.
     #[serde(default)]

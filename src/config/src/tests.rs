@@ -29,6 +29,18 @@ fn server(members: &str, rest: &str) -> Result<ServerConfig, ConfigError> {
 }
 
 #[test]
+fn controllers_is_another_name_of_duties() {
+    let base = "id: 1\nname: m\ndataDir: /d\napi: {listen: '0.0.0.0:1'}\ncluster: {listen: '0.0.0.0:2'}\n\
+                tls: {ca: a, certificate: b, key: c}\nmembers: []\n";
+    let parse = |rest: &str| serde_yaml::from_str::<ServerConfig>(&format!("{base}{rest}"));
+    for text in ["controllers: [job]", "duties: [job]"] {
+        assert_eq!(parse(text).unwrap().duties, ["job"]);
+        assert_eq!(serde_yaml::from_str::<Overlay>(text).unwrap().duties.unwrap(), ["job"]);
+    }
+    assert!(parse("controllers: [job]\nduties: ['*']").is_err());
+}
+
+#[test]
 fn the_list_of_members_says_what_a_master_is() {
     let list =
         "[{id: 1, name: m1, address: 'a:1', zone: x}, {id: 2, name: m2, address: 'b:1', zone: y, role: witness}]";
