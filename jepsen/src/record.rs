@@ -55,7 +55,8 @@ const TABLE: Table = Table {
 const MAKING_UP: Duration = Duration::from_mins(2);
 
 /// Workloads that need neither nodes nor controllers.
-const STORE_WORKLOADS: &[Workload] = &[Workload::Registers, Workload::Lists, Workload::Append, Workload::Once];
+const STORE_WORKLOADS: &[Workload] =
+    &[Workload::Registers, Workload::Lists, Workload::Append, Workload::Once, Workload::Bank];
 /// What each variant of the cluster or the load is put through.
 const COMMON_FAULTS: &[Fault] =
     &[Fault::KillLeader, Fault::PauseLeader, Fault::Halves, Fault::PowerCut, Fault::PowerOutage];
