@@ -12,7 +12,7 @@ mod finish;
 mod intervals;
 mod manage;
 mod orphans;
-mod policy;
+pub(crate) mod policy;
 mod tally;
 mod track;
 pub mod ttl;
