@@ -44,11 +44,11 @@ impl Api {
             row = find();
         }
         let row = row.ok_or_else(|| {
-            let mut error = no_such_resource();
-            if let Some(hint) = barque_api::removed::hint(&format!("{}/{}", path.group, path.version), &path.plural) {
-                error.message = format!("{}: {hint}", error.message);
+            let error = no_such_resource();
+            match barque_api::removed::hint(&format!("{}/{}", path.group, path.version), &path.plural) {
+                Some(hint) => StatusError::new(error.reason, format!("{}: {hint}", error.message)),
+                None => error,
             }
-            error
         })?;
         subject.group = row.group.to_string();
         subject.version = row.version.to_string();
