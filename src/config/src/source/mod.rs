@@ -143,6 +143,7 @@ impl Source {
     fn attempt<T>(&self, mut root: Node, parse: &impl Fn(Value) -> Result<T, Problem>) -> Result<T, ConfigError> {
         root.origin = Origin::File;
         for (option, value) in &self.sets {
+            let option = spelling_in(&root, option);
             let open = OPEN_MAPS.iter().find(|prefix| option.starts_with(**prefix));
             let depth = open.map_or(usize::MAX, |prefix| prefix.split('.').count());
             root.set(&option.splitn(depth, '.').collect::<Vec<_>>(), value.clone());
@@ -190,6 +191,16 @@ pub fn warn(path: &Path, message: impl Display) {
     } else {
         eprintln!("barque: warning: {}: {message}", path.display());
     }
+}
+
+/// An override must use the document's name for an option that has two, or it would be a duplicate.
+fn spelling_in<'a>(root: &Node, option: &'a str) -> &'a str {
+    let alias = match option {
+        "controllers" => "duties",
+        "duties" => "controllers",
+        _ => return option,
+    };
+    if root.value().get(alias).is_some() { alias } else { option }
 }
 
 fn describe(repeat: &Repeat) -> String {

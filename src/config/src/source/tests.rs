@@ -99,3 +99,13 @@ fn certificates_keep_their_line_ends() {
     std::fs::write(file.path(), pem).unwrap();
     assert_eq!(files::read_text(file.path()).unwrap(), pem);
 }
+
+#[test]
+fn an_override_replaces_an_option_under_either_name() {
+    for text in ["", "duties: ['*']", "controllers: ['*']"] {
+        for sets in ["duties=[job]", "controllers=[job]", "duties=[scheduler],controllers=[job]"] {
+            let overlay: Overlay = source(text, sets).unwrap().parse().unwrap();
+            assert_eq!(overlay.duties.unwrap(), ["job"], "{text} {sets}");
+        }
+    }
+}
