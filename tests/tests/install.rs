@@ -22,6 +22,8 @@ struct Site {
     hosts: Hosts,
     /// The first one that a command has printed.
     token: std::sync::OnceLock<String>,
+    /// The one printed after it, for nodes.
+    node_token: std::sync::OnceLock<String>,
 }
 
 impl Site {
@@ -37,11 +39,12 @@ impl Site {
                 .await
                 .ok();
         }
-        Some(Self { hosts, token: std::sync::OnceLock::new() })
+        Some(Self { hosts, token: std::sync::OnceLock::new(), node_token: std::sync::OnceLock::new() })
     }
 
     /// Replaces the page's addresses, image and token.
     fn fill(&self, text: &str) -> String {
+        let text = text.replace("NODE_TOKEN", self.node_token.get().map_or("NODE_TOKEN", String::as_str));
         let text =
             text.replace("TOKEN", self.token.get().map_or("TOKEN", String::as_str)).replace("app:1.4", docker::IMAGE);
         self.hosts
@@ -58,8 +61,9 @@ impl Site {
         );
         let output = self.hosts.sh(host, &format!("{setup}\n{}", self.fill(script))).await;
         eprint!("{host}$ {script}\n{}{}", output.stdout, output.stderr);
-        if let Some(token) = output.stdout.split_whitespace().find(|word| word.starts_with("barque1.")) {
-            self.token.get_or_init(|| token.to_owned());
+        let tokens = output.stdout.split_whitespace().filter(|word| word.starts_with("barque1."));
+        for (slot, token) in [&self.token, &self.node_token].into_iter().zip(tokens) {
+            slot.get_or_init(|| token.to_owned());
         }
         output
     }
@@ -167,7 +171,9 @@ async fn repeating_is_harmless(site: &Site) {
     let state = "systemctl show -p MainPID barque barque-agent; cksum /etc/barque*/*.yaml /etc/barque-agent/*.key";
     for (host, arguments) in [("h1", ""), ("h2", "-s 10.0.0.1 TOKEN"), ("h4", "")] {
         let before = site.sh(host, state).await.ok();
-        assert_has(&site.sh(host, &format!("barque install {arguments}")).await.ok(), "is installed");
+        let printed = site.sh(host, &format!("barque install {arguments}")).await.ok();
+        assert_has(&printed, "is installed");
+        assert!(!printed.contains("barque1."), "a rerun printed a token");
         assert_eq!(site.sh(host, state).await.ok(), before);
     }
     let containers = "docker ps -q --filter label=barque.io/namespace=default";
@@ -248,6 +254,11 @@ async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
     site.refused("h2", "barque reset --yes --kubeconfig etc/kubeconfig", "another cluster").await;
     site.sh("h2", "barque reset --yes --kubeconfig h1/etc/barque/kubeconfig").await.ok();
     site.sh("h1", "barque reset --yes --force --dir etc; test ! -e data; systemctl is-active barque").await.ok();
+    let keys = site.sh("h1", "cksum </etc/barque/pki/encryption.keys").await.ok();
     assert_has(&site.sh("h1", "barque reset --yes").await.ok(), "DESTROY THE CLUSTER");
-    assert_eq!(site.sh("h1", "find /etc/barque /var/lib/barque -mindepth 1").await.ok(), "");
+    assert_eq!(
+        site.sh("h1", "find /etc/barque /var/lib/barque -mindepth 1").await.ok(),
+        "/etc/barque/saved-1-encryption.keys\n"
+    );
+    assert_eq!(site.sh("h1", "cksum </etc/barque/saved-1-encryption.keys").await.ok(), keys);
 }

@@ -95,14 +95,15 @@ pub async fn run(request: &Request) -> Result<(), Error> {
         ready::wait(&systemd::NODE, request.timeout, async || ready::node(&options, &masters).await).await?;
         println!("Node {} is ready", options.node_name);
     }
-    // Only a token that has just worked is known not to have expired.
-    let used = request.invitation.as_ref().filter(|_| new_master || (new_node && admin.is_none()));
-    match (&admin, used) {
-        (Some(admin), _) => print_next_steps(admin, used).await,
-        (None, Some(used)) if !roles.master => {
-            println!("\nTo add another node, run there:\n\n  {} --role node", used.command())
+    if let Some(admin) = &admin {
+        print_summary(admin).await;
+    }
+    // A rerun creates no token, because their number is limited. A node does not repeat its own, which may admit masters.
+    match admin.as_ref().filter(|_| new_master) {
+        Some(admin) => print_invitations(admin, request.invitation.as_ref()).await,
+        None => {
+            println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).")
         }
-        (None, _) => {}
     }
     Ok(())
 }
@@ -242,19 +243,25 @@ async fn invite(admin: &Remote, role: &str, minutes: u64) -> Result<Invitation, 
 }
 
 /// The machine is installed by now, so nothing here fails the command.
-async fn print_next_steps(admin: &Remote, used: Option<&Invitation>) {
+async fn print_summary(admin: &Remote) {
     admin.learn().await;
     if let Ok(status) = api::status(admin).await {
         let advice = if status.voters < 3 { " High availability needs three." } else { "" };
         println!("\nVoting masters: {}, of which {} may fail.{advice}", status.voters, status.tolerates);
     }
     println!("The administrator's kubeconfig is {MASTER_DIR}/kubeconfig.");
-    let (invitation, when) = match used {
-        Some(used) => (Ok(used.clone()), String::new()),
-        None => (invite(admin, "voter", TOKEN_MINUTES).await, format!(" within {TOKEN_MINUTES} minutes")),
-    };
-    match invitation {
-        Ok(it) => println!("On the next machine, run{when} (for a node only, add --role node):\n\n  {}", it.command()),
-        Err(error) => eprintln!("warning: no token for the next machine: {}", chain(&error)),
+}
+
+/// `used` is the token that this master has just joined with. A failure is only a warning.
+async fn print_invitations(admin: &Remote, used: Option<&Invitation>) {
+    for (machine, role, flag, existing) in [("master", "voter", "", used), ("node", "node", " --role node", None)] {
+        let (invitation, when) = match existing {
+            Some(it) => (Ok(it.clone()), String::new()),
+            None => (invite(admin, role, TOKEN_MINUTES).await, format!(" within {TOKEN_MINUTES} minutes")),
+        };
+        match invitation {
+            Ok(it) => println!("\nTo add a {machine}, run there{when}:\n\n  {}{flag}", it.command()),
+            Err(error) => eprintln!("warning: no token for another {machine}: {}", chain(&error)),
+        }
     }
 }

@@ -20,8 +20,8 @@ use crate::error::Error;
 use crate::installed::{API_PORT, MASTER_CONFIG, MASTER_DATA, MASTER_DIR};
 use crate::invitation::Invitation;
 
-const ENCRYPTION_KEYS: &str = "encryption.keys";
-const PKI: &str = "pki";
+pub(crate) const ENCRYPTION_KEYS: &str = "encryption.keys";
+pub(crate) const PKI: &str = "pki";
 const CLUSTER_PORT: u16 = 6444;
 /// The id of a cluster's first master.
 const FIRST: u64 = 1;

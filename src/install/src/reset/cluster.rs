@@ -7,7 +7,9 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::status::ClusterStatus;
 use barque_admin::token::{authority_hash, key_hash};
 use reqwest::Method;
+use serde_json::{Value, json};
 
+use super::machine::Machine;
 use crate::api;
 use crate::error::Error;
 use crate::installed::Installed;
@@ -73,19 +75,30 @@ impl Cluster {
 
     /// The leader refuses this if the remaining voters would have no quorum.
     pub async fn remove_member(&self, id: u64) -> Result<(), RemoteError> {
-        self.delete(&format!("/barque/v1/cluster/members/{id}")).await
+        self.request(Method::DELETE, &format!("/barque/v1/cluster/members/{id}"), None).await?;
+        Ok(())
     }
 
-    /// This also revokes the node's certificates.
-    pub async fn delete_node(&self, name: &str) -> Result<(), RemoteError> {
-        self.delete(&format!("/api/v1/nodes/{name}")).await
+    /// This also revokes the node's certificates. Returns false, and deletes nothing, for another machine's Node.
+    pub async fn delete_node(&self, name: &str, machine: &Machine) -> Result<bool, RemoteError> {
+        let path = format!("/api/v1/nodes/{name}");
+        let Some(node) = self.request(Method::GET, &path, None).await? else { return Ok(true) };
+        if !machine.owns(&node) {
+            return Ok(false);
+        }
+        let options =
+            json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": node["metadata"]["uid"]}});
+        self.request(Method::DELETE, &path, Some(&options)).await?;
+        Ok(true)
     }
 
-    async fn delete(&self, path: &str) -> Result<(), RemoteError> {
+    /// `None` if there is no such object.
+    async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Option<Value>, RemoteError> {
         let mut attempt = 1;
         loop {
-            match self.remote.json(Method::DELETE, path, None).await {
-                Ok(_) | Err(RemoteError::Refused { code: 404, .. }) => return Ok(()),
+            match self.remote.json(method.clone(), path, body).await {
+                Ok(response) => return Ok(Some(response)),
+                Err(RemoteError::Refused { code: 404, .. }) => return Ok(None),
                 Err(RemoteError::Refused { code: 500.., .. }) if attempt < ATTEMPTS => attempt += 1,
                 Err(error) => return Err(error),
             }

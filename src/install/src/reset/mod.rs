@@ -3,6 +3,8 @@
 
 mod cluster;
 mod files;
+mod keys;
+mod machine;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,6 +21,7 @@ use nix::unistd::Pid;
 use tokio::time::{Instant, sleep};
 
 use self::cluster::Cluster;
+use self::machine::Machine;
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 use crate::{detect, systemd};
@@ -185,22 +188,32 @@ impl Plan {
         [volumes, self.node_files(), self.master_files()].concat()
     }
 
+    fn keys_at_risk(&self, cluster_survives: bool) -> BTreeSet<PathBuf> {
+        let Some(dir) = &self.installed.master_dir else { return BTreeSet::new() };
+        let configured = self.installed.master.as_ref().and_then(|it| it.storage.encryption_keys.as_deref());
+        keys::at_risk(dir, configured, cluster_survives)
+    }
+
     /// Carries it out, printing its progress.
     pub async fn run(self) -> Result<(), Error> {
         let mut left = Vec::new();
+        let mut cluster_survives = self.cluster.is_some();
         // First, because the cluster may refuse.
         if let Some(master) = self.installed.master.as_ref().filter(|_| !self.is_last_master)
             && !self.leave(master).await?
         {
+            cluster_survives = false;
             left.push(format!("barque cluster remove {}", master.name));
         }
         self.stop_services().await?;
         if let Some(node) = &self.installed.node {
-            self.clean_node(node).await?;
-            // Only now: deleting a Node lets its StatefulSet Pods start elsewhere.
-            if !self.is_last_master && !self.delete_node(&node.node_name).await {
-                left.push(format!("kubectl delete node {}", node.node_name));
+            let containers_removed = self.clean_node(node).await?;
+            if !self.is_last_master {
+                left.extend(self.delete_node(node, containers_removed).await);
             }
+        }
+        if let Some(dir) = &self.installed.master_dir {
+            self.keys_at_risk(cluster_survives).iter().try_for_each(|file| keys::save(file, dir))?;
         }
         println!("Removing files");
         self.doomed().iter().try_for_each(|path| files::remove(path))?;
@@ -231,10 +244,26 @@ impl Plan {
         }
     }
 
-    async fn delete_node(&self, name: &str) -> bool {
-        let Some(cluster) = &self.cluster else { return false };
-        println!("Deleting Node {name}");
-        cluster.delete_node(name).await.inspect_err(|error| eprintln!("warning: {}", chain(error))).is_ok()
+    /// Returns the command that is left to the operator, if any.
+    async fn delete_node(&self, node: &barque_agent::Options, containers_removed: bool) -> Option<String> {
+        let name = &node.node_name;
+        let command = format!("kubectl delete node {name}  # unless another machine has taken that name");
+        // Deleting a Node lets its StatefulSet Pods start elsewhere.
+        if !containers_removed {
+            return Some(format!(
+                "# Containers may still run on {name}: first remove them, or power it off.\n  {command}"
+            ));
+        }
+        let Some(cluster) = &self.cluster else { return Some(command) };
+        match cluster.delete_node(name, &Machine::detect(node.address)).await {
+            Ok(true) => println!("Deleted Node {name}"),
+            Ok(false) => println!("Kept Node {name}: it reports another machine's address or ID"),
+            Err(error) => {
+                eprintln!("warning: {}", chain(&error));
+                return Some(command);
+            }
+        }
+        None
     }
 
     async fn stop_services(&self) -> Result<(), Error> {
@@ -256,22 +285,27 @@ impl Plan {
         Ok(())
     }
 
-    async fn clean_node(&self, node: &barque_agent::Options) -> Result<(), Error> {
-        let Some(socket) = self.docker_socket() else { return Ok(()) };
+    /// Whether the containers are known to be gone.
+    async fn clean_node(&self, node: &barque_agent::Options) -> Result<bool, Error> {
+        let Some(socket) = self.docker_socket() else { return Ok(true) };
         println!("Removing containers, mounts, firewall rules and links");
         // Either file may be lost.
         let ids = [
             barque_agent::state::stored_cluster_id(&node.data_dir, &node.node_name),
             self.installed.ca().as_deref().map(barque_pki::cluster_id),
         ];
+        let mut removed = ids.iter().any(Option::is_some);
         for cluster in ids.into_iter().flatten().collect::<BTreeSet<_>>() {
-            self.unless_forced(teardown::remove_containers(socket, &cluster).await.map_err(Error::from))?;
+            let result = teardown::remove_containers(socket, &cluster).await.map_err(Error::from);
+            removed &= result.is_ok();
+            self.unless_forced(result)?;
             // Without nftables the agent has set nothing up.
             if barque_network::check().await.is_ok() {
                 self.unless_forced(barque_network::remove_cluster(&cluster).await.map_err(Error::from))?;
             }
         }
-        self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))
+        self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))?;
+        Ok(removed)
     }
 
     fn unless_forced(&self, result: Result<(), Error>) -> Result<(), Error> {
@@ -327,10 +361,27 @@ impl fmt::Display for Plan {
         for directory in paths.iter().filter_map(|path| path.parent()).collect::<BTreeSet<_>>() {
             writeln!(f, "  - delete Barque's files in {}", directory.display())?;
         }
+        for file in self.keys_at_risk(self.cluster.is_some()) {
+            writeln!(f, "  - keep a copy of {}, which backups need", file.display())?;
+        }
         for volumes in self.volumes() {
             let fate = if self.options.delete_volumes { "DELETE" } else { "keep" };
             writeln!(f, "  - {fate} the volumes in {}", volumes.display())?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn remaining_containers_must_go_before_the_node() {
+        let options = Options { kubeconfig: None, server: None, delete_volumes: false, force: true };
+        let plan = Plan { installed: Installed::default(), options, cluster: None, is_last_master: false };
+        let node = barque_agent::Options { node_name: "n1".into(), ..barque_agent::Options::default() };
+        assert!(plan.delete_node(&node, false).await.unwrap().starts_with("# Containers may still run on n1"));
+        assert!(plan.delete_node(&node, true).await.unwrap().starts_with("kubectl delete node n1 "));
     }
 }
