@@ -102,7 +102,7 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     match admin.as_ref().filter(|_| new_master) {
         Some(admin) => print_invitations(admin, request.invitation.as_ref()).await,
         None => {
-            println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).")
+            println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
         }
     }
     Ok(())

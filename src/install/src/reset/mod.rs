@@ -342,7 +342,7 @@ impl fmt::Display for Plan {
                     writeln!(f, "  - remove master {name} from the cluster (voters left: {voters})")?;
                 }
                 None if self.is_last_master => {
-                    writeln!(f, "  - DESTROY THE CLUSTER and all its objects: {name} is its last master")?
+                    writeln!(f, "  - DESTROY THE CLUSTER and all its objects: {name} is its last master")?;
                 }
                 None => writeln!(
                     f,
