@@ -19,7 +19,9 @@ use crate::options::SessionOptions;
 
 /// Pauses between the probes of a machine that is well, and of one that is not known to be.
 const ROUTINE_PERIOD: Duration = Duration::from_mins(1);
-const RETRY_PERIOD: Duration = Duration::from_secs(1);
+const SHORT_PERIOD: Duration = Duration::from_millis(500);
+/// Up to so many nodes all get the short period, which finds a dead one a second sooner.
+const SMALL_CLUSTER: usize = 32;
 /// A heartbeat is overdue this long after its period. Followers learn of it by gossip.
 const LEADER_SLACK: Duration = Duration::from_millis(100);
 const FOLLOWER_SLACK: Duration = Duration::from_secs(2);
@@ -66,7 +68,7 @@ impl MachineMonitor {
             let overdue = SessionOptions::default().heartbeat_period(nodes) + slack;
             let period = |node: &str, target: &Target| {
                 let is_well = target.has_answered() && self.last_seen(node).is_some_and(|age| age < overdue);
-                if is_well { ROUTINE_PERIOD } else { RETRY_PERIOD }
+                if is_well && nodes > SMALL_CLUSTER { ROUTINE_PERIOD } else { SHORT_PERIOD }
             };
             detector.tick(period, &probe).await;
             self.judge(&mut detector, overdue);
