@@ -37,6 +37,8 @@ pub struct Options {
     pub simulated_nodes: u32,
     /// Further arguments of `barque dev`.
     pub arguments: Vec<String>,
+    /// Whether Docker nodes get the ingress add-on, whose Pods would disturb most tests.
+    pub ingress: bool,
     /// YAML laid over each master's configuration.
     pub config: Option<String>,
     /// Files (name, content) laid beside that YAML.
@@ -57,6 +59,7 @@ impl Default for Options {
             agents: 0,
             simulated_nodes: 0,
             arguments: Vec::new(),
+            ingress: false,
             config: None,
             files: Vec::new(),
             fresh: false,
@@ -190,7 +193,7 @@ impl Cluster {
             .args(["--agents", &self.options.agents.to_string()])
             .args(["--simulated-nodes", &self.options.simulated_nodes.to_string()])
             .args(["--base-port", &self.ports.base().to_string()]);
-        command.args(&self.options.arguments);
+        command.args(&self.options.arguments).envs((!self.options.ingress).then_some(process::NO_INGRESS));
         if self.options.fresh {
             command.arg("--fresh");
         }

@@ -9,6 +9,9 @@ use nix::unistd::Pid;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+/// `--disable ingress` as an environment variable, which earlier versions ignore.
+pub const NO_INGRESS: (&str, &str) = ("BARQUE_DISABLE", "ingress");
+
 /// Where the `barque` binary lies: `$BARQUE_BIN`, or beside this test in the
 /// target directory.
 ///

@@ -194,8 +194,10 @@ async fn a_drill_measures_requests_while_a_host_is_powered_off() {
         let output = barque(&cluster, arguments).await;
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
     }
-    shows(&Kubectl::new(&cluster), "-n kube-system get deploy traefik -o jsonpath={.status.readyReplicas}", &["2"])
-        .await;
+    // New Pods do not wait for the back-off of the failed pulls.
+    let kubectl = Kubectl::new(&cluster);
+    kubectl.ok("-n kube-system delete pods --field-selector status.phase=Pending --wait=false").await;
+    shows(&kubectl, "-n kube-system get deploy traefik -o jsonpath={.status.readyReplicas}", &["2"]).await;
 
     let drill = "drill --faults power-off-leader --rounds 1 --clients 2 --json --html drill.html --web-image";
     let output = barque(&cluster, &format!("{drill} {}", docker::IMAGE)).await;

@@ -31,6 +31,7 @@ use crate::expansion::ExpansionController;
 use crate::flow_schemas::FlowSchemaController;
 use crate::garbage::{Dependents, GarbageCollector};
 use crate::indexes::Indexes;
+use crate::ingress::IngressAddon;
 use crate::job::ttl::TtlAfterFinished;
 use crate::job::{JobController, JobPodFinalizers};
 use crate::namespace::NamespaceController;
@@ -307,6 +308,11 @@ pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
         add("csrcleaner", Box::new(move || vec![Arc::new(Cleaner(Arc::clone(&cleaner)))]));
     }
     duties
+}
+
+/// The duty `ingress`, which installs or removes the Traefik add-on.
+pub fn ingress_duty(addon: IngressAddon) -> Arc<dyn Duty> {
+    Arc::new(ControllerDuty { name: "ingress", controllers: Box::new(move || vec![Arc::new(addon.clone())]) })
 }
 
 #[cfg(test)]
