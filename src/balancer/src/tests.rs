@@ -93,8 +93,8 @@ fn requests_come_first_and_take_nothing_from_others() {
     check(
         &cluster,
         &[
-            (service("a"), "10.0.0.53 held by n1"),
-            (asks(service("b"), "10.0.0.50"), "10.0.0.50 held by n2"),
+            (service("a"), "10.0.0.53 held by n2"),
+            (asks(service("b"), "10.0.0.50"), "10.0.0.50 held by n1"),
             (asks(service("c"), "10.0.0.52"), "pending; The requested address 10.0.0.52 is used by Service d"),
             (asks(holding("d", 52, "n1"), "typo"), "10.0.0.52 held by n1 since revision 1; The requested address"),
             (asks(service("e"), "10.0.0.99"), "pending; No matching pool"),

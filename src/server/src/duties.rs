@@ -13,7 +13,7 @@ use barque_controllers::LiveMasters;
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Usage};
-use barque_sessions::SessionOptions;
+use barque_sessions::{MachineMonitor, SessionOptions};
 use tracing::warn;
 
 use crate::outside::{AskedMetrics, AskedNamespaces, AskedOwners};
@@ -78,7 +78,7 @@ pub fn all(
 }
 
 /// The controller of LoadBalancer Services.
-pub fn load_balancers(config: &ServerConfig, store: RaftStore, liveness: Arc<dyn Liveness>) -> Arc<dyn Duty> {
+pub fn load_balancers(config: &ServerConfig, store: RaftStore, liveness: Arc<MachineMonitor>) -> Arc<dyn Duty> {
     let masters = Arc::new(move || {
         let members = store.status().members.into_iter().map(|status| status.member);
         members
