@@ -35,7 +35,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The state of {{ $labels.instance }} differs from that of a peer"
-          action: "Find out which of them is wrong: docs/operations.md, 'A master whose state differs'."
+          action: "Find out which of them is wrong: docs/disaster-recovery.md#diverged-state."
       - alert: BarqueUpgradeUnfinished
         expr: max(barque_raft_feature_level_read{job="barque"}) > max(barque_raft_feature_level{job="barque"})
         for: 1d

@@ -128,7 +128,7 @@ impl Ports {
 
 /// The role exactly as the manual gives it.
 async fn grant_documented_role(client: &Client) {
-    let manual = read(workspace_root().join("docs/operations.md"));
+    let manual = read(workspace_root().join("docs/admin-api.md"));
     let block = manual.split("```").find(|block| block.contains("name: cluster-operator")).unwrap();
     let role: Value = serde_yaml::from_str(block.trim_start_matches("yaml")).unwrap();
     let _ = client.post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await.unwrap().expect(201);
