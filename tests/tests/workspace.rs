@@ -401,17 +401,40 @@ fn documents_are_short_and_linked() {
     for path in files().into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "md")) {
         let text = std::fs::read_to_string(workspace_root().join(&path)).unwrap();
         for target in links(&text) {
-            let file = target.split('#').next().unwrap_or_default();
-            if file.is_empty() || file.contains("://") || file.starts_with("mailto:") {
+            let (file, anchor) = target.split_once('#').unwrap_or((target.as_str(), ""));
+            if file.contains("://") || file.starts_with("mailto:") {
                 continue;
             }
-            let base = workspace_root().join(path.parent().unwrap());
-            if !base.join(file).exists() {
+            let linked = if file.is_empty() { path.clone() } else { path.parent().unwrap().join(file) };
+            if !resolves(&linked, anchor) {
                 problems.push(format!("{}: {target}", path.display()));
             }
         }
     }
     assert!(problems.is_empty(), "links that lead nowhere:\n{}", problems.join("\n"));
+}
+
+/// Keeps out messages, alerts and samples that name a page which has moved, also those of a release.
+#[test]
+fn pages_named_outside_the_manual_exist() {
+    let mention = regex::Regex::new(r"[ `(](docs/[\w/-]+\.md)#?([\w-]*)").unwrap();
+    let mut problems = Vec::new();
+    for path in files().into_iter().filter(|path| path.extension().is_none_or(|extension| extension != "md")) {
+        let Ok(text) = std::fs::read_to_string(workspace_root().join(&path)) else { continue };
+        let broken = mention.captures_iter(&text).filter(|found| !resolves(Path::new(&found[1]), &found[2]));
+        problems.extend(broken.map(|found| format!("{}: {}", path.display(), &found[0])));
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// Keeps out pages that no reader finds.
+#[test]
+fn the_index_lists_every_page() {
+    let listed = links(&std::fs::read_to_string(workspace_root().join("docs/README.md")).unwrap());
+    let pages = files().into_iter().filter(|path| path.parent() == Some(Path::new("docs")));
+    let names = pages.map(|path| path.file_name().unwrap().to_string_lossy().into_owned());
+    let missing: Vec<_> = names.filter(|name| name != "README.md" && !listed.contains(name)).collect();
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
 }
 
 /// Keeps out pictures that nobody gets to see.
@@ -439,17 +462,44 @@ fn services_run_what_is_installed() {
     }
 }
 
+/// Whether a file of the workspace exists, and has the anchor unless that is empty.
+fn resolves(path: &Path, anchor: &str) -> bool {
+    let path = workspace_root().join(path);
+    if anchor.is_empty() {
+        return path.exists();
+    }
+    std::fs::read_to_string(path).is_ok_and(|text| anchors(&text).iter().any(|found| found == anchor))
+}
+
+/// The lines of Markdown outside code blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut in_code = false;
+    text.lines().filter(move |line| {
+        in_code ^= line.trim_start().starts_with("```");
+        !in_code
+    })
+}
+
+/// The anchors of a page's headings, as GitHub spells them.
+fn anchors(text: &str) -> Vec<String> {
+    let titles = prose(text).filter_map(|line| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' '));
+    let is_dropped = |c: char| !c.is_alphanumeric() && c != '-' && c != '_';
+    titles.map(|title| title.trim().to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
+}
+
+#[test]
+fn anchors_are_checked() {
+    let text = "# A node's disk\n```sh\n# comment\n```\n### `dev --config FILE`\n#hashtag";
+    assert_eq!(anchors(text), ["a-nodes-disk", "dev---config-file"]);
+    assert!(resolves(Path::new("README.md"), "barque"));
+    assert!(!resolves(Path::new("README.md"), "no-such-heading"));
+    assert!(!resolves(Path::new("no-such-page.md"), ""));
+}
+
 /// Targets of Markdown links outside code blocks.
 fn links(text: &str) -> Vec<String> {
     let mut found = Vec::new();
-    let mut code = false;
-    for line in text.lines() {
-        if line.trim_start().starts_with("```") {
-            code = !code;
-        }
-        if code {
-            continue;
-        }
+    for line in prose(text) {
         let mut rest = line;
         while let Some(at) = rest.find("](") {
             rest = &rest[at + 2..];
