@@ -2,15 +2,11 @@
 
 use std::io::ErrorKind::{ConnectionRefused, TimedOut};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
 use barque_tests::wait::eventually;
 use serde_json::{Value, json};
-use socket2::Type;
-use tokio::net::TcpSocket;
-use tokio::time::{Instant, timeout};
 
 use super::echo::Echo;
 use super::{create, dual_stack, pod, service, until};
@@ -277,53 +273,5 @@ async fn virtual_ips_have_one_holder_through_partitions_power_loss_and_outages()
     answers().await;
     for host in without(dead) {
         until(&hosts, host, &format!("test -z \"$(ip address show to {api})\"")).await;
-    }
-}
-
-/// Powers off the leader's host while it holds both addresses, and prints how long
-/// it takes until another machine accepts or refuses a connection at each.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement"]
-async fn time_to_move_virtual_ips() {
-    let Some(hosts) = cluster_with_virtual_ips().await else { return };
-    let (outside, api, web) = (Echo::on_host(&hosts, "h4"), spare(&hosts, 200), spare(&hosts, 210));
-    balancer(&hosts, "web", 80, json!({})).await;
-    let answered = async |ip: IpAddr, port: u16| {
-        let start = Instant::now();
-        eventually("an answer", || async {
-            let socket = TcpSocket::from_std_stream(outside.socket(ip, Type::STREAM, None).into());
-            let connected = timeout(Duration::from_millis(50), socket.connect((ip, port).into())).await?;
-            connected.map(drop).or_else(|error| if error.kind() == ConnectionRefused { Ok(()) } else { Err(error) })
-        })
-        .await;
-        start.elapsed()
-    };
-    for round in 0..10 {
-        let victim = holder(&hosts, &MACHINES, api).await;
-        let exclude = format!(
-            "kubectl label nodes {} node.kubernetes.io/exclude-from-external-load-balancers",
-            without(victim).join(" ")
-        );
-        until(&hosts, "h4", &format!("{exclude}=")).await;
-        holder(&hosts, &[victim], web).await;
-        until(&hosts, "h4", &format!("{exclude}-")).await;
-        eventually("the holder leads", || async {
-            let output = hosts.barque("h4", &["cluster", "transfer-leader", victim]).await;
-            if hosts.leader().await == victim { Ok(()) } else { Err(output.stderr) }
-        })
-        .await;
-        // Lets sessions settle, and varies the phase of the heartbeats.
-        tokio::time::sleep(Duration::from_millis(4_000 + round * 130)).await;
-        tokio::join!(answered(api, 6443), answered(web, 80));
-        let start = Instant::now();
-        hosts.bed().power_off(victim).unwrap();
-        let off = start.elapsed();
-        let (api, web) = tokio::join!(answered(api, 6443), answered(web, 80));
-        println!("{victim}: API {:.2?}, Service {:.2?}, including {off:.2?} to power off", off + api, off + web);
-        hosts.bed().boot(victim).unwrap();
-        hosts.start(victim, Daemon::Master);
-        hosts.start(victim, Daemon::Agent);
-        hosts.master_ready(victim).await;
-        hosts.node_ready(victim).await;
     }
 }
