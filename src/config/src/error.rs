@@ -46,7 +46,7 @@ pub enum ConfigError {
 impl ConfigError {
     /// What is wrong, for a caller that names the file itself.
     pub fn detail(&self) -> String {
-        std::error::Error::source(self).map_or_else(|| self.to_string(), |cause| chain(cause))
+        std::error::Error::source(self).map_or_else(|| self.to_string(), chain)
     }
 }
 

@@ -5,4 +5,5 @@ pub mod errors;
 pub mod files;
 pub mod parent;
 pub mod pidfile;
+pub mod program;
 pub mod shutdown;

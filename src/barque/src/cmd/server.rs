@@ -171,7 +171,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
 /// Puts a new process in the place of this one, with the same arguments. Only
 /// returns when that fails.
 fn restart() -> std::io::Error {
-    match std::env::current_exe() {
+    match barque_process::program::path() {
         Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,
     }

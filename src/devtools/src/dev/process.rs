@@ -29,8 +29,6 @@ pub struct Processes {
     children: HashMap<String, Child>,
     /// The machine's PIDs of members on hosts. Their pid files hold the hosts' PIDs.
     hosted: HashMap<String, u32>,
-    /// Resolved once: after a rebuild the kernel reports this program's path as deleted.
-    executable: Option<std::path::PathBuf>,
 }
 
 impl Processes {
@@ -46,8 +44,7 @@ impl Processes {
         }
         let failed = |source| DevError::Start { name: member.name.clone(), source };
         let log = OpenOptions::new().create(true).append(true).open(member.data_dir.join(LOG_FILE)).map_err(failed)?;
-        let executable = self.executable.clone().map_or_else(std::env::current_exe, Ok).map_err(failed)?;
-        self.executable = Some(executable.clone());
+        let executable = barque_process::program::path().map_err(failed)?;
         let command = match member.program {
             Program::Server => "server",
             Program::Agent => "agent",

@@ -113,7 +113,7 @@ fn keep(path: &Path, keys: &[String]) -> Result<(), FileError> {
 /// Whether this master would start again as it was started; if not, why.
 async fn would_start() -> Result<(), String> {
     let checking = async {
-        let program = std::env::current_exe()?;
+        let program = barque_process::program::path()?;
         Command::new(program).args(std::env::args_os().skip(1)).arg("--check").output().await
     };
     match checking.await {
