@@ -56,6 +56,10 @@ impl Duty for LoadBalancers {
     }
 
     async fn run(&self, context: DutyContext) {
+        // Other masters may have opted in already: a failover must not take their addresses away.
+        if !self.config.serves_load_balancers() && self.config.load_balancers.enabled.is_none() {
+            return context.token.revoked().await;
+        }
         let controller = Balancer {
             options: self.clone(),
             services: Index::new(SERVICES, |service| is_external(service).then(|| "".into()).into_iter().collect()),
