@@ -135,7 +135,7 @@ pub async fn keep(
     world: World,
     shutdown: CancellationToken,
 ) {
-    let mut complaint = String::new();
+    let mut failure = ReloadFailure::default();
     let mut looks = 0;
     loop {
         let is_time = looks % LOOKS_PER_THOUGHT == 0;
@@ -146,9 +146,9 @@ pub async fn keep(
         }
         looks += 1;
         match take_changes(&certificates, &config) {
-            Ok(false) => complaint.clear(),
+            Ok(false) => failure = ReloadFailure::default(),
             Ok(true) => {
-                complaint.clear();
+                failure = ReloadFailure::default();
                 // What somebody has put there may be due, or of a former authority.
                 if !is_time {
                     looks = 0;
@@ -156,13 +156,10 @@ pub async fn keep(
                 info!("certificates were replaced, new connections use them");
             }
             Err(error) => {
-                // Certificate and key are two files: between two writes they
-                // do not fit. What stays so is told once.
                 let text = errors::chain(&error);
-                if text != complaint && !complaint.is_empty() {
+                if failure.should_log(&text) {
                     warn!(error = text, "certificate reload failed; keeping the previous certificates");
                 }
-                complaint = text;
             }
         }
         // Extensions are told by the next connection; a pair that does not fit
@@ -178,6 +175,24 @@ pub async fn keep(
             () = tokio::time::sleep(LOOK_PERIOD) => {}
             () = shutdown.cancelled() => return,
         }
+    }
+}
+
+/// The last reload error, and how often in a row it occurred.
+#[derive(Default)]
+struct ReloadFailure {
+    text: String,
+    count: u64,
+}
+
+impl ReloadFailure {
+    /// Only at the second occurrence: certificate and key mismatch briefly while they are replaced.
+    fn should_log(&mut self, text: &str) -> bool {
+        if self.text != text {
+            *self = Self { text: text.to_owned(), count: 0 };
+        }
+        self.count += 1;
+        self.count == 2
     }
 }
 
@@ -391,5 +406,11 @@ mod tests {
         let before = std::fs::read_to_string(&config.certificate).unwrap();
         renew_if_due(&paths, &config.ca, World::system().now() + (24 * 300).hours());
         assert_eq!(std::fs::read_to_string(&config.certificate).unwrap(), before);
+    }
+
+    #[test]
+    fn a_lasting_reload_failure_is_logged_once() {
+        let mut failure = ReloadFailure::default();
+        assert_eq!(["a", "a", "a", "b", "b"].map(|text| failure.should_log(text)), [false, true, false, false, true]);
     }
 }
