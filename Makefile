@@ -1,4 +1,4 @@
-# Two commands matter: `make dev` starts a cluster, `make test` tests everything.
+# Two commands matter: `make dev` starts a cluster, `make test` runs the tests.
 # One target directory serves all clones. See docs/testing.md.
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
@@ -246,7 +246,7 @@ instructions: packages ## Count the instructions of the hot paths, and compare t
 	$(if $(findstring --accept,$(ARGS)),BARQUE_UPDATE_INSTRUCTIONS=1) cargo test $(WORKSPACE) --test instructions hot_paths -- --ignored --nocapture
 
 # Thousands of watchers and nodes need as many open files.
-bench-targets: packages ## Measure the nine targets of speed and size, and say which are met (ARGS="--only 2,4", "--quick" or "--large")
+bench-targets: packages ## Measure speed and size against fixed goals, and say which are met (ARGS="--only 2,4", "--quick" or "--large")
 	@$(call need,etcd-server)
 	$(call compile,--bin barque --bin barque-bench --bin barque-paths)
 	ulimit -n $$(ulimit -Hn); BARQUE_BIN=$(BARQUE) $(BENCH) targets $(ARGS)

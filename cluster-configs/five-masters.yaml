@@ -24,6 +24,8 @@ duties: ["*"]
 # Zones in which the leader shall stand, the best first.
 leadership:
   preferredZones: [zone-a, zone-b]
+# LoadBalancer Services, the ingress controller and fast Pod replacement.
+defaults: 2
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

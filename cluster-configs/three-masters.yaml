@@ -19,6 +19,8 @@ tls:
   certificate: /etc/barque/pki/master.crt
   key: /etc/barque/pki/master.key
 duties: ["*"]
+# LoadBalancer Services, the ingress controller and fast Pod replacement.
+defaults: 2
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

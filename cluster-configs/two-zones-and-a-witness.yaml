@@ -24,6 +24,8 @@ duties: ["*"]
 # The zone in which the leader shall stand as long as it can.
 leadership:
   preferredZones: [east]
+# LoadBalancer Services, the ingress controller and fast Pod replacement.
+defaults: 2
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan
