@@ -117,6 +117,8 @@ mod tests {
         let named = sentences.split('`').skip(1).step_by(2).map(ToOwned::to_owned).collect();
         [examples, named].map(|mut found| {
             found.retain(|command: &String| command.starts_with("barque ") && !command.contains("..."));
+            // Output, such as "barque dev: ready".
+            found.retain(|command| !command.split(' ').nth(1).is_some_and(|word| word.ends_with(':')));
             found
         })
     }
