@@ -94,7 +94,7 @@ install: packages ## Build the program as for a release, and install it (PREFIX=
 
 dist: packages ## Build the release tarball and .deb, with checksums (DIST=dist; see docs/releasing.md)
 	$(call compile,--bin barque)
-	packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
+	cluster-configs/packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
 
 cli-docs: build ## Regenerate docs/cli.md from the help texts
 	$(BARQUE) generate markdown >docs/cli.md

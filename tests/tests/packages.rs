@@ -20,7 +20,7 @@ async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
     let Some(hosts) = Hosts::with_systemd(Plan::new(&[Role::Spare])).await else { return };
     let dist = std::env::var_os("BARQUE_DIST").map_or_else(|| hosts.bed().dir().join("dist"), Into::into);
     if !dist.exists() {
-        let mut package = Command::new(workspace_root().join("packaging/package.sh"));
+        let mut package = Command::new(workspace_root().join("cluster-configs/packaging/package.sh"));
         package.args(["--native", "--fast"]).arg(process::barque()).arg(&dist);
         let output = process::run(package, b"", 3 * DEADLINE).await.unwrap();
         assert!(output.status.success(), "{output:?}");

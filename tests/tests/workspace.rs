@@ -164,7 +164,6 @@ const TOP_LEVEL: &[&str] = &[
     "deny.toml",
     "docs",
     "jepsen",
-    "packaging",
     "proto",
     "rust-toolchain.toml",
     "rustfmt.toml",

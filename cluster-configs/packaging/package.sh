@@ -27,7 +27,7 @@ while [[ ${1:-} == --* ]]; do
 done
 [[ $# == 2 ]] || fail "usage: package.sh [--native] [--fast] BINARY DIRECTORY"
 [[ -f $1 && -x $1 ]] || fail "$1 is not an executable file"
-binary=$(realpath -- "$1") out=$(realpath -m -- "$2") source=$(realpath -- "$(dirname -- "$0")/..")
+binary=$(realpath -- "$1") out=$(realpath -m -- "$2") source=$(realpath -- "$(dirname -- "$0")/../..")
 
 banner=$("$binary" --version)
 [[ $banner =~ ^barque\ ([^ ]+)\ \(.*\)$ ]] || fail "$1 is not a regular build of Barque: ${banner%%$'\n'*}"
@@ -72,11 +72,11 @@ stage_prefix() {
 stage_deb() {
   sed -i 's,/usr/local/bin/,/usr/bin/,' usr/lib/systemd/system/*.service
   mv usr/share/zsh/{site-functions,vendor-completions}
-  install -D -m 755 -t DEBIAN "$source"/packaging/debian/{postinst,prerm,postrm}
+  install -D -m 755 -t DEBIAN "$source"/cluster-configs/packaging/debian/{postinst,prerm,postrm}
   find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
   # In Debian's ordering, 1.0.0~rc.1 precedes 1.0.0.
   sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCH@/$arch/; s/@GLIBC@/$(needed GLIBC)/" \
-    -e "s/@SIZE@/$(du -sk --apparent-size usr | cut -f 1)/" "$source/packaging/debian/control" >DEBIAN/control
+    -e "s/@SIZE@/$(du -sk --apparent-size usr | cut -f 1)/" "$source/cluster-configs/packaging/debian/control" >DEBIAN/control
 }
 
 check_libraries
