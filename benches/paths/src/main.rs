@@ -10,11 +10,13 @@
 //! - `barque-paths fan-out` has many watchers see every write.
 //! - `barque-paths list` sends lists to a socket from one thread, without TLS.
 //! - `barque-paths schedule` has Pods placed and bound.
+//! - `barque-paths map` compares the store's B+tree with `rpds`.
 #![allow(clippy::expect_used, reason = "a tool for developers: what cannot go on stops with a message")]
 
 mod fan_out;
 mod group;
 mod list;
+mod map;
 mod paths;
 mod schedule;
 mod size;
@@ -36,12 +38,13 @@ fn main() {
         ["fan-out", ref options @ ..] => fan_out::measure(options),
         ["list", ref options @ ..] => list::measure(options),
         ["schedule", ref options @ ..] => schedule::measure(options),
+        ["map", ref options @ ..] => map::measure(options),
         ["member", ref options @ ..] => group::member(options),
         _ => {
             eprintln!(
                 "usage: barque-paths count | store [WRITERS [SECONDS [DIRECTORY [PROMPT_ENTRIES...]]]] | \
                  size [OBJECTS [DIRECTORY]] | week [PERCENT [DIRECTORY]] | fan-out [WATCHERS [WRITES]] | \
-                 list [OBJECTS [SECONDS]] | schedule [PODS [NODES]]"
+                 list [OBJECTS [SECONDS]] | schedule [PODS [NODES]] | map [OBJECTS]"
             );
             std::process::exit(2);
         }
