@@ -95,7 +95,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
                 };
                 let row = [
                     place.to_owned(),
-                    text("role"),
+                    text("role").replace("authority", "ca"),
                     text("subject"),
                     text("notAfter"),
                     days.to_string(),
@@ -168,7 +168,7 @@ mod tests {
             assert_eq!(found.len(), 1, "{start:?} in {text}");
             found[0].to_owned()
         };
-        assert!(line(&["m1", "authority"]).ends_with("3000"), "{text}");
+        assert!(line(&["m1", "ca"]).ends_with("3000"), "{text}");
         assert!(line(&["m1", "master"]).ends_with("is due"));
         assert!(line(&["m2", "front-proxy"]).ends_with("EXPIRED"));
         assert!(line(&["agent", "agent", "system:node:a"]).ends_with("soon"), "both masters tell it, once is enough");

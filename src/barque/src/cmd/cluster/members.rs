@@ -420,7 +420,7 @@ fn survival_text(report: &SurvivalReport) -> String {
         let _ = writeln!(out, "! masters without a zone: {}", report.members_without_zone.join(", "));
     }
     if report.nodes_without_zone > 0 {
-        let _ = writeln!(out, "! {} nodes have no zone", report.nodes_without_zone);
+        let _ = writeln!(out, "! nodes without a zone: {}", report.nodes_without_zone);
     }
     let without = !report.members_without_zone.is_empty() || report.nodes_without_zone > 0;
     if without && !report.zones.is_empty() {
@@ -430,7 +430,7 @@ fn survival_text(report: &SurvivalReport) -> String {
         let _ = writeln!(out, "! {warning}");
     }
     if report.survives && report.warnings.is_empty() {
-        out.push_str("The loss of any one zone is survived.\n");
+        out.push_str("The cluster survives the loss of any one zone.\n");
     } else if report.survives {
         out.push_str("The cluster survives the loss of any one zone, but not all of its clients would reach it.\n");
     }
@@ -441,16 +441,16 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
     let quorum = &zone.quorum;
     let _ = writeln!(out, "Without zone {}:", zone.zone);
     if quorum.survives {
-        let leader = if quorum.leader_lost { "; another one leads" } else { "" };
-        let _ = writeln!(out, "  masters go on: {} voters are left, {} are needed{leader}", quorum.left, quorum.needed);
+        let leader = if quorum.leader_lost { "; a new leader is elected" } else { "" };
+        let _ = writeln!(out, "  quorum holds (voters: {} left, {} needed){leader}", quorum.left, quorum.needed);
     } else {
-        let _ = writeln!(out, "  MASTERS STOP: {}", quorum.why);
+        let _ = writeln!(out, "  QUORUM LOST: {}", quorum.why);
     }
-    let _ = writeln!(out, "  {} nodes are lost, {} are left", zone.nodes_lost, zone.nodes_left);
+    let _ = writeln!(out, "  nodes: {} lost, {} left", zone.nodes_lost, zone.nodes_left);
     for (fate, title) in [
         (Fate::Lost, "LOST"),
         (Fate::Interrupted, "interrupted, then run elsewhere"),
-        (Fate::Reduced, "go on with fewer Pods"),
+        (Fate::Reduced, "short of replicas"),
     ] {
         let all: Vec<&WorkloadReport> = zone.workloads.iter().filter(|workload| workload.fate == fate).collect();
         if all.is_empty() {
@@ -468,7 +468,7 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
         }
     }
     let kept = zone.workloads.iter().filter(|workload| workload.fate == Fate::Kept).count();
-    let _ = writeln!(out, "  {kept} workloads with Pods there go on as before");
+    let _ = writeln!(out, "  other workloads with Pods there, which stay available: {kept}");
     resources_text(out, &zone.resources, MAX_SHOWN);
 }
 
@@ -583,7 +583,7 @@ mod tests {
             warnings: vec![],
         };
         let text = survival_text(&report);
-        assert!(text.contains("MASTERS STOP: 1 of 3 voters would be left"), "{text}");
+        assert!(text.contains("QUORUM LOST: 1 of 3 voters would be left\n  nodes: 1 lost, 1 left"), "{text}");
         assert!(text.contains("default StatefulSet/db, 0 of 1 Pods: 0/1 nodes are available"), "{text}");
         assert!(text.contains("masters without a zone: m9\nThese are counted as surviving"), "{text}");
     }
