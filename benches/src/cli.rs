@@ -58,6 +58,8 @@ enum Command {
     Network(crate::network::Arguments),
     /// One agent: Pod start time, the cost of quiet Pods, and leaks, on a test host (needs root).
     Node(crate::agent::Arguments),
+    /// One measurement of `make bench` on running servers, over HTTP/2; prints JSON.
+    Drive(crate::drive::Arguments),
     /// Creates ConfigMaps.
     Create(LoadArgs),
     /// Reads single ConfigMaps, linearizably.
@@ -225,6 +227,13 @@ enum Command {
         /// Replicas.
         #[arg(long, default_value_t = 1_000)]
         pods: u32,
+        /// Use a fresh cluster for each round, and print a line of JSON with the masters'
+        /// CPU time and writes per Pod, and their memory.
+        #[arg(long, conflicts_with = "kubeconfig")]
+        costs: bool,
+        /// Size of a Pod, as a multiple of a minimal one's bytes.
+        #[arg(long, requires = "costs", value_parser = clap::value_parser!(u32).range(1..=100))]
+        pod_size: Option<u32>,
         /// Simulated nodes of a local Barque.
         #[arg(long, default_value_t = 100)]
         nodes: u32,
@@ -338,7 +347,19 @@ pub async fn run(cli: Cli) -> Result<(), String> {
             report.line(&result.to_string());
             report.add("lost node", json!(result));
         }
-        Command::Schedule { kubeconfig, pods, nodes, rounds } => {
+        Command::Drive(arguments) => {
+            let result = crate::drive::run(arguments).await?;
+            report.line(&result.to_string());
+            report.add("drive", result);
+        }
+        Command::Schedule { costs: true, pods, pod_size, nodes, rounds, .. } => {
+            for _ in 0..rounds {
+                let result = schedule::costs::run(pods, nodes, pod_size.unwrap_or(1)).await?;
+                report.line(&result.to_string());
+                report.add("schedule costs", result);
+            }
+        }
+        Command::Schedule { kubeconfig, pods, nodes, rounds, .. } => {
             let results = match kubeconfig {
                 Some(path) => schedule::on(&Targets::read(&path, &[])?, pods, rounds).await?,
                 None => schedule::local(pods, nodes, rounds, None).await?,

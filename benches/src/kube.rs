@@ -99,6 +99,15 @@ impl Targets {
         &self.pids
     }
 
+    /// The server and credentials of [`Targets::client`].
+    pub fn access(&self, worker: usize) -> Access {
+        let (access, server) = self.access[worker % self.access.len()].clone();
+        match &self.token {
+            Some(token) => Access { server, tls: access.anonymous_tls.clone(), token: Some(token.clone()), ..access },
+            None => Access { server, ..access },
+        }
+    }
+
     /// Number of servers.
     pub fn len(&self) -> usize {
         self.access.len()

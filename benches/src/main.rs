@@ -12,6 +12,7 @@ mod all;
 mod bulk;
 mod cli;
 mod cores;
+mod drive;
 mod environment;
 mod etcd;
 mod failover;

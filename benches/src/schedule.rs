@@ -1,18 +1,41 @@
 //! From submitting a large Deployment until all its Pods are bound, and run.
 
+pub mod costs;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options};
+use barque_tests::{Client, ClientError, Cluster, Options};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::kube::Targets;
+use crate::{values, work};
 
 /// Nothing waits longer.
 const GIVE_UP: Duration = Duration::from_mins(10);
+/// So many environment variables, with their managed fields, are as large as a minimal bound Pod: 2.8 kB of JSON.
+const VARIABLES_PER_SIZE: u32 = 14;
+const VARIABLE_BYTES: usize = 100;
+
+/// A moment, and the servers' CPU time until then.
+#[derive(Clone, Copy)]
+struct Mark {
+    at: Instant,
+    cpu_seconds: f64,
+}
+
+impl Mark {
+    fn now(pids: &[u32]) -> Result<Self, String> {
+        Ok(Self { at: Instant::now(), cpu_seconds: work::cpu_seconds(pids)? })
+    }
+
+    fn seconds_since(self, earlier: Self) -> f64 {
+        self.at.duration_since(earlier.at).as_secs_f64()
+    }
+}
 
 /// One measurement.
 #[derive(Debug, Serialize)]
@@ -81,9 +104,12 @@ pub async fn on(targets: &Targets, pods: u32, rounds: usize) -> Result<Vec<Sched
     Ok(results)
 }
 
-async fn once(targets: &Targets, pods: u32) -> Result<Scheduled, String> {
-    let text = |error: barque_tests::ClientError| error.to_string();
-    let client = targets.client(0);
+fn text(error: ClientError) -> String {
+    error.to_string()
+}
+
+/// Creates a namespace, waits until it admits Pods, and returns its name.
+pub async fn namespace(client: &Client) -> Result<String, String> {
     let namespace = barque_tests::unique("bench");
     let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
     let made = client.post("/api/v1/namespaces", &object).await.map_err(text)?;
@@ -96,17 +122,31 @@ async fn once(targets: &Targets, pods: u32) -> Result<Scheduled, String> {
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     })
     .await?;
+    Ok(namespace)
+}
 
+/// Creates a Deployment of Pods that have `size` times the bytes of a minimal one.
+pub async fn submit(client: &Client, namespace: &str, pods: u32, size: u32) -> Result<(), String> {
+    let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+    let response = client.post(&path, &deployment(pods, size)).await.map_err(text)?;
+    if response.status == 201 { Ok(()) } else { Err(response.text()) }
+}
+
+/// Length of the JSON of a namespace's first Pod.
+pub async fn pod_bytes(client: &Client, namespace: &str) -> Result<usize, String> {
+    let response = client.get(&format!("/api/v1/namespaces/{namespace}/pods?limit=1")).await.map_err(text)?;
+    let list = response.json();
+    list.pointer("/items/0").map(|pod| pod.to_string().len()).ok_or_else(|| response.text())
+}
+
+/// Returns when the Deployment was submitted, when all Pods were bound, and when all ran.
+async fn roll_out(client: &Client, namespace: &str, pods: u32, size: u32, pids: &[u32]) -> Result<[Mark; 3], String> {
     let path = format!("/api/v1/namespaces/{namespace}/pods");
     let mut watch = client.watch(&path).await.map_err(text)?;
-    let start = Instant::now();
-    let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-    let response = client.post(&deployments, &deployment(pods)).await.map_err(text)?;
-    if response.status != 201 {
-        return Err(response.text());
-    }
+    let start = Mark::now(pids)?;
+    submit(client, namespace, pods, size).await?;
     let (mut bound, mut running) = (BTreeSet::new(), BTreeSet::new());
-    let mut bound_s = 0.0;
+    let mut all_bound = start;
     let work = async {
         while (running.len() as u32) < pods {
             let line = watch.next_line().await.map_err(text)?.ok_or("the server ended the watch")?;
@@ -117,14 +157,21 @@ async fn once(targets: &Targets, pods: u32) -> Result<Scheduled, String> {
                 running.insert(name.clone());
             }
             if pod.spec.node_name.is_some() && bound.insert(name) && bound.len() as u32 == pods {
-                bound_s = start.elapsed().as_secs_f64();
+                all_bound = Mark::now(pids)?;
             }
         }
         Ok::<(), String>(())
     };
     let result = tokio::time::timeout(GIVE_UP, work).await;
-    let running_s = start.elapsed().as_secs_f64();
     result.map_err(|_| format!("{} of {pods} Pods bound, {} running, then nothing", bound.len(), running.len()))??;
+    Ok([start, all_bound, Mark::now(pids)?])
+}
+
+async fn once(targets: &Targets, pods: u32) -> Result<Scheduled, String> {
+    let client = targets.client(0);
+    let namespace = namespace(&client).await?;
+    let [start, bound, running] = roll_out(&client, &namespace, pods, 1, &[]).await?;
+    let path = format!("/api/v1/namespaces/{namespace}/pods");
     // Make room for the next round.
     let _ = client.delete(&format!("/api/v1/namespaces/{namespace}")).await.map_err(text)?;
     barque_tests::wait_for(GIVE_UP, || async {
@@ -136,11 +183,11 @@ async fn once(targets: &Targets, pods: u32) -> Result<Scheduled, String> {
         }
     })
     .await?;
-    Ok(Scheduled { pods, bound_s, running_s })
+    Ok(Scheduled { pods, bound_s: bound.seconds_since(start), running_s: running.seconds_since(start) })
 }
 
-fn deployment(replicas: u32) -> Value {
-    json!({
+fn deployment(replicas: u32, size: u32) -> Value {
+    let mut deployment = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
         "metadata": {"name": "many"},
@@ -159,5 +206,12 @@ fn deployment(replicas: u32) -> Value {
                 },
             },
         },
-    })
+    });
+    if size > 1 {
+        let variable =
+            |number: u32| json!({"name": format!("SETTING_{number:03}"), "value": values::next(VARIABLE_BYTES)});
+        let variables = (0..(size - 1) * VARIABLES_PER_SIZE).map(variable).collect();
+        deployment["spec"]["template"]["spec"]["containers"][0]["env"] = Value::Array(variables);
+    }
+    deployment
 }

@@ -67,6 +67,17 @@ impl Usage {
     }
 }
 
+/// CPU time that these processes have used, including threads that have exited.
+pub fn cpu_seconds(pids: &[u32]) -> Result<f64, String> {
+    let mut total = 0_u64;
+    for pid in pids {
+        let stat =
+            std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(|error| format!("process {pid}: {error}"))?;
+        total += ticks(&stat).ok_or_else(|| format!("process {pid} reports no CPU time"))?.1;
+    }
+    Ok((total * MICROS_PER_TICK) as f64 / 1e6)
+}
+
 /// Name and processor time of a thread.
 fn ticks(stat: &str) -> Option<(String, u64)> {
     // The name stands in brackets and may hold anything.
