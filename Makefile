@@ -42,6 +42,9 @@ COMPARISONS := $(HOME)/.cache/barque/comparisons
 KUBERNETES_VERSION := 1.34.3
 KUBERNETES_PREFIX := $(HOME)/.cache/barque/kubernetes-$(KUBERNETES_VERSION)
 export KUBERNETES ?= $(KUBERNETES_PREFIX)/bin
+# The etcd of `make bench`, 3.5.13 or newer: Debian trixie's, or a program of yours.
+ETCD_PREFIX := $(HOME)/.cache/barque/etcd-trixie
+ETCD ?= $(ETCD_PREFIX)/usr/bin/etcd
 # RocksDB in fewer, larger units than its crate would compile: minutes instead of a quarter of an hour.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
 ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
@@ -55,7 +58,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current lint check fix bench bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -160,6 +163,10 @@ kubernetes:
 	  micromamba create -q -y -p $(KUBERNETES_PREFIX) -c conda-forge kubernetes-server=$(KUBERNETES_VERSION); }
 	@$(call need,etcd-server openssl)
 
+etcd:
+	@[ $(ETCD) != $(ETCD_PREFIX)/usr/bin/etcd ] || $(ETCD) --version >/dev/null 2>&1 || \
+	  sh tests/tools/unpack-debian.sh $(ETCD_PREFIX) etcd-server/trixie
+
 differential: build clients kubernetes ## Ask Barque and kube-apiserver the same, and compare (ARGS="--topics fields --focus v1/pods")
 	BARQUE_BIN=$(BARQUE) PYTHONPATH=$(BARQUE_CLIENTS)/python python3 -B tests/tools/differential.py $(COMPARISONS) $(ARGS)
 
@@ -226,7 +233,11 @@ fuzz: deps ## Try decoders with made-up input (TARGETS="json yaml" TIME=60, seco
 	    $(FUZZ)/$$target tests/fuzz/corpus/$$target || exit 1; \
 	done
 
-bench: packages ## Measure against etcd and probes, in one run (ARGS="--quick" or "--full")
+bench: packages kubernetes etcd ## Measure against Kubernetes, and print the table of docs/performance.md (ARGS="--quick" or "--rows create,pods")
+	$(call compile,--bin barque --bin barque-bench)
+	BARQUE_BIN=$(BARQUE) ETCD=$(ETCD) python3 -B benches/kubernetes.py $(COMPARISONS) $(ARGS)
+
+bench-etcd: packages ## Measure against bare etcd and probes, in one run (ARGS="--quick" or "--full")
 	@$(call need,etcd-server)
 	$(call compile,--bin barque --bin barque-bench)
 	BARQUE_BIN=$(BARQUE) $(BENCH) all $(ARGS)
@@ -251,6 +262,4 @@ bench-targets: packages ## Measure speed and size against fixed goals, and say w
 	$(call compile,--bin barque --bin barque-bench --bin barque-paths)
 	ulimit -n $$(ulimit -Hn); BARQUE_BIN=$(BARQUE) $(BENCH) targets $(ARGS)
 
-bench-kubernetes: packages kubernetes ## Measure against Kubernetes itself: kube-apiservers in front of etcd (ARGS="--rounds 5")
-	$(call compile,--bin barque --bin barque-bench)
-	BARQUE_BIN=$(BARQUE) python3 -B benches/kubernetes.py $(COMPARISONS) $(ARGS)
+bench-kubernetes: bench

@@ -1,121 +1,170 @@
-"""Measures Barque and Kubernetes itself in turns, on the same machine and disk.
+"""Measures Barque and Kubernetes, one at a time, and prints a Markdown table; see benches/README.md.
 
-    python3 benches/kubernetes.py DIRECTORY [--clients 1,64,512] [--seconds 5] [--rounds 3]
-
-Kubernetes is three kube-apiservers, each in front of its own of three etcd
-members, as on the masters of most clusters. Barque is three masters. barque-bench,
-which lies beside `barque`, asks both the same, as a ServiceAccount with a role;
-what is printed at the end is Markdown. Both keep their data in DIRECTORY until then.
-
-Needs what tests/tools/systems.py needs. The exit code is 1 when a request failed.
+Needs $BARQUE_BIN, $KUBERNETES and $ETCD, which `make bench` sets, and barque-bench
+beside Barque or in $BARQUE_BENCH. The exit code is 1 if a measurement failed.
 """
 
 import argparse
-import collections
 import contextlib
+import http.client
 import json
 import os
 import pathlib
+import shutil
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
+import time
 
 sys.path.append(str(pathlib.Path(__file__).parent.parent / "tests/tools"))
 
-from systems import Barque, Kubernetes, System
+from comparison import clusters, environment, rows, table
 
-OPERATIONS = ["create", "patch", "get", "list"]
-
-
-def bench(system: System, *arguments: str) -> list[dict]:
-    """Results of barque-bench."""
-    print(f"{system.name}:", flush=True)
-    report = system.directory / "report.json"
-    program = pathlib.Path(os.environ["BARQUE_BIN"]).with_name("barque-bench")
-    subprocess.run([program, *arguments, "--kubeconfig", system.kubeconfig(), "--json", report], check=True)
-    return [result["value"] for result in json.loads(report.read_text())["results"]]
+PRESETS = {
+    "quick": {"clients": [64], "seconds": 2, "rounds": 1, "watch_writes": 20, "nodes": 100, "pods": 500, "large_pods": 100},
+    "default": {"clients": [64], "seconds": 3, "rounds": 3, "watch_writes": 50, "nodes": 1000, "pods": 5000, "large_pods": 5000},
+    "full": {"clients": [1, 64, 512], "seconds": 10, "rounds": 5, "watch_writes": 200, "nodes": 1000, "pods": 5000, "large_pods": 5000},
+}
+# systems.py exits when a system does not become ready.
+FAILURES = (clusters.MeasurementError, OSError, http.client.HTTPException, subprocess.SubprocessError, SystemExit)
 
 
-def resident_mib(system: System) -> float:
-    """Memory of all its servers together."""
-    statuses = (pathlib.Path(f"/proc/{pid}/status").read_text() for pid in system.pids())
-    return sum(int(status.split("VmRSS:")[1].split()[0]) for status in statuses) / 1024
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
 
 
-def write_gap_ms(system: System) -> float:
-    """Kills the leader, and brings it back."""
-    leader = system.leader()
-    if leader is None:
-        sys.exit(f"{system.name} has lost its leader")
-    name, pid = leader
-    (gap,) = bench(system, "failover", "--pid", str(pid))
-    system.restart(name)
-    system.wait(lambda: pid not in system.pids() and system.ready())
-    return gap["median_ms"]
+def counts(text: str) -> list[int]:
+    return [positive(part) for part in text.split(",")]
 
 
-def table(medians: dict[tuple[str, int, str], list[dict]], names: list[str]) -> str:
-    """Medians of all rounds, a line for each operation and number of clients."""
-    ours, theirs = names
-    lines = [
-        f"| operation | {ours} /s | p50 ms | p99 ms | {theirs} /s | p50 ms | p99 ms | {ours} : {theirs} |",
-        "|---|--:|--:|--:|--:|--:|--:|--:|",
-    ]
-    for operation, clients in dict.fromkeys(key[:2] for key in medians):
-        cells, rates = [], []
-        for name in names:
-            rounds = medians[operation, clients, name]
-            rate, p50, p99 = (statistics.median(one[field] for one in rounds) for field in ("per_second", "p50_ms", "p99_ms"))
-            cells += [f"{rate:.0f}", f"{p50:.2f}", f"{p99:.2f}"]
-            rates.append(rate)
-        ratio = f"{rates[0] / rates[1]:.2f}" if rates[1] else "–"
-        lines.append(f"| {operation}, {clients} client{'' if clients == 1 else 's'} | {' | '.join(cells)} | {ratio} |")
-    return "\n".join(lines)
+def row_names(text: str) -> list[str]:
+    names = table.ROWS if text == "all" else text.split(",")
+    if not set(names) <= set(table.ROWS):
+        raise argparse.ArgumentTypeError(f"expected all, or some of {','.join(table.ROWS)}")
+    return names
 
 
-def compare(systems: list[System], arguments: argparse.Namespace) -> int:
-    """Prints the page; returns how many requests failed."""
-    idle = [resident_mib(system) for system in systems]
-    medians = collections.defaultdict(list)
-    errors = 0
-    load = ["--service-account", "--clients", arguments.clients, "--seconds", arguments.seconds, "--rounds", "1"]
-    for operation in OPERATIONS:
-        for _ in range(arguments.rounds):
-            for system in systems:
-                for result in bench(system, operation, *load):
-                    medians[operation, result["clients"], system.name].append(result["medians"])
-                    errors += sum(sample["errors"] for sample in result["samples"])
-    full = [resident_mib(system) for system in systems]
-    turns = [[write_gap_ms(system) for system in systems] for _ in range(arguments.rounds)]
-    gaps = [statistics.median(of_one) for of_one in zip(*turns)]
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("work", metavar="DIRECTORY", type=pathlib.Path, help="for results, logs of failures, and the servers' data")
+    parser.add_argument("--directory", type=pathlib.Path, help="keep the servers' data here instead")
+    presets = parser.add_mutually_exclusive_group()
+    presets.add_argument("--quick", dest="preset", action="store_const", const="quick", help="one short round, few Pods")
+    presets.add_argument("--full", dest="preset", action="store_const", const="full", help="five long rounds, with 1, 64 and 512 clients")
+    parser.add_argument("--rows", type=row_names, help=f"all, or some of {','.join(table.ROWS)}")
+    parser.add_argument("--system", type=str.capitalize, choices=clusters.NAMES, help="measure only this one")
+    parser.add_argument("--json", type=pathlib.Path, help="results file (DIRECTORY/bench.json); without --rows, `barque-bench all` is run and added")
+    parser.add_argument("--update", action="store_true", help="keep the file's results that are not measured again")
+    parser.add_argument("--protobuf-only", action="store_true", help="do not accept JSON responses")
+    parser.add_argument("--clients", type=counts, help="concurrent clients, such as 1,64,512")
+    parser.add_argument("--seconds", type=float, help="duration of a round of requests")
+    parser.add_argument("--rounds", type=positive, help="rounds of requests, watches and faults")
+    for option in ("--nodes", "--pods", "--large-pods"):
+        parser.add_argument(option, type=positive, metavar="COUNT")
+    parser.set_defaults(**PRESETS[parser.parse_args().preset or "default"])
+    plan = parser.parse_args()
+    if not plan.seconds > 0:
+        parser.error("--seconds must be positive")
+    for variable in ("BARQUE_BIN", "KUBERNETES"):
+        if variable not in os.environ:
+            parser.error(f"${variable} is not set")
+    plan.directory = (plan.directory or plan.work).absolute()
+    return plan
 
-    def both(values: list[float], unit: str) -> str:
-        return ", ".join(f"{system.name} {value:.0f} {unit}" for system, value in zip(systems, values))
 
-    print(f"\n{table(medians, [system.name for system in systems])}\n")
-    print(f"- memory of all servers, idle: {both(idle, 'MiB')}; after this load: {both(full, 'MiB')}")
-    print(f"- write gap after kill -9 of the leader, median of {arguments.rounds}: {both(gaps, 'ms')}")
-    return errors
+class Report:
+    """Results, saved after every sample."""
+
+    def __init__(self, plan: argparse.Namespace) -> None:
+        self.path = plan.json or plan.work / "bench.json"
+        self.data: dict = {"protobuf_only": plan.protobuf_only, "comparison": {}, "results": []}
+        if plan.update and self.path.exists():
+            self.data.update(json.loads(self.path.read_text()))
+        if self.data["protobuf_only"] != plan.protobuf_only:
+            raise clusters.MeasurementError(f"{self.path} was measured with another setting of --protobuf-only")
+        self.data.update(environment=environment.describe(), failures=[])
+        self.measured: dict[tuple[str, str], list[dict]] = {}
+        self.started = time.monotonic()
+        self.save()
+
+    def save(self) -> None:
+        self.path.write_text(json.dumps(self.data, indent=2) + "\n")
+
+    def log(self, message: str) -> None:
+        print(f"[{time.monotonic() - self.started:4.0f} s] {message}", file=sys.stderr)
+
+    def add(self, system: str, row: str, label: str, sample: dict) -> None:
+        samples = self.measured.setdefault((system, label), [])
+        samples.append(sample)
+        self.data["comparison"].setdefault(label, {"row": row, "samples": {}})["samples"][system] = samples
+        self.save()
+        figures = (f"{key}={round(value, 2) if isinstance(value, float) else value}" for key, value in sample.items())
+        self.log(f"{system}: {label}: {' '.join(figures)}")
+
+    def fail(self, message: str) -> None:
+        self.data["failures"].append(message)
+        self.save()
+        self.log(f"error: {message}")
+
+
+def measure_group(name: str, group: list[str], plan: argparse.Namespace, report: Report) -> None:
+    """Measures rows on one cluster. After a failed row, the others get a fresh one."""
+    pending = list(group)
+    while pending:
+        with tempfile.TemporaryDirectory(dir=plan.directory, prefix="bench-") as scratch, contextlib.ExitStack() as stack:
+            directory, row = pathlib.Path(scratch, "cluster"), None
+            try:
+                system = clusters.start(name, directory, stack)
+                while pending:
+                    row = pending.pop(0)
+                    for sample in rows.measure(system, plan, row):
+                        report.add(name, *sample)
+            except FAILURES as error:
+                logs = tempfile.mkdtemp(dir=plan.work, prefix="logs-")
+                for log in directory.rglob("[a-z]*.log"):
+                    shutil.copy(log, pathlib.Path(logs, "-".join(log.relative_to(directory).parts)))
+                report.fail(f"{name}, {row or 'start'}: {error} (logs in {logs})")
+                if row is None:
+                    return
+
+
+def add_bare_etcd(plan: argparse.Namespace, report: Report) -> None:
+    """Fills `results`, which readers of `make bench ARGS="--json FILE"` rely on."""
+    with tempfile.NamedTemporaryFile() as output:
+        length = "--full" if plan.preset == "full" else "--quick"
+        command = [str(rows.generator()), "all", length, f"--directory={plan.directory}", f"--json={output.name}"]
+        path = os.pathsep.join(filter(None, [os.path.dirname(os.environ.get("ETCD", "")), os.environ["PATH"]]))
+        if subprocess.run(command, stdout=sys.stderr, env={**os.environ, "PATH": path}, check=False).returncode:
+            report.fail("barque-bench all failed")
+        else:
+            report.data["results"] = json.load(output)["results"]
+            report.save()
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
-    parser.add_argument("directory", type=lambda path: pathlib.Path(path).absolute())
-    parser.add_argument("--clients", default="1,64,512")
-    parser.add_argument("--seconds", default="5")
-    parser.add_argument("--rounds", type=int, default=3)
-    arguments = parser.parse_args()
-    arguments.directory.mkdir(parents=True, exist_ok=True)
-    # Whoever stops this stops everything.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
-    with tempfile.TemporaryDirectory(dir=arguments.directory, prefix="bench-") as scratch, contextlib.ExitStack() as stack:
-        place = pathlib.Path(scratch)
-        systems = [Barque(place / "barque", stack, 3), Kubernetes(place / "kubernetes", stack, 3)]
-        errors = compare(systems, arguments)
-    if errors:
-        sys.exit(f"{errors} requests failed: this is no result")
+    plan = parse()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        for directory in (plan.work, plan.directory):
+            directory.mkdir(parents=True, exist_ok=True)
+        report = Report(plan)
+    except (clusters.MeasurementError, OSError, json.JSONDecodeError) as error:
+        sys.exit(f"error: {error}")
+    report.log(f"saving results to {report.path}")
+    try:
+        for group in rows.GROUPS:
+            for name in [plan.system] if plan.system else clusters.NAMES:
+                measure_group(name, [row for row in group if row in (plan.rows or table.ROWS)], plan, report)
+        if plan.json and not plan.rows:
+            add_bare_etcd(plan, report)
+    except KeyboardInterrupt:
+        report.fail("interrupted")
+    print(table.render(report.data))
+    if report.data["failures"]:
+        sys.exit("\n".join(["the results are incomplete:", *report.data["failures"]]))
 
 
 if __name__ == "__main__":

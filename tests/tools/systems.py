@@ -1,7 +1,7 @@
 """Barque and Kubernetes itself, started on this machine to be compared.
 
 $BARQUE_BIN is Barque's program; $KUBERNETES is a directory with Kubernetes' own
-(`make kubernetes` fetches them). Needs openssl and Debian's etcd-server.
+(`make kubernetes` fetches them). Needs openssl, and etcd: $ETCD, or the one in PATH.
 """
 
 import collections.abc
@@ -27,6 +27,10 @@ PORTS = 30
 def upstream(program: str) -> pathlib.Path:
     """One of Kubernetes' programs."""
     return pathlib.Path(os.environ["KUBERNETES"], program)
+
+
+def etcd() -> str:
+    return os.environ.get("ETCD", "etcd")
 
 
 def free_ports() -> int:
@@ -77,6 +81,10 @@ class System:
         """Name and process of who takes the writes of all."""
         raise NotImplementedError
 
+    def url_of(self, name: str) -> str:
+        """The API server of a Raft member."""
+        raise NotImplementedError
+
     def restart(self, name: str) -> None:
         raise NotImplementedError
 
@@ -114,6 +122,7 @@ class System:
         config = {
             "apiVersion": "v1",
             "kind": "Config",
+            "current-context": self.urls()[0],
             "clusters": [{"name": cluster["server"], "cluster": cluster} for cluster in clusters],
             "contexts": [{"name": cluster["server"], "context": {"cluster": cluster["server"], "user": "admin"}} for cluster in clusters],
             "users": [{"name": "admin", "user": user}],
@@ -143,6 +152,9 @@ class Barque(System):
     def urls(self) -> list[str]:
         return [master["url"] for master in self.masters()]
 
+    def url_of(self, name: str) -> str:
+        return next(master["url"] for master in self.masters() if master["name"] == name)
+
     def pids(self) -> list[int]:
         return [master["pid"] for master in self.masters()]
 
@@ -150,7 +162,7 @@ class Barque(System):
         return next(((master["name"], master["pid"]) for master in self.masters() if master["role"] == "leader"), None)
 
     def restart(self, name: str) -> None:
-        subprocess.run([os.environ["BARQUE_BIN"], "dev", "restart", name, "--dir", self.directory], check=True)
+        subprocess.run([os.environ["BARQUE_BIN"], "dev", "restart", name, "--dir", self.directory], stdout=sys.stderr, check=True)
 
 
 class Kubernetes(System):
@@ -162,6 +174,7 @@ class Kubernetes(System):
         """`size` kube-apiservers, each in front of its own member of etcd; `options` are theirs."""
         super().__init__(directory, stack)
         self.size, self.options = size, options or {}
+        self.controllers: list[subprocess.Popen] = []
         self.certificates()
         self.ports = {f"etcd-{number}": self.port + number for number in range(size)}
         self.members: dict[str, subprocess.Popen] = {}
@@ -204,11 +217,29 @@ class Kubernetes(System):
         }
         return self.launch(f"kube-apiserver-{number}", upstream("kube-apiserver"), *(f"--{name}={value}" for name, value in options.items()))
 
+    def start_controllers(self, controllers: str) -> None:
+        """Starts one kube-scheduler and one kube-controller-manager as administrators, without client rate limits."""
+        common = [f"--kubeconfig={self.kubeconfig()}", "--secure-port=0", "--leader-elect=false", "--kube-api-qps=1000000", "--kube-api-burst=1000000"]
+        programs = {
+            "kube-scheduler": [],
+            "kube-controller-manager": [
+                f"--controllers={controllers}",
+                f"--root-ca-file={self.pki}/ca.crt",
+                f"--service-account-private-key-file={self.pki}/accounts.key",
+                f"--flex-volume-plugin-dir={self.directory}/volume-plugins",
+            ],
+        }
+        self.controllers = [self.launch(program, upstream(program), *common, *options) for program, options in programs.items()]
+        self.wait(lambda: bool(answer(f"{self.urls()[0]}/api/v1/namespaces/default/serviceaccounts/default", self.tls)))
+
+    def url_of(self, name: str) -> str:
+        return self.urls()[list(self.ports).index(name)]
+
     def urls(self) -> list[str]:
         return [f"https://127.0.0.1:{self.port + 20 + number}" for number in range(self.size)]
 
     def pids(self) -> list[int]:
-        return [process.pid for process in [*self.members.values(), *self.servers]]
+        return [process.pid for process in [*self.members.values(), *self.servers, *self.controllers]]
 
     def leader(self) -> tuple[str, int] | None:
         for name, port in self.ports.items():
@@ -232,4 +263,4 @@ class Kubernetes(System):
             "logger": "zap",
             "log-level": "error",
         }
-        self.members[name] = self.launch(name, "etcd", *(f"--{option}={value}" for option, value in options.items()))
+        self.members[name] = self.launch(name, etcd(), *(f"--{option}={value}" for option, value in options.items()))

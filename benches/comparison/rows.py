@@ -1,0 +1,107 @@
+"""The rows of the table. The same code measures both systems."""
+
+import argparse
+import collections.abc
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+
+from systems import System
+
+from .clusters import MeasurementError, add_nodes, settle, stable_leader, usage
+
+# Each group gets a fresh cluster. Failover precedes the load, so that members restart with little data.
+GROUPS = [["memory", "failover", "get", "list", "watch", "patch", "create"], ["pods"], ["large-pods"]]
+WATCHERS = 100
+WATCH_WRITERS = 16
+# Low enough that latency is measured below saturation.
+WATCH_RATE = 50
+LARGE_POD_SIZE = 10
+DRIVE_TIMEOUT_SECONDS = 3600
+
+# A row's name, the label of its line in the table, and one round's figures.
+Samples = collections.abc.Iterator[tuple[str, str, dict]]
+
+
+def generator() -> pathlib.Path:
+    return pathlib.Path(os.environ.get("BARQUE_BENCH") or pathlib.Path(os.environ["BARQUE_BIN"]).with_name("barque-bench"))
+
+
+def drive(system: System, plan: argparse.Namespace, *arguments: str) -> dict:
+    """Runs `barque-bench drive`, and adds the CPU time that it used itself."""
+    command = [str(generator()), "drive", f"--kubeconfig={system.kubeconfig()}", f"--pids={','.join(map(str, system.pids()))}"]
+    if plan.protobuf_only:
+        command.append("--accept=application/vnd.kubernetes.protobuf")
+    before = os.times()
+    result = subprocess.run([*command, *arguments], capture_output=True, text=True, timeout=DRIVE_TIMEOUT_SECONDS, check=False)
+    if result.returncode:
+        raise MeasurementError(result.stderr.strip())
+    after = os.times()
+    cpu = after.children_user + after.children_system - before.children_user - before.children_system
+    return {**json.loads(result.stdout), "generator_cpu_seconds": round(cpu, 2)}
+
+
+def followers(system: System, leader: str) -> str:
+    """The option that keeps clients off the leader's API server."""
+    return "--context=" + ",".join(url for url in system.urls() if url != system.url_of(leader))
+
+
+def requests(system: System, plan: argparse.Namespace, verb: str) -> Samples:
+    for clients in plan.clients:
+        label = f"{'list of 500' if verb == 'list' else verb}, {clients} client{'' if clients == 1 else 's'}"
+        for _ in range(plan.rounds):
+            yield verb, label, drive(system, plan, "requests", verb, f"--clients={clients}", f"--seconds={plan.seconds}")
+
+
+def watch(system: System, plan: argparse.Namespace) -> Samples:
+    command = ["watch", f"--watchers={WATCHERS}"]
+    for _ in range(plan.rounds):
+        sample = drive(system, plan, *command, f"--writers={WATCH_WRITERS}", f"--writes={plan.watch_writes}")
+        yield "watch", f"watch, events to {WATCHERS} watchers", sample
+    writes = max(1, round(WATCH_RATE * plan.seconds))
+    paced = drive(system, plan, *command, "--writers=1", f"--writes={writes}", f"--interval-ms={1000 // WATCH_RATE}")
+    yield "watch", f"watch, p99 latency at {WATCH_RATE} writes/s", {**paced, "ms": paced["p99_ms"]}
+
+
+def deployment(system: System, plan: argparse.Namespace, row: str) -> Samples:
+    pods, size = (plan.pods, 1) if row == "pods" else (plan.large_pods, LARGE_POD_SIZE)
+    add_nodes(system, plan.nodes, pods)
+    leader, _ = stable_leader(system)
+    what = f"{pods:,} Pods" + (f" of {size} times the size" if size > 1 else "")
+    sample = drive(system, plan, followers(system, leader), "deployment", f"--pods={pods}", f"--pod-size={size}")
+    yield row, f"Deployment of {what}, until bound on {plan.nodes:,} nodes", sample
+    yield "memory", f"memory with {what}", {"mib": usage(system)[1]}
+
+
+def write_gap(system: System, plan: argparse.Namespace, pause: bool) -> dict:
+    """Injects one fault, and brings the member back."""
+    leader, pid = stable_leader(system)
+    try:
+        sample = drive(system, plan, followers(system, leader), "failover", f"--pid={pid}", *(["--pause"] if pause else []))
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
+    if not pause:
+        system.restart(leader)
+        system.wait(lambda: all(other not in (pid, None) for other in system.pids()))
+    system.wait(system.ready)
+    return {"ms": sample["gap_ms"], "failed_probes": sample["failed_probes"]}
+
+
+def measure(system: System, plan: argparse.Namespace, row: str) -> Samples:
+    settle(system)
+    if row == "memory":
+        yield row, "memory, idle", {"mib": usage(system)[1]}
+    elif row == "failover":
+        for fault, pause in (("`kill -9`", False), ("SIGSTOP", True)):
+            for _ in range(plan.rounds):
+                yield row, f"write gap after {fault} of the Raft leader", write_gap(system, plan, pause)
+    elif row == "watch":
+        yield from watch(system, plan)
+    elif row in ("pods", "large-pods"):
+        yield from deployment(system, plan, row)
+    else:
+        yield from requests(system, plan, row)
