@@ -91,7 +91,7 @@ deps: packages ## Install what is missing (Debian packages, RocksDB)
 build: packages ## Build the binary (PROFILE=optimized for a fast one; also for dev, jepsen, simulate, conformance)
 	$(call compile,--bin barque)
 
-install: packages ## Build the program as for a release, and install it (PREFIX=/usr/local)
+install: packages ## Build and install the release binary (PREFIX=/usr/local)
 	$(call compile,--bin barque)
 	$(SUDO) install -D -m 755 $(BARQUE) $(DESTDIR)$(PREFIX)/bin/barque
 
@@ -131,13 +131,13 @@ lint: packages ## Check formatting, and lint Rust, Python and shell
 	bash tests/tools/lint.sh $(HOME)/.cache/barque/linters
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
-check: lint ## The gate: formatting, lints, dependencies, docs, tests; changes nothing
+check: lint ## Check formatting, lints, dependencies and docs, and run the tests; changes nothing
 	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
 	cargo deny --offline check licenses bans sources 2>/dev/null || cargo deny check licenses bans sources
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
 	$(MAKE) test
 
-fix: ## Format, and apply what clippy can mend
+fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
@@ -167,15 +167,15 @@ etcd:
 	@[ $(ETCD) != $(ETCD_PREFIX)/usr/bin/etcd ] || $(ETCD) --version >/dev/null 2>&1 || \
 	  sh tests/tools/unpack-debian.sh $(ETCD_PREFIX) etcd-server/trixie
 
-differential: build clients kubernetes ## Ask Barque and kube-apiserver the same, and compare (ARGS="--topics fields --focus v1/pods")
+differential: build clients kubernetes ## Compare the responses of Barque and kube-apiserver (ARGS="--topics fields --focus v1/pods")
 	BARQUE_BIN=$(BARQUE) PYTHONPATH=$(BARQUE_CLIENTS)/python python3 -B tests/tools/differential.py $(COMPARISONS) $(ARGS)
 
-interoperability: build kubernetes ## Let Kubernetes' own scheduler and controllers do the work of Barque's, on simulated nodes
+interoperability: build kubernetes ## Run the upstream scheduler and controllers against Barque, on simulated nodes
 	$(BARQUE) dev --dir $(COMPARISONS)/interoperability --fresh --agents 0 --simulated-nodes 3 --base-port 28443 \
 	  --config tests/data/interoperability.yaml \
 	  --run 'python3 -B tests/tools/interoperability.py $$BARQUE_DEV_DIR/kubeconfig'
 
-jepsen: packages ## Put a cluster under faults and check its promises (ARGS="--seconds 600 --masters 5"), as root
+jepsen: packages ## Inject faults into a cluster and check its consistency (ARGS="--seconds 600 --masters 5"), as root
 	@$(call need,faketime)
 	@($(call need,haproxy)) || echo "not installed: no client goes through a load balancer"
 	$(call compile,--bin barque-jepsen)
@@ -194,7 +194,7 @@ drill: build ## Drill five hosts in three zones, with real partitions and contai
 drill-docker: build ## The same with masters in Docker containers, and simulated nodes
 	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
 
-drill-dev: build ## The same in network namespaces, without Docker: a zone is cut off as a whole, and its nodes fall with it
+drill-dev: build ## The same in network namespaces, without Docker: zone faults include the zone's simulated nodes
 	$(SUDO) $(BARQUE) dev --dir $(DRILL) --fresh --masters 5 --zones zone-a,zone-b,zone-c --isolated --agents 0 --simulated-nodes 6 \
 	  --base-port 26443 --run '$(BARQUE) drill --dir $$BARQUE_DEV_DIR --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))'
 
@@ -205,7 +205,7 @@ drill-power: build ingress-image ## Power off the leader's host of three, and me
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
 # The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused.
-previous: deps ## Build the version that upgrades are tried from (REV=tag or commit; by default the last release)
+previous: deps ## Build the version that upgrade tests start from (REV=tag or commit; by default the last release)
 	@git cat-file -e '$(REV)^{commit}' || { echo "$(REV) is not in this clone: fetch the full history, or set REV" >&2; exit 1; }
 	@rm -rf $(PREVIOUS)/source && mkdir -p $(PREVIOUS)/source && \
 	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
@@ -219,11 +219,11 @@ simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000,
 	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))
 	$(OUT)/barque-simulate --seeds $(or $(SEEDS),100) $(ARGS)
 
-scenarios: packages ## Play every scenario under all hardships, of which `make test` takes two (ARGS="--jobs 2" or "--accept")
+scenarios: packages ## Run every controller scenario under all fault modes; `make test` uses two (ARGS="--jobs 2" or "--accept")
 	$(call compile,--bin barque-simulate)
 	$(OUT)/barque-simulate --scenarios tests/data/scenarios $(ARGS)
 
-fuzz: deps ## Try decoders with made-up input (TARGETS="json yaml" TIME=60, seconds for each)
+fuzz: deps ## Fuzz the decoders (TARGETS="json yaml" TIME=60, seconds for each)
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument.sh cargo build $(WORKSPACE) --bin fuzz --features barque-fuzz/driver
 	@for target in $(or $(TARGETS),$(notdir $(wildcard tests/fuzz/corpus/*))); do \
 	  mkdir -p $(FUZZ)/$$target && echo "== $$target" && \
@@ -251,7 +251,7 @@ bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as r
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
 
-instructions: packages ## Count the instructions of the hot paths, and compare them with the record (ARGS="--accept" renews it)
+instructions: packages ## Count the instructions of the hot paths, and compare them with the baseline (ARGS="--accept" updates it)
 	@$(call need,valgrind)
 	@$(call rocksdb)
 	$(if $(findstring --accept,$(ARGS)),BARQUE_UPDATE_INSTRUCTIONS=1) cargo test $(WORKSPACE) --test instructions hot_paths -- --ignored --nocapture
