@@ -9,8 +9,10 @@
 //!
 //! A silent leader is replaced after the followers' lease *plus* an election timeout:
 //! a candidate that came earlier would be refused by those who heard the leader last.
+//! Both are shorter while heartbeats have been regular: see [`regularity`].
 //! `tests/it/ticks.rs` checks what this assumes of openraft.
 
+pub(crate) mod regularity;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timeouts;
@@ -61,6 +63,14 @@ impl Core {
         let heard = *self.followed.lock();
         timer.observe(Instant::now(), self.log.vote(), heard);
         timer
+    }
+
+    /// When this master's next pre-vote is due.
+    pub(crate) fn election_deadline(&self, timeouts: &Timeouts, jitter: f64) -> Instant {
+        let voters = self.voters();
+        let timer = self.election_timer();
+        let due = timer.deadline(timeouts, voters == [self.id], jitter);
+        timer.early_deadline(timeouts, self.id, &voters).map_or(due, |early| early.min(due))
     }
 
     pub(crate) fn is_sole_voter(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use barque_store::MasterId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
@@ -144,4 +145,78 @@ fn a_slow_peer_counts_only_if_a_failover_may_need_it() {
     assert_eq!(Latency::of_quorum(5, &[far, near, near, near], ms(0)), near);
     assert_eq!(Latency::of_quorum(5, &[far, near], ms(0)), far);
     assert_eq!(Latency::of_quorum(1, &[], ms(7)), latency(0, 7));
+}
+
+/// A follower of master 9, among the voters 1, 2 and 9.
+struct Follower {
+    timer: ElectionTimer,
+    heard: Instant,
+}
+
+impl Follower {
+    fn after_heartbeats(count: usize) -> Self {
+        let heard = Instant::now();
+        let mut follower = Self { timer: following(heard), heard };
+        follower.hear(1, count, 50);
+        follower
+    }
+
+    fn hear(&mut self, term: u64, count: usize, gap_ms: u64) {
+        let leader = Vote::new_committed(term, 9);
+        for _ in 0..count {
+            self.heard += ms(gap_ms);
+            self.timer.regularity.note_message(self.heard, leader, ms(50));
+            self.timer.observe(self.heard, Some(leader), Some(self.heard));
+        }
+    }
+
+    fn early_wait(&self, timeouts: &Timeouts, id: u64) -> Option<Duration> {
+        self.timer.early_deadline(timeouts, MasterId(id), &[1, 2, 9].map(MasterId)).map(|due| due - self.heard)
+    }
+
+    fn is_early(&self) -> bool {
+        self.early_wait(&timeouts(1, 1), 1).is_some()
+    }
+}
+
+#[test]
+fn after_regular_heartbeats_voters_campaign_early_in_turn_and_once() {
+    let (mut follower, timeouts) = (Follower::after_heartbeats(200), timeouts(1, 1));
+    assert_eq!([1, 2, 3].map(|id| follower.early_wait(&timeouts, id)), [Some(ms(200)), Some(ms(225)), None]);
+    assert_eq!([149, 150].map(|at| follower.timer.is_leased(follower.heard + ms(at), &timeouts)), [true, false]);
+    follower.timer.yield_to_candidate(follower.heard + ms(224), &timeouts);
+    assert_eq!(follower.early_wait(&timeouts, 2), Some(ms(230)));
+    follower.timer.campaigned(follower.heard + ms(230));
+    assert!(!follower.is_early());
+}
+
+#[test]
+fn delays_and_new_leaders_rule_out_early_elections_for_a_bounded_time() {
+    for (term, delays, heartbeats) in [(1, 1, 200), (1, 100, 1200), (2, 1, 20)] {
+        let mut follower = Follower::after_heartbeats(200);
+        follower.hear(term, delays, 101);
+        follower.hear(term, heartbeats - 1, 50);
+        assert!(!follower.is_early(), "{delays} delays in term {term}");
+        assert!(follower.timer.is_leased(follower.heard + ms(299), &timeouts(1, 1)));
+        follower.hear(term, 1, 50);
+        assert!(follower.is_early(), "{delays} delays in term {term}");
+    }
+}
+
+#[test]
+fn a_follower_that_just_started_or_stalled_does_not_campaign_early() {
+    assert!(!Follower::after_heartbeats(199).is_early());
+    let mut follower = Follower::after_heartbeats(200);
+    follower.timer.regularity.note_event(follower.heard + ms(300), follower.heard + ms(150), ms(50));
+    assert!(!follower.is_early());
+}
+
+#[test]
+fn tuned_timings_slow_disks_and_long_round_trips_rule_out_early_elections() {
+    let follower = Follower::after_heartbeats(200);
+    let tuned = Timeouts::new(&Timings { election_max: ms(1000), ..Timings::default() }, latency(1, 1));
+    assert!(follower.timer.is_leased(follower.heard + ms(999), &tuned));
+    for timeouts in [tuned, timeouts(1, 500), timeouts(150, 1)] {
+        assert_eq!(follower.early_wait(&timeouts, 1), None, "{timeouts:?}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Timeouts as a pure function of the configuration and of measured latency.
 //!
 //! The configured values are lower bounds. On one site with fast disks they apply
-//! unchanged, and slow disks never delay the detection of a silent leader.
+//! unchanged. The defaults also allow an early election after regular heartbeats.
 
 use std::time::Duration;
 
@@ -91,6 +91,23 @@ impl Timeouts {
     /// After a message of its leader, a follower refuses other candidates so long.
     pub fn follower_lease(&self) -> Duration {
         self.election_max.max(self.round_trip * 3)
+    }
+
+    /// The follower lease after regular heartbeats. `None` with tuned timings: they
+    /// allow for pauses that may be too rare to measure.
+    pub fn short_lease(&self) -> Option<Duration> {
+        let Timings { heartbeat, election_min, election_max, .. } = Timings::default();
+        let is_default =
+            (self.heartbeat, self.election_min, self.election_max) == (heartbeat, election_min, election_max);
+        is_default.then(|| election_min.max(self.round_trip * 3))
+    }
+
+    /// From the last of regular heartbeats to a pre-vote, for a `turn` from 0 to 1. It
+    /// outlasts the lease of a voter that got one heartbeat more. `None` also where
+    /// elections are slow: a needless one would cost more than an early one saves.
+    pub fn early_pre_vote(&self, turn: f64) -> Option<Duration> {
+        let lease = self.short_lease().filter(|_| self.durable(Duration::ZERO) <= self.election_min)?;
+        Some(lease + self.stagger(self.heartbeat) + self.request(self.heartbeat).mul_f64(turn))
     }
 
     /// How long a quorum's acknowledgement counts. It is two round trips old when the

@@ -1,8 +1,10 @@
 //! When a follower campaigns, and when a leader without a quorum falls silent.
 //! Pure state machines: time and randomness are arguments.
 
+use barque_store::MasterId;
 use tokio::time::Instant;
 
+use crate::election::regularity::Regularity;
 use crate::election::timeouts::Timeouts;
 use crate::types::Vote;
 
@@ -30,11 +32,19 @@ pub(crate) struct ElectionTimer {
     campaigned: Option<Instant>,
     /// Until when another candidate goes first.
     yields_until: Option<Instant>,
+    pub regularity: Regularity,
 }
 
 impl ElectionTimer {
     pub fn new(now: Instant, vote: Option<Vote>) -> Self {
-        Self { vote, phase: Phase::Started, since: now, campaigned: None, yields_until: None }
+        Self {
+            vote,
+            phase: Phase::Started,
+            since: now,
+            campaigned: None,
+            yields_until: None,
+            regularity: Regularity::new(now),
+        }
     }
 
     /// Takes in the current vote, and when the leader was last heard.
@@ -45,7 +55,8 @@ impl ElectionTimer {
                 Phase::Electing { failed } => Phase::Electing { failed: failed.saturating_add(1) },
                 _ => Phase::Electing { failed: 0 },
             };
-            *self = Self { vote, phase, since: now, campaigned: None, yields_until: None };
+            (self.vote, self.phase) = (vote, phase);
+            (self.since, self.campaigned, self.yields_until) = (now, None, None);
         }
         if let Some(heard) = heard.filter(|heard| *heard > self.since) {
             (self.since, self.campaigned, self.yields_until) = (heard, None, None);
@@ -64,7 +75,20 @@ impl ElectionTimer {
 
     /// Whether candidates are refused because there is a leader.
     pub fn is_leased(&self, now: Instant, timeouts: &Timeouts) -> bool {
-        self.phase == Phase::Following && now < self.since + timeouts.follower_lease()
+        let short = timeouts.short_lease().filter(|_| self.regularity.is_regular(self.vote));
+        self.phase == Phase::Following && now < self.since + short.unwrap_or_else(|| timeouts.follower_lease())
+    }
+
+    /// When the first pre-vote is due if regular heartbeats have stopped. Followers
+    /// go in the order of the `voters`: random times this close would split votes.
+    pub fn early_deadline(&self, timeouts: &Timeouts, id: MasterId, voters: &[MasterId]) -> Option<Instant> {
+        if self.phase != Phase::Following || self.campaigned.is_some() || !self.regularity.is_regular(self.vote) {
+            return None;
+        }
+        let leader = MasterId(self.vote?.leader_id.voted_for);
+        let followers = || voters.iter().copied().filter(|voter| *voter != leader);
+        let turn = followers().position(|voter| voter == id)? as f64 / followers().count() as f64;
+        Some(self.after_yielding(self.since + timeouts.early_pre_vote(turn)?, timeouts, turn))
     }
 
     /// When the next pre-vote is due. Pre-votes that fail cause no backoff: they
@@ -77,6 +101,10 @@ impl ElectionTimer {
             (None, Phase::Following) => self.since + timeouts.follower_lease() + timeouts.pre_vote(jitter),
             (None, Phase::Started | Phase::Released) => self.since + timeouts.pre_vote(jitter),
         };
+        self.after_yielding(due, timeouts, jitter)
+    }
+
+    fn after_yielding(&self, due: Instant, timeouts: &Timeouts, jitter: f64) -> Instant {
         self.yields_until.map_or(due, |until| due.max(until + timeouts.head_start().mul_f64(jitter)))
     }
 

@@ -111,6 +111,7 @@ fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>)
     if core.log.vote() == Some(rpc.vote) {
         let now = Instant::now();
         *core.followed.lock() = Some(now);
+        core.election.lock().regularity.note_message(now, rpc.vote, core.timings.heartbeat);
         core.write_gaps.lock().contact(rpc.vote.leader_id.term, now);
     }
     Ok(())

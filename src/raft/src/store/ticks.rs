@@ -39,7 +39,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         let leads = server.borrow_watched().state == ServerState::Leader;
         let (timeouts, is_sole_voter) = (core.timeouts(), core.is_sole_voter());
-        let due = core.election_timer().deadline(&timeouts, is_sole_voter, jitter);
+        let due = core.election_deadline(&timeouts, jitter);
         let now = Instant::now();
         let mut next = core.next_multiple(timeouts.heartbeat);
         if leads {
@@ -74,6 +74,10 @@ pub(crate) async fn run(core: Arc<Core>) {
                 jitter = rand::rng().random();
                 quorum = QuorumCheck::default();
             }
+        }
+        if !leads {
+            // After a local stall, the leader's messages may be waiting unread.
+            core.election_timer().regularity.note_event(Instant::now(), next, timeouts.heartbeat);
         }
     }
 }
