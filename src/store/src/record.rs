@@ -37,7 +37,10 @@ impl Draft {
         Self::encode_with(object, &[])
     }
 
-    fn encode_with(object: &Object, skipped: &[(String, Vec<Skipped<'_>>)]) -> Self {
+    /// As [`Draft::encode`], with further fields that are already JSON. They are grouped
+    /// by top-level member, and sorted by name. A field that `object` has takes precedence.
+    #[must_use]
+    pub fn encode_with(object: &Object, skipped: &[(String, Vec<Skipped<'_>>)]) -> Self {
         let mut out = Vec::with_capacity(DRAFT_BUFFER_BYTES);
         let mut revision_at = 0;
         out.push(b'{');

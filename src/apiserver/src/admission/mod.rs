@@ -49,7 +49,7 @@ pub use node_selector::{CLUSTER_DEFAULT, Labels, parse_labels};
 pub use options::{AdmissionOptions, Exemptions, PluginProblem, PodSecurityOptions};
 pub use pod_security::{InvalidPolicy, Level, LevelVersion, Version};
 pub(crate) use priority::SYSTEM_CLASSES;
-pub(crate) use service_account::{ACCOUNTS, DEFAULT as DEFAULT_ACCOUNT, account_of};
+pub(crate) use service_account::{ACCOUNTS, DEFAULT as DEFAULT_ACCOUNT, VOLUME as TOKEN_VOLUME, account_of};
 pub use toleration_limits::TolerationLimits;
 
 /// Storage name of namespaces.
@@ -156,6 +156,13 @@ pub(crate) fn builtin(parts: &Parts<'_>) -> Vec<Arc<dyn Admission>> {
     std::iter::once(Arc::new(policy::Expressions) as Arc<dyn Admission>)
         .chain(wanted.map(|plugin| (plugin.make)(parts)))
         .collect()
+}
+
+/// Whether a plugin is built in and is no admission webhook or policy. Such a plugin
+/// must not depend on the `managedFields` of a controller's new Pod.
+pub(crate) fn is_static(name: &str) -> bool {
+    let is_dynamic = name.ends_with("AdmissionWebhook") || name.ends_with("AdmissionPolicy");
+    !is_dynamic && ALL.iter().any(|plugin| plugin.name == name)
 }
 
 /// Whether a plugin of this name can be switched on and off.

@@ -19,7 +19,7 @@ pub(crate) const DEFAULT: &str = "default";
 /// Where containers find the token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Prefix of the name of the volume with the token.
-const VOLUME: &str = "kube-api-access-";
+pub(crate) const VOLUME: &str = "kube-api-access-";
 /// Length of the random rest of that name.
 const SUFFIX_LENGTH: usize = 5;
 /// Life of a token, in seconds: an hour and a little, so that one can tell

@@ -167,6 +167,13 @@ pub trait Admission: Send + Sync + 'static {
         true
     }
 
+    /// Whether nothing is configured for a request that it handles. It is still
+    /// called, but the object's `spec` and `managedFields` may be incomplete.
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        let _ = request;
+        false
+    }
+
     /// Changes the object, or refuses. For a deletion the object is the one
     /// to be deleted and changes are lost.
     ///
@@ -208,7 +215,10 @@ impl super::Pipeline {
     }
 
     /// The plugins whose business a request is.
-    fn asked(&self, request: &AdmissionRequest<'_>) -> impl Iterator<Item = (&Arc<dyn Admission>, &PluginMeter)> {
+    pub(super) fn asked(
+        &self,
+        request: &AdmissionRequest<'_>,
+    ) -> impl Iterator<Item = (&Arc<dyn Admission>, &PluginMeter)> {
         self.admission.iter().zip(&self.meters).filter(move |(plugin, _)| plugin.handles(request))
     }
 

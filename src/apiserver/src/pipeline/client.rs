@@ -11,6 +11,7 @@ use barque_store::{Record, Term};
 use futures::StreamExt;
 use serde_json::{Value, json};
 
+use super::template::Item;
 use super::{DeleteOptions, Door, Patch, PatchType, Pipeline, Propagation, RequestContext, Target, Written};
 
 /// Writes of one `write_all` that are under way at once; the store commits
@@ -26,6 +27,13 @@ impl PipelineClient {
     /// A client of a pipeline.
     pub fn new(pipeline: Arc<Pipeline>) -> Self {
         Self { pipeline }
+    }
+
+    async fn execute_item(&self, term: Term, source: EventSource, item: Item) -> Result<Arc<Record>, StatusError> {
+        match item {
+            Item::Single(write) => self.execute(term, source, write).await,
+            Item::Replica(template, name) => Ok(self.pipeline.create_replica(&template, &name).await?.record),
+        }
     }
 
     async fn execute(&self, term: Term, source: EventSource, write: Write) -> Result<Arc<Record>, StatusError> {
@@ -104,7 +112,8 @@ impl Client for PipelineClient {
         source: EventSource,
         writes: Vec<Write>,
     ) -> Vec<Result<Arc<Record>, StatusError>> {
-        futures::stream::iter(writes.into_iter().map(|write| self.execute(term, source, write)))
+        let items = self.pipeline.share_templates(&RequestContext::internal(source.0, Some(term)), writes);
+        futures::stream::iter(items.into_iter().map(|item| self.execute_item(term, source, item)))
             .buffered(MAX_CONCURRENT_WRITES)
             .collect()
             .await

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use barque_api::validation::metadata;
 use barque_api::{Object, Reason, StatusError, storable};
-use barque_store::{Precondition, Snapshot};
+use barque_store::{Op, Precondition, Snapshot};
 
 use super::execute::{Plan, Planned};
+use super::template::Template;
 use super::update::Ownership;
 use super::{
     AdmissionRequest, Door, Notes, Operation, Pipeline, RequestContext, Target, Written, devices, meta, model,
@@ -95,6 +96,21 @@ impl Pipeline {
         object: Object,
         ownership: Ownership,
     ) -> Result<Planned, StatusError> {
+        self.plan_create_from(context, target, snapshot, notes, object, ownership, None)
+    }
+
+    /// As [`Pipeline::plan_create`]. An object from a `template` has its defaults
+    /// already, and the template holds its `managedFields`.
+    pub(super) fn plan_create_from(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        snapshot: &Snapshot,
+        notes: &Notes,
+        object: Object,
+        ownership: Ownership,
+        template: Option<&Template>,
+    ) -> Result<Planned, StatusError> {
         let row = &target.resource;
         let mut object = object;
         let target = &target.named(object.name());
@@ -109,11 +125,13 @@ impl Pipeline {
             notes,
         };
         let now = context.memo.now(&self.world);
-        meta::wipe_new(&mut object);
-        model::default(row, &mut object, now);
-        if ownership == Ownership::Update {
-            // Before admission: what it adds is nobody's.
-            model::own_fields(context, target.requested(), None, &mut object, Door::Main, now);
+        if template.is_none() {
+            meta::wipe_new(&mut object);
+            model::default(row, &mut object, now);
+            if ownership == Ownership::Update {
+                // Before admission: what it adds is nobody's.
+                model::own_fields(context, target.requested(), None, &mut object, Door::Main, now);
+            }
         }
         self.mutate(&request, &mut object)?;
         if row.namespaced {
@@ -129,13 +147,21 @@ impl Pipeline {
             custom.prepare_create(&mut object);
         }
         let target = target.named(object.name());
-        storable::check(&object, None)?;
+        let known_valid = template.is_some_and(|template| template.is_known_valid(&object));
+        if !known_valid {
+            if let Some(template) = template {
+                template.add_managed_fields(&mut object);
+            }
+            storable::check(&object, None)?;
+        }
 
         let mut plan = Plan { created: true, ..Plan::default() };
         let mut errors = metadata::validate(row, &object);
         errors.extend(devices::check_requests(&target, &object, snapshot));
-        errors.extend((row.strategy.validate)(&object));
-        errors.extend((row.strategy.validate_create)(&object));
+        if !known_valid {
+            errors.extend((row.strategy.validate)(&object));
+            errors.extend((row.strategy.validate_create)(&object));
+        }
         if let Some(custom) = row.custom() {
             errors = custom.validate_create(&object, errors);
         }
@@ -143,7 +169,12 @@ impl Pipeline {
         if !errors.is_empty() {
             return Err(target.invalid(object.name(), &errors));
         }
-        notes.warn_all((row.strategy.warnings)(&object, None));
+        if !known_valid {
+            notes.warn_all((row.strategy.warnings)(&object, None));
+            if let Some(template) = template {
+                template.set_valid(&object);
+            }
+        }
         let key = target.key();
         let name_taken = snapshot.get(&key).map(|existing| taken(&target, &existing.object_once(), generated));
         let extra = match self.service_hook(context, &target, snapshot, None, &mut object) {
@@ -157,7 +188,10 @@ impl Pipeline {
         }
         plan.preconditions.push(Precondition::Absent(key.clone()));
         plan.preconditions.extend(Self::definition_holds(&target, snapshot)?);
-        plan.put(key, &Self::for_storage(context, row, object)?);
+        match template {
+            Some(template) => plan.ops.push(Op::Put(key, template.encode(&object))),
+            None => plan.put(key, &Self::for_storage(context, row, object)?),
+        }
         extra.join(&mut plan);
         plan.take_along(admitted);
         Ok(Planned::Write(plan))

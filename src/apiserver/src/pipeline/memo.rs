@@ -141,6 +141,11 @@ impl std::fmt::Debug for Memo {
 }
 
 impl Memo {
+    /// The memo of a request whose time is already fixed.
+    pub(super) fn at(now: Timestamp) -> Self {
+        Self(Mutex::new(State { now: Some(now), ..State::default() }))
+    }
+
     /// The answer, if it is known.
     #[must_use]
     pub fn answer(&self, id: QuestionId) -> Option<Answer> {

@@ -32,6 +32,7 @@ mod read;
 mod requester;
 mod scale;
 mod services;
+mod template;
 mod unstored;
 mod update;
 

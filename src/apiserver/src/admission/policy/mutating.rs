@@ -220,6 +220,10 @@ impl Admission for MutatingPolicies {
         "MutatingAdmissionPolicy"
     }
 
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.policies.of(request.snapshot).is_none()
+    }
+
     fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
         request.operation.is_write()
     }

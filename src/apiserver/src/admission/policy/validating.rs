@@ -269,6 +269,10 @@ impl Admission for ValidatingPolicies {
         "ValidatingAdmissionPolicy"
     }
 
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.policies.of(request.snapshot).is_none()
+    }
+
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {
         let Some(policies) = self.policies.of(request.snapshot) else { return Ok(Admitted::default()) };
         if select::is_exempt(request) {

@@ -89,6 +89,11 @@ impl Webhooks {
         if row.group == EXEMPT_GROUP && EXEMPT.contains(&&*row.plural) { None } else { Some(hooks) }
     }
 
+    /// Whether no hook has a rule for the request.
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.of(request).is_none_or(|hooks| hooks.iter().all(|hook| self.matching_row(hook, request).is_none()))
+    }
+
     /// The shape in which a hook wants to see the object; `None` if it does not.
     fn matches(
         &self,
@@ -291,6 +296,10 @@ impl Admission for MutatingWebhooks {
         "MutatingAdmissionWebhook"
     }
 
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.0.is_idle(request)
+    }
+
     fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), StatusError> {
         let Some(hooks) = self.0.of(request) else { return Ok(()) };
         let (notes, memo) = (request.notes, &request.context.memo);
@@ -359,6 +368,10 @@ impl ValidatingWebhooks {
 impl Admission for ValidatingWebhooks {
     fn name(&self) -> &'static str {
         "ValidatingAdmissionWebhook"
+    }
+
+    fn is_idle(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.0.is_idle(request)
     }
 
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {

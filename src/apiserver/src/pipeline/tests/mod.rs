@@ -6,4 +6,6 @@ mod history;
 mod lifecycle;
 mod pods;
 mod services;
+mod template;
+mod twins;
 mod writes;
