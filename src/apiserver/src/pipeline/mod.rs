@@ -26,6 +26,7 @@ mod memo;
 mod meta;
 mod model;
 mod patch;
+mod pod_status;
 mod pods;
 mod quorum;
 mod read;
@@ -91,6 +92,9 @@ pub struct Pipeline {
     outbound: Arc<Outbound>,
     caller: Arc<dyn JsonCaller>,
     gates: gate::Gates,
+    canonical_specs: pod_status::CanonicalSpecs,
+    /// A plugin was added, whose `handles` may read any part of the old object.
+    has_custom_admission: bool,
     quorum: Arc<QuorumMonitor>,
     measurements: OnceLock<Arc<dyn Measurements>>,
 }
@@ -124,6 +128,8 @@ impl Pipeline {
             outbound,
             caller,
             gates: gate::Gates::default(),
+            canonical_specs: pod_status::CanonicalSpecs::default(),
+            has_custom_admission: false,
             quorum: Arc::default(),
             measurements: OnceLock::new(),
         }
@@ -162,6 +168,7 @@ impl Pipeline {
         let place = last.unwrap_or(self.admission.len());
         self.meters.insert(place, PluginMeter::new(plugin.name()));
         self.admission.insert(place, plugin);
+        self.has_custom_admission = true;
         self
     }
 

@@ -1,5 +1,7 @@
 //! Changing objects: replacement, and what all changes have in common.
 
+use std::sync::Arc;
+
 use barque_api::crd::{self, Part};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::status::FieldErrorKind;
@@ -123,21 +125,40 @@ impl Pipeline {
             if record.revision() != version {
                 return Err(StatusError::modified(&row.group, &row.plural, &target.name));
             }
-            let current = record.object_once();
-            let mut new = Object::default();
-            new.set(&["status"], status.clone());
-            let others = current.0.iter().filter(|(field, _)| !matches!(field.as_str(), "spec" | "status"));
-            new.0.extend(others.map(|(field, value)| (field.clone(), value.clone())));
-            meta::match_target(target, &mut new, true)?;
-            notes.warn_all(model::check(context, row, &mut new)?);
-            let old = model::completed(&current);
-            // Not checked: whatever became of it, the door would put this one back.
-            if let Some(spec) = old.get(&["spec"]) {
-                new.set(&["spec"], spec.clone());
+            if let Some(plan) = self.plan_pod_status(context, target, snapshot, notes, record, status) {
+                return Ok(Planned::Write(plan));
             }
-            self.plan_change_as(context, target, Door::Status, snapshot, notes, record, &old, new, Ownership::Update)
+            let put = |plan: &mut Plan, new: Object| plan.put(record.key().clone(), &new);
+            self.plan_status(context, target, snapshot, notes, record, &record.object_once(), status, &put)
         })
         .await
+    }
+
+    /// The transaction that replaces the status of `current`, the decoded record.
+    pub(super) fn plan_status(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        snapshot: &Snapshot,
+        notes: &Notes,
+        record: &Record,
+        current: &Arc<Object>,
+        status: &Value,
+        put: &dyn Fn(&mut Plan, Object),
+    ) -> Result<Planned, StatusError> {
+        let row = &target.resource;
+        let mut new = Object::default();
+        new.set(&["status"], status.clone());
+        let others = current.0.iter().filter(|(field, _)| !matches!(field.as_str(), "spec" | "status"));
+        new.0.extend(others.map(|(field, value)| (field.clone(), value.clone())));
+        meta::match_target(target, &mut new, true)?;
+        notes.warn_all(model::check(context, row, &mut new)?);
+        let old = model::completed(current);
+        // Not checked: whatever became of it, the door would put this one back.
+        if let Some(spec) = old.get(&["spec"]) {
+            new.set(&["spec"], spec.clone());
+        }
+        self.plan_change_with(context, target, Door::Status, snapshot, notes, record, &old, new, Ownership::Update, put)
     }
 
     /// The transaction that gives a record a new content, both in the stored
@@ -169,6 +190,24 @@ impl Pipeline {
         old: &Object,
         new: Object,
         ownership: Ownership,
+    ) -> Result<Planned, StatusError> {
+        let put = |plan: &mut Plan, new: Object| plan.put(record.key().clone(), &new);
+        self.plan_change_with(context, target, door, snapshot, notes, record, old, new, ownership, &put)
+    }
+
+    /// As [`Pipeline::plan_change_as`]; `put` adds the final object to the plan.
+    fn plan_change_with(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        door: Door,
+        snapshot: &Snapshot,
+        notes: &Notes,
+        record: &Record,
+        old: &Object,
+        new: Object,
+        ownership: Ownership,
+        put: &dyn Fn(&mut Plan, Object),
     ) -> Result<Planned, StatusError> {
         let row = &target.resource;
         let request = AdmissionRequest {
@@ -250,7 +289,7 @@ impl Pipeline {
             plan.take_along(admitted);
             return Ok(Planned::Write(plan));
         }
-        plan.put(record.key().clone(), &Self::for_storage(context, row, new)?);
+        put(&mut plan, Self::for_storage(context, row, new)?);
         extra.join(&mut plan);
         plan.take_along(admitted);
         Ok(Planned::Write(plan))

@@ -4,6 +4,7 @@ mod admission;
 mod freshness;
 mod history;
 mod lifecycle;
+mod pod_status;
 mod pods;
 mod services;
 mod template;
