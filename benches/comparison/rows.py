@@ -8,6 +8,7 @@ import os
 import pathlib
 import signal
 import subprocess
+import time
 
 from systems import System
 
@@ -21,6 +22,8 @@ WATCH_WRITERS = 16
 WATCH_RATE = 50
 LARGE_POD_SIZE = 10
 DRIVE_TIMEOUT_SECONDS = 3600
+# For so long after its start, a master of Barque uses longer election timeouts.
+RECOVERY_SECONDS = 10
 
 # A row's name, the label of its line in the table, and one round's figures.
 Samples = collections.abc.Iterator[tuple[str, str, dict]]
@@ -78,6 +81,8 @@ def deployment(system: System, plan: argparse.Namespace, row: str) -> Samples:
 
 def write_gap(system: System, plan: argparse.Namespace, pause: bool) -> dict:
     """Injects one fault, and brings the member back."""
+    if pause:
+        time.sleep(RECOVERY_SECONDS)
     leader, pid = stable_leader(system)
     try:
         sample = drive(system, plan, followers(system, leader), "failover", f"--pid={pid}", *(["--pause"] if pause else []))
