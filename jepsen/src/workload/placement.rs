@@ -101,10 +101,10 @@ pub async fn watch(
     let mut turn = 0;
     let reached = |at: u64| end.lock().expect("no panic while it is held").is_some_and(|end| at >= end);
     while !reached(at) {
-        let client = run.turn(turn);
         turn += 1;
-        let path = format!("{pods}?watch=true&allowWatchBookmarks=true&resourceVersion={at}&timeoutSeconds=20");
-        let Ok(Ok(mut watch)) = tokio::time::timeout(Duration::from_secs(5), client.watch(&path)).await else {
+        // The bookmark that ends each watch keeps the position of a quiet collection current.
+        let path = format!("{pods}?watch=true&allowWatchBookmarks=true&resourceVersion={at}&timeoutSeconds=2");
+        let Some((_, mut watch)) = super::watcher::open(&run, turn, &path).await else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };

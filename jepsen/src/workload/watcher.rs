@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use barque_history::watches::{Event, Kind, Segment, Watcher};
-use barque_tests::watch::Event as Received;
+use barque_tests::watch::{Event as Received, Watch};
 use tokio::time::Instant;
 
 use super::{CONFIGMAPS, Run, revision, value_of};
@@ -29,6 +29,25 @@ pub struct Manner {
 /// Between two naps.
 const AWAKE: Duration = Duration::from_secs(5);
 
+/// How long one endpoint may take to open a watch before the next is tried as well.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Opens a watch at the endpoint whose turn it is, or at a later one, and returns its address.
+///
+/// A `410` counts as a violation, but under load the bounded history covers only some ten
+/// seconds. So a watcher must not wait out timeouts at a paused master.
+pub async fn open(run: &Run, turn: usize, path: &str) -> Option<(String, Watch)> {
+    let attempts = (0..4_u32).map(|attempt| {
+        Box::pin(async move {
+            tokio::time::sleep(HEDGE_DELAY * attempt).await;
+            let client = run.turn(turn + attempt as usize);
+            client.watch(path).await.ok().map(|watch| (client.address(), watch))
+        })
+    });
+    tokio::time::timeout(OPEN_TIMEOUT, futures::future::select_all(attempts)).await.ok()?.0
+}
+
 /// Watches registers from a revision until told that everything up to `end`
 /// has happened and has seen it (by a bookmark or a later event).
 pub async fn follow(run: Arc<Run>, from: u64, manner: Manner, end: Arc<Mutex<Option<u64>>>) -> Result<Watcher, String> {
@@ -40,16 +59,15 @@ pub async fn follow(run: Arc<Run>, from: u64, manner: Manner, end: Arc<Mutex<Opt
     let reached = |at: u64| end.lock().expect("no panic while it is held").is_some_and(|end| at >= end);
     let mut turn = watcher.process as usize;
     while !reached(at) {
-        let client = run.turn(turn);
         turn += 1;
         let path = format!(
             "{CONFIGMAPS}?watch=true&allowWatchBookmarks=true&labelSelector={selector}&resourceVersion={at}&timeoutSeconds=20"
         );
-        let Ok(Ok(mut watch)) = tokio::time::timeout(Duration::from_secs(5), client.watch(&path)).await else {
+        let Some((master, mut watch)) = open(&run, turn, &path).await else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let mut segment = Segment { from: at, master: client.address(), events: Vec::new() };
+        let mut segment = Segment { from: at, master, events: Vec::new() };
         while segment.events.len() < manner.hop_after && !reached(at) {
             // A master that hangs says nothing; leave it after a while.
             let Ok(Ok(Some(received))) = tokio::time::timeout(Duration::from_secs(3), watch.next()).await else {
