@@ -2,12 +2,12 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::Instant;
 
 use barque_store::map::ResourceMap;
 use barque_store::{Key, ObjectName, Record, Revision};
 use bytes::Bytes;
 use serde_json::json;
+use tokio::time::Instant;
 
 type Rpds = rpds::RedBlackTreeMapSync<ObjectName, Arc<Record>>;
 
