@@ -210,18 +210,18 @@ impl Rule {
 
 impl GroupResources {
     fn matches(&self, request: &Attributes) -> bool {
-        if self.group != request.group || !listed(&self.resource_names, &request.name) {
+        let group = self.group == "*" || self.group == request.group;
+        if !group || !listed(&self.resource_names, &request.name) {
             return false;
         }
-        let covers = |pattern: &String| {
-            if request.subresource.is_empty() {
-                return pattern == "*" || *pattern == request.resource;
-            }
-            match pattern.split_once('/') {
-                Some(("*", subresource)) => subresource == request.subresource,
-                Some((resource, "*")) => resource == request.resource,
-                Some((resource, subresource)) => resource == request.resource && subresource == request.subresource,
-                None => pattern == "*",
+        let covers = |pattern: &String| match pattern.split_once('/') {
+            None => pattern == "*" || (*pattern == request.resource && request.subresource.is_empty()),
+            // As in Kubernetes, `secrets/*` includes `secrets` itself, and `*/*` is no wildcard.
+            Some((resource, "*")) => resource == request.resource,
+            Some((resource, subresource)) => {
+                (resource == "*" || resource == request.resource)
+                    && !subresource.is_empty()
+                    && subresource == request.subresource
             }
         };
         self.resources.is_empty() || self.resources.iter().any(covers)

@@ -60,13 +60,44 @@ fn the_first_rule_that_matches_counts() {
         (&somebody, path("/versions"), Level::Request),
         (&somebody, asked("get", "", "secrets", ""), Level::Metadata),
         (&somebody, asked("create", "", "pods", "exec"), Level::Metadata),
-        (&somebody, asked("create", "", "pods", ""), Level::Request),
+        (&somebody, asked("create", "", "pods", ""), Level::Metadata),
         (&proxy, asked("create", "apps", "deployments", "scale"), Level::RequestResponse),
     ] {
         assert_eq!(policy.judge(user, &asked).level, expected, "{} {asked:?}", user.name);
     }
     let verdict = policy.judge(&somebody, &asked("get", "", "secrets", ""));
     assert!(verdict.omit_managed_fields && verdict.omitted == [Stage::RequestReceived]);
+}
+
+/// The expected values are those of Kubernetes' `audit/policy/checker.go`.
+#[test]
+fn rules_match_as_in_kubernetes() {
+    let secret = asked("get", "", "secrets", "");
+    let log = asked("get", "", "pods", "log");
+    let scale = asked("get", "apps", "deployments", "scale");
+    let node = Attributes { namespace: String::new(), ..asked("get", "", "nodes", "") };
+    let requests = [secret, log, scale, node, path("/healthz/ping")];
+    for (mut rule, expected) in [
+        (json!({}), [true; 5]),
+        (json!({"resources": [{"group": "*"}]}), [true, true, true, true, false]),
+        (json!({"resources": [{"resources": ["*"]}]}), [true, true, false, true, false]),
+        (json!({"resources": [{"resources": ["secrets/*", "pods/*"]}]}), [true, true, false, false, false]),
+        (json!({"resources": [{"resources": ["pods", "secrets/", "*/", "*/*"]}]}), [false; 5]),
+        (json!({"resources": [{"resources": ["pods/log"]}]}), [false, true, false, false, false]),
+        (json!({"resources": [{"group": "*", "resources": ["*/scale"]}]}), [false, false, true, false, false]),
+        (json!({"resources": [{"resources": ["*"], "resourceNames": ["x"]}]}), [true, true, false, true, false]),
+        (json!({"resources": [{"resources": ["*"], "resourceNames": ["*"]}]}), [false; 5]),
+        (json!({"namespaces": [""]}), [false, false, false, true, false]),
+        (json!({"namespaces": ["*"]}), [false; 5]),
+        (json!({"nonResourceURLs": ["*"]}), [false, false, false, false, true]),
+        (json!({"nonResourceURLs": ["/healthz"]}), [false; 5]),
+    ] {
+        rule["level"] = json!("Metadata");
+        let document = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]});
+        let policy = Policy::from_document(document).expect("valid");
+        let matched = requests.each_ref().map(|request| policy.judge(&User::default(), request).level != Level::None);
+        assert_eq!(matched, expected, "{rule}");
+    }
 }
 
 #[test]
@@ -193,7 +224,7 @@ async fn what_webhooks_change_is_recorded_where_bodies_are() {
     let kept = Arc::new(Kept::default());
     let audit = Audit::new(Policy::parse(POLICY).expect("valid"), Arc::clone(&kept) as Arc<dyn Sink>);
     let patches = json!({"patch.webhook.admission.k8s.io/x": "[]"});
-    for (resource, expected) in [("secrets", Value::Null), ("pods", patches)] {
+    for (resource, expected) in [("secrets", Value::Null), ("configmaps", patches)] {
         let trail = audit.trail(request("a", asked("create", "", resource, ""))).expect("recorded");
         trail.annotate("patch.webhook.admission.k8s.io/x", "[]".to_owned());
         trail.stage(Stage::ResponseComplete, Timestamp::UNIX_EPOCH, None).await;
