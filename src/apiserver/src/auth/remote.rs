@@ -8,16 +8,20 @@ use axum::body::Body;
 use barque_kubeconfig::{Kubeconfig, SelectError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::Request;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
+use http::{Request, Response};
+use reqwest::Url;
 use serde_json::{Map, Value};
 
+use crate::outbound::proxy::{self, Proxies};
 use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, Trust};
 
 /// Longest wait for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest answer, in bytes.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// Most redirects that are followed for one document.
+const MAX_REDIRECTS: usize = 10;
 
 /// Sends requests to one other party.
 pub trait Remote: Send + Sync + 'static {
@@ -48,14 +52,26 @@ pub struct Server {
     bearer: Option<Arc<str>>,
     url: String,
     timeout: Duration,
+    proxies: Proxies,
 }
 
 impl Server {
     /// A server that is trusted by an authority (PEM), or by the machine's.
+    /// Documents are fetched through the proxy that the environment names.
     #[must_use]
     pub fn at(outbound: Arc<Outbound>, url: &str, authority: Option<&str>) -> Self {
         let trust = authority.map_or(Trust::System, |pem| Trust::Bundle(Arc::from(pem.as_bytes())));
-        Self { outbound, trust, identity: None, server_name: None, bearer: None, url: url.to_owned(), timeout: TIMEOUT }
+        let proxies = Proxies::from_variables(|name| std::env::var(name).ok());
+        Self {
+            outbound,
+            trust,
+            identity: None,
+            server_name: None,
+            bearer: None,
+            url: url.to_owned(),
+            timeout: TIMEOUT,
+            proxies,
+        }
     }
 
     /// A server as a kubeconfig names it; see [`kubeconfig_server`].
@@ -70,6 +86,7 @@ impl Server {
             bearer,
             url,
             timeout: TIMEOUT,
+            proxies: Proxies::default(),
         }
     }
 
@@ -79,23 +96,71 @@ impl Server {
         Self { timeout, ..self }
     }
 
-    async fn exchange(&self, url: &str, body: Option<Bytes>) -> Result<Bytes, String> {
+    fn limits(&self) -> CallLimits {
+        CallLimits { timeout: self.timeout, max_bytes: MAX_ANSWER_BYTES }
+    }
+
+    /// One request without a proxy.
+    async fn exchange(
+        &self,
+        url: &str,
+        body: Option<Bytes>,
+        with_credentials: bool,
+    ) -> Result<Response<Bytes>, String> {
         let mut to = ClientConfig::of_url(url, self.trust.clone()).map_err(|error| error.to_string())?;
-        to.peer.identity.clone_from(&self.identity);
-        to.peer.server_name.clone_from(&self.server_name);
         let mut request = if body.is_some() { Request::post(&to.path) } else { Request::get(&to.path) };
         request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
-        if let Some(token) = &self.bearer {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        if with_credentials {
+            to.peer.identity.clone_from(&self.identity);
+            to.peer.server_name.clone_from(&self.server_name);
+            if let Some(token) = &self.bearer {
+                request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            }
         }
         let request = request.body(body.map_or_else(Body::empty, Body::from)).map_err(|error| error.to_string())?;
-        let limits = CallLimits { timeout: self.timeout, max_bytes: MAX_ANSWER_BYTES };
-        let answer = self.outbound.exchange(&to.peer, request, limits).await.map_err(|error| error.to_string())?;
-        if answer.status().is_success() {
-            Ok(answer.into_body())
-        } else {
-            Err(format!("{url} answered {}", answer.status()))
+        self.outbound.exchange(&to.peer, request, self.limits()).await.map_err(|error| error.to_string())
+    }
+
+    /// Fetches a document, following redirects. Credentials go only to the first origin.
+    async fn fetch(&self, first: &str) -> Result<Bytes, String> {
+        let mut url = Url::parse(first).map_err(|error| format!("unable to parse URL {first:?}: {error}"))?;
+        let origin = url.origin();
+        for _ in 0..=MAX_REDIRECTS {
+            let response = match self.proxies.for_url(&url) {
+                Some(via) => {
+                    proxy::get(via, &url, &self.trust, self.limits()).await.map_err(|error| error.to_string())?
+                }
+                None => self.exchange(url.as_str(), None, url.origin() == origin).await?,
+            };
+            match redirect_target(&url, &response)? {
+                Some(next) => url = next,
+                None => return successful(url.as_str(), response),
+            }
         }
+        Err(format!("{first}: more than {MAX_REDIRECTS} redirects"))
+    }
+}
+
+/// Where a response redirects to, if it does. Leaving HTTPS is an error.
+fn redirect_target(from: &Url, response: &Response<Bytes>) -> Result<Option<Url>, String> {
+    if !matches!(response.status().as_u16(), 301..=303 | 307 | 308) {
+        return Ok(None);
+    }
+    let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+    let Some(next) = location.and_then(|location| from.join(location).ok()) else {
+        return Err(format!("{from} redirects without a valid Location header"));
+    };
+    if next.scheme() != "https" && next.scheme() != from.scheme() {
+        return Err(format!("refusing the redirect from {from} to {next}, which is not HTTPS"));
+    }
+    Ok(Some(next))
+}
+
+fn successful(url: &str, response: Response<Bytes>) -> Result<Bytes, String> {
+    if response.status().is_success() {
+        Ok(response.into_body())
+    } else {
+        Err(format!("{url} answered {}", response.status()))
     }
 }
 
@@ -166,11 +231,14 @@ fn redacted(mut problem: barque_input::Problem) -> KubeconfigError {
 
 impl Remote for Server {
     fn get<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Bytes, String>> {
-        Box::pin(self.exchange(url, None))
+        Box::pin(async move {
+            let fetched = tokio::time::timeout(self.timeout, self.fetch(url)).await;
+            fetched.map_err(|_| format!("{url}: no response within {:?}", self.timeout))?
+        })
     }
 
     fn post(&self, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(self.exchange(&self.url, Some(body)))
+        Box::pin(async move { successful(&self.url, self.exchange(&self.url, Some(body), true).await?) })
     }
 }
 
@@ -225,5 +293,53 @@ mod tests {
         let config = json!({"users": [{"user": "token:s3cret"}]});
         let error = kubeconfig_server(&config, |path| Err(format!("no {path}"))).expect_err("refused").to_string();
         assert!(error.contains("expected") && !error.contains("s3cret"), "{error}");
+    }
+
+    #[test]
+    fn a_redirect_never_leaves_https() {
+        let from = Url::parse("https://idp.test/a/b").expect("a URL");
+        let target = |status: u16, location: &str| {
+            let response = Response::builder().status(status).header(LOCATION, location).body(Bytes::new());
+            redirect_target(&from, &response.expect("a response")).map(|next| next.map(String::from))
+        };
+        assert_eq!(target(302, "c"), Ok(Some("https://idp.test/a/c".to_owned())));
+        assert_eq!(target(308, "//keys.test/"), Ok(Some("https://keys.test/".to_owned())));
+        assert_eq!(target(200, "c"), Ok(None));
+        assert!(target(301, "http://idp.test/").expect_err("refused").contains("not HTTPS"));
+    }
+
+    /// Serves `/keys`, redirects `/moved` to it, and everything else to `/loop`.
+    async fn redirecting_server() -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let origin = format!("http://{}", listener.local_addr().expect("bound"));
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
+                    let response = match request.uri().path() {
+                        "/keys" => Response::builder(),
+                        "/moved" => Response::builder().status(302_u16).header(LOCATION, "/keys"),
+                        _ => Response::builder().status(307_u16).header(LOCATION, "/loop"),
+                    };
+                    std::future::ready(response.body(Body::from(request.uri().to_string())))
+                });
+                let io = hyper_util::rt::TokioIo::new(stream);
+                tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(io, service));
+            }
+        });
+        origin
+    }
+
+    #[tokio::test]
+    async fn documents_are_fetched_across_redirects_and_through_a_proxy() {
+        let cluster = crate::testing::Cluster::start().await;
+        let origin = redirecting_server().await;
+        let proxies = Proxies::from_variables(|name| (name == "HTTP_PROXY").then(|| origin.clone()));
+        let server = Server { proxies, ..Server::at(Arc::clone(cluster.pipeline.outbound()), &origin, None) };
+        assert_eq!(server.get(&format!("{origin}/moved")).await.expect("fetched"), "/keys");
+        let error = server.get(&format!("{origin}/loop")).await.expect_err("refused");
+        assert!(error.contains("more than 10 redirects"), "{error}");
+        // A proxy is sent the absolute URL.
+        let server = Server { trust: Trust::Anyone, ..server };
+        assert_eq!(server.get("http://idp.test/moved").await.expect("fetched"), "http://idp.test/keys");
     }
 }

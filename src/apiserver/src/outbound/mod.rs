@@ -10,6 +10,7 @@ mod bridges;
 mod config;
 mod connect;
 mod error;
+pub(crate) mod proxy;
 mod race;
 mod resolve;
 mod route;

@@ -1,0 +1,158 @@
+//! Forward proxies named by `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. The rules
+//! are those of Go's `httpproxy` package, which kube-apiserver uses; reqwest's own
+//! differ on loopback addresses, ports and leading dots.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use http::Response;
+use http::header::ACCEPT;
+use ipnet::IpNet;
+use reqwest::Url;
+
+use super::{CallLimits, OutboundError, Trust, chain, tls};
+use crate::gather::{GatherError, gather};
+
+/// The proxy settings. Not `Debug`, since the URLs may hold passwords.
+#[derive(Default)]
+pub(crate) struct Proxies {
+    https: Option<Url>,
+    http: Option<Url>,
+    /// `NO_PROXY`, in lower case.
+    exclusions: String,
+}
+
+impl Proxies {
+    /// Reads the variables through `lookup`. An upper-case name wins unless its value is empty.
+    pub(crate) fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
+        let read = |name: &str| {
+            let set = |name: &str| lookup(name).filter(|value| !value.is_empty());
+            set(name).or_else(|| set(&name.to_ascii_lowercase()))
+        };
+        let proxy = |name: &str| {
+            let value = read(name)?;
+            let value = if value.contains("://") { value } else { format!("http://{value}") };
+            Url::parse(&value)
+                .inspect_err(|error| tracing::warn!(%error, variable = name, "ignoring an invalid proxy URL"))
+                .ok()
+        };
+        Self {
+            https: proxy("HTTPS_PROXY"),
+            http: proxy("HTTP_PROXY"),
+            exclusions: read("NO_PROXY").unwrap_or_default().to_ascii_lowercase(),
+        }
+    }
+
+    /// The proxy for a URL; `None` to connect directly.
+    pub(crate) fn for_url(&self, url: &Url) -> Option<&Url> {
+        let proxy = if url.scheme() == "https" { self.https.as_ref() } else { self.http.as_ref() }?;
+        let (host, port) = (url.host_str()?, url.port_or_known_default()?);
+        let direct = host == "localhost"
+            || address(host).is_some_and(|ip| ip.is_loopback())
+            || self.exclusions.split(',').any(|entry| excludes(entry.trim(), host, port));
+        (!direct).then_some(proxy)
+    }
+}
+
+fn address(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse::<IpAddr>().ok().map(|ip| ip.to_canonical())
+}
+
+/// Whether one entry of `NO_PROXY` covers a host and port.
+fn excludes(entry: &str, host: &str, port: u16) -> bool {
+    if entry == "*" {
+        return true;
+    }
+    let ip = address(host);
+    if let Ok(network) = entry.parse::<IpNet>() {
+        return ip.is_some_and(|ip| network.contains(&ip));
+    }
+    let (name, only_port) = match entry.rsplit_once(':') {
+        Some((name, number)) if address(entry).is_none() => (name, Some(number)),
+        _ => (entry, None),
+    };
+    if name.is_empty() || only_port.is_some_and(|number| number.parse::<u16>() != Ok(port)) {
+        return false;
+    }
+    if ip.is_some() {
+        return address(name) == ip;
+    }
+    let subdomains_only = name.strip_prefix("*.").or_else(|| name.strip_prefix('.'));
+    host.strip_suffix(subdomains_only.unwrap_or(name))
+        .is_some_and(|rest| rest.ends_with('.') || (rest.is_empty() && subdomains_only.is_none()))
+}
+
+/// Fetches a JSON document through a proxy. Any status is a response; redirects are not followed.
+pub(crate) async fn get(
+    proxy: &Url,
+    url: &Url,
+    trust: &Trust,
+    limits: CallLimits,
+) -> Result<Response<Bytes>, OutboundError> {
+    if !matches!(proxy.scheme(), "http" | "https") {
+        return Err(OutboundError::Config(format!("unsupported proxy scheme {:?}", proxy.scheme())));
+    }
+    let broken = |error: reqwest::Error| OutboundError::Broken(format!("through the proxy: {}", chain(&error)));
+    let client = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls::client_config(trust, None, true)?)
+        .proxy(reqwest::Proxy::all(proxy.as_str()).map_err(broken)?)
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(limits.timeout)
+        .build()
+        .map_err(broken)?;
+    let response = client.get(url.as_str()).header(ACCEPT, "application/json").send().await.map_err(broken)?;
+    let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
+    match gather(body, limits.max_bytes).await {
+        Ok(bytes) => Ok(Response::from_parts(parts, bytes)),
+        Err(GatherError::TooLarge) => Err(OutboundError::TooLarge { limit: limits.max_bytes }),
+        Err(GatherError::Broken(error)) => Err(broken(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(variables: &[(&str, &str)], url: &str) -> Option<String> {
+        let proxies = Proxies::from_variables(|name| {
+            variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+        });
+        proxies.for_url(&Url::parse(url).expect("a URL")).map(|proxy| proxy.as_str().to_owned())
+    }
+
+    #[test]
+    fn the_scheme_selects_the_variable_and_upper_case_wins() {
+        let variables =
+            [("HTTPS_PROXY", "a.test:1"), ("https_proxy", "b.test:2"), ("HTTP_PROXY", ""), ("http_proxy", "c.test:3")];
+        assert_eq!(chosen(&variables, "https://idp.test").as_deref(), Some("http://a.test:1/"));
+        assert_eq!(chosen(&variables, "http://idp.test").as_deref(), Some("http://c.test:3/"));
+        assert_eq!(chosen(&variables[2..], "https://idp.test"), None);
+    }
+
+    #[test]
+    fn exclusions_are_read_as_go_reads_them() {
+        for (no_proxy, host, direct) in [
+            ("", "idp.test", false),
+            ("", "localhost:8443", true),
+            ("", "127.0.0.2", true),
+            ("", "[::1]", true),
+            ("a.test, *", "192.0.2.1", true),
+            ("IDP.test", "idp.test", true),
+            ("idp.test", "a.idp.test", true),
+            ("idp.test", "otheridp.test", false),
+            (".idp.test", "idp.test", false),
+            ("*.idp.test", "a.idp.test", true),
+            ("idp.test:443", "idp.test", true),
+            ("idp.test:443", "idp.test:8443", false),
+            ("192.0.2.0/24", "192.0.2.1", true),
+            ("192.0.2.0/24", "198.51.100.1", false),
+            ("2.1", "192.0.2.1", false),
+            ("2001:db8::/32", "[2001:db8::1]", true),
+            ("2001:db8::1", "[2001:db8::1]", true),
+            ("[2001:db8::1]:443", "[2001:db8::1]", true),
+        ] {
+            let variables = [("https_proxy", "proxy.test:3128"), ("no_proxy", no_proxy)];
+            assert_eq!(chosen(&variables, &format!("https://{host}")).is_none(), direct, "{host} with {no_proxy}");
+        }
+    }
+}
