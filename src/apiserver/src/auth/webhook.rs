@@ -169,11 +169,17 @@ impl WebhookOptions {
     }
 }
 
+/// The cache key of a decision: a digest, since a user may have thousands of groups.
+/// The derived `Debug` output has every field, quoted, so different inputs never share it.
+fn decision_key(user: &User, request: &Attributes) -> [u8; 32] {
+    Sha256::digest(format!("{user:?}{request:?}").as_bytes()).into()
+}
+
 /// Asks another server about permissions.
 pub struct WebhookAuthorizer {
     remote: Arc<dyn Remote>,
     options: WebhookOptions,
-    answers: Memory<(User, Attributes), Decision>,
+    answers: Memory<[u8; 32], Decision>,
 }
 
 impl WebhookAuthorizer {
@@ -204,14 +210,14 @@ impl WebhookAuthorizer {
                 }
             }
         }
-        self.answers.get(&(user.clone(), request.clone()))
+        self.answers.get(&decision_key(user, request))
     }
 
     async fn ask(&self, user: &User, request: &Attributes) -> Decision {
         if let Some(known) = self.known(user, request) {
             return known;
         }
-        let key = (user.clone(), request.clone());
+        let key = decision_key(user, request);
         match ask(&*self.remote, &review(user, request, self.options.older)).await {
             Ok(status) => {
                 let reason = status.get("reason").and_then(Value::as_str).unwrap_or_default().to_owned();

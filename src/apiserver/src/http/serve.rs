@@ -32,12 +32,14 @@ use super::{Api, PeerAddress, PeerProxy, PeerUser};
 use crate::auth::User;
 use crate::auth::authn::user_of_certificate;
 use crate::auth::front_proxy::Standing;
+use crate::auth::token::jwt::MAX_TOKEN_BYTES;
 use crate::options::ServerOptions;
 
 /// Pause after an accept that failed for want of resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Largest head of an HTTP/1 request and largest header list of an HTTP/2 one.
-const MAX_HEAD_BYTES: usize = 64 << 10;
+/// The longest token fits even as a WebSocket subprotocol, where base64 adds a third.
+const MAX_HEAD_BYTES: usize = MAX_TOKEN_BYTES + (64 << 10);
 /// Most headers of a request. Front proxies send one for each group of a user.
 const MAX_HEADERS: usize = 128;
 /// HTTP/2 pings that find dead peers.

@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey as ParsedKey;
 
-/// Longest token that is looked at, in bytes.
-pub const MAX_TOKEN_BYTES: usize = 16 << 10;
+/// Longest token that is looked at, in bytes: room for about 2,400 groups named by UUID.
+pub const MAX_TOKEN_BYTES: usize = 128 << 10;
 
 /// How a token is signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

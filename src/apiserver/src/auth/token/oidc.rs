@@ -372,6 +372,22 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_token_may_name_thousands_of_groups() {
+        for pem in pems() {
+            let provider =
+                Arc::new(Provider { key: SigningKey::from_pem(&pem).expect("a key"), asked: AtomicUsize::new(0) });
+            let (world, own) = (World::system(), vec!["api".to_owned()]);
+            let groups: Vec<String> = (0..2_400).map(|number| format!("{number:036}")).collect();
+            let claims = json!({"iss": ISSUER, "aud": "barque", "sub": "jane", "hd": "acme", "groups": groups,
+                                "exp": world.now().as_second() + 60});
+            let token = provider.key.sign(&claims).expect("signed");
+            let oidc = OidcAuthenticator::new(options().provider(), Arc::new(options()), provider, world, own.clone());
+            let bearer = oidc.authenticate(&token, &own).await.expect("valid").expect("known");
+            assert_eq!(bearer.user.groups.len(), 2_401);
+        }
+    }
+
     #[test]
     fn names_have_a_prefix_unless_they_are_verified_addresses() {
         let claims = json!({"aud": "barque", "sub": "x", "email": "a@b", "hd": "acme"});

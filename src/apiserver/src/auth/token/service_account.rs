@@ -49,6 +49,8 @@ const EXTENDED_EXPIRATION_SECONDS: i64 = 365 * 24 * 3_600;
 /// Tokens whose signature was verified are remembered; beyond it all are
 /// forgotten at once.
 const MAX_VERIFIED: usize = 16_384;
+/// Longer tokens are verified at every use, so that their claims cannot bloat the cache.
+const MAX_CACHED_TOKEN_BYTES: usize = 16 << 10;
 /// Longest wait for the newest state when a token's objects are not there.
 const LOOK_AGAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest that a request waits until it is noted that its token was used.
@@ -419,6 +421,9 @@ impl ServiceAccountTokens {
         }
         let verified = if legacy { legacy_claims(&parsed, token)? } else { bound_claims(&parsed)? };
         let verified = Arc::new(verified);
+        if token.len() > MAX_CACHED_TOKEN_BYTES {
+            return Ok(Some(verified));
+        }
         let mut cache = self.verified.lock();
         if cache.len() >= MAX_VERIFIED {
             cache.clear();

@@ -179,6 +179,26 @@ async fn heads_that_never_end_are_cut() {
     assert!(text.is_empty() || text.starts_with("HTTP/1.1 408"), "{text}");
 }
 
+/// Keeps out a 431 for a token that the authenticator would read.
+#[tokio::test]
+async fn the_longest_token_reaches_the_authenticator_over_both_protocols() {
+    let server = Server::start(ServerOptions::default()).await;
+    let bearer = format!("Bearer {}", "x".repeat(crate::auth::token::jwt::MAX_TOKEN_BYTES));
+    let request = || {
+        let builder = Request::get("https://localhost/api/v1/pods").header("host", "localhost");
+        builder.header("authorization", bearer.as_str()).body(Body::empty()).expect("a request")
+    };
+    let io = TokioIo::new(server.connect(None, b"http/1.1").await.expect("connected"));
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.expect("HTTP/1.1");
+    tokio::spawn(connection);
+    assert_eq!(sender.send_request(request()).await.expect("a response").status(), 401);
+    let io = TokioIo::new(server.connect(None, b"h2").await.expect("connected"));
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    assert_eq!(sender.send_request(request()).await.expect("a response").status(), 401);
+}
+
 #[tokio::test]
 async fn a_request_may_have_128_headers() {
     let server = Server::start(ServerOptions::default()).await;
