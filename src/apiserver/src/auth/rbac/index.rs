@@ -28,6 +28,8 @@ pub const ROLE_BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
 const MAX_USERS: usize = 4_096;
 /// Namespaces of all users together whose rules are remembered.
 const MAX_GRANTS: usize = 65_536;
+/// A cached user counts as one grant for this many of its groups, which bounds their memory too.
+const GROUPS_PER_GRANT: usize = 16;
 
 /// The rules of one role.
 type Rules = Arc<[Rule]>;
@@ -294,6 +296,7 @@ impl Index {
             users.clear();
             self.remembered.store(0, Ordering::Relaxed);
         }
+        self.remembered.fetch_add(user.groups.len() / GROUPS_PER_GRANT, Ordering::Relaxed);
         users.insert(hash, Arc::clone(&new));
         new
     }
