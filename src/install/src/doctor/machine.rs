@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_process::errors::chain;
 use tokio::time::Instant;
 
+use super::engine::Engine;
 use super::report::Finding;
 use crate::detect;
 use crate::program::{ProgramError, run};
@@ -34,10 +35,7 @@ fn is_older(text: &str, minimum: &[u32]) -> bool {
 pub(super) async fn docker(socket: &str) -> Finding {
     let problem =
         match tokio::time::timeout(DOCKER_TIMEOUT, barque_agent::docker::teardown::engine_version(socket)).await {
-            Ok(Ok(version)) if is_older(&version, &MIN_DOCKER) => {
-                return Finding::warn("docker", format!("Docker {version} is untested"), "upgrade to 20.10 or later");
-            }
-            Ok(Ok(version)) => return Finding::ok("docker", format!("Docker {version}")),
+            Ok(Ok(version)) => return running_docker(socket, &version).await,
             Ok(Err(error)) => chain(&error),
             Err(_) => format!("Docker does not respond at {socket}"),
         };
@@ -50,6 +48,21 @@ pub(super) async fn docker(socket: &str) -> Finding {
         problem,
         if detect::is_root() { "`systemctl restart docker`; see `journalctl -u docker`" } else { USE_SUDO },
     )
+}
+
+async fn running_docker(socket: &str, version: &str) -> Finding {
+    match Engine::inspect(socket).await.map(|engine| engine.refusal()) {
+        Ok(Some(refusal)) => refusal,
+        _ if is_older(version, &MIN_DOCKER) => {
+            Finding::warn("docker", format!("Docker {version} is untested"), "upgrade to 20.10 or later")
+        }
+        Ok(None) => Finding::ok("docker", format!("Docker {version}")),
+        Err(error) => Finding::warn(
+            "docker",
+            format!("Docker {version}; its settings were not checked: {}", chain(&error)),
+            "see whether `docker info` works",
+        ),
+    }
 }
 
 pub(super) async fn nftables() -> Finding {

@@ -1,5 +1,6 @@
 //! `barque doctor`, and the preflight checks of the commands that install.
 
+mod engine;
 mod machine;
 mod peers;
 mod report;
@@ -110,7 +111,7 @@ pub(crate) async fn before_install(target: &Target) -> Report {
 /// The checks of `init`, `join` and `join-node`, which write into `dir`. Problems go to standard error.
 ///
 /// These commands start nothing, so a script may fix most problems afterwards. Only a wrong address and
-/// a missing Docker are errors, and only in the default directory: other files may be for another machine.
+/// an unusable Docker are errors, and only in the default directory: other files may be for another machine.
 pub async fn before_writing(target: &Target, dir: &Path) -> Result<(), Error> {
     let for_this_machine = [MASTER_DIR, NODE_DIR].map(Path::new).contains(&dir);
     let mut report = before_install(target).await;
