@@ -11,6 +11,7 @@
 
 mod control;
 mod daemon;
+mod scope;
 mod supervisor;
 
 use std::io;

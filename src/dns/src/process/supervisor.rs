@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::control::{self, Connection, FileId, OWN_BINARY, POLL_INTERVAL, Request, Response, SOCKET, Status};
-use super::{Error, ZONE_FILE};
+use super::{Error, ZONE_FILE, scope};
 use crate::{Sockets, Zone};
 
 /// A process that takes longer to respond is hung.
@@ -46,6 +46,7 @@ impl Supervisor {
             {
                 warn!(error = error.with_cause(), "cannot upgrade the DNS process");
             }
+            scope::leave_service(&directory).await;
             return Ok(Self { directory, address: status.address });
         }
         let sockets = Sockets::stable(ip).map_err(Error::Listen)?;
@@ -119,7 +120,9 @@ impl Supervisor {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result.map_err(Error::file("create", &self.directory))?,
         }
-        control::spawn(&own_program(), &self.directory, sockets).await
+        control::spawn(&own_program(), &self.directory, sockets).await?;
+        scope::leave_service(&self.directory).await;
+        Ok(())
     }
 }
 
