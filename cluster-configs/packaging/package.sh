@@ -73,6 +73,8 @@ stage_deb() {
   sed -i 's,/usr/local/bin/,/usr/bin/,' usr/lib/systemd/system/*.service
   mv usr/share/zsh/{site-functions,vendor-completions}
   install -D -m 755 -t DEBIAN "$source"/cluster-configs/packaging/debian/{postinst,prerm,postrm}
+  install -D -m 644 "$source/cluster-configs/packaging/needrestart.conf" etc/needrestart/conf.d/barque.conf
+  find etc -type f -printf '/%p\n' | sort >DEBIAN/conffiles
   find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
   # In Debian's ordering, 1.0.0~rc.1 precedes 1.0.0.
   sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCH@/$arch/; s/@GLIBC@/$(needed GLIBC)/" \

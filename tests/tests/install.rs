@@ -10,6 +10,7 @@ const KUBECTL: &str = "kubectl --kubeconfig /etc/barque/kubeconfig";
 /// What a reset must leave as it was before the installation.
 const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net
     find /etc/systemd/system /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent ! -type d
+    find /etc -path '/etc/needrestart/*' -name 'barque*'
     { nft list tables; iptables -S; ip6tables -S; cat /proc/[0-9]*/comm; } | sed -n /barque/p
     awk '$2 ~ /^.var.lib.barque/ {print $2}' /proc/mounts";
 
@@ -117,6 +118,7 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     }
     site.until("h2", "barque doctor | grep 'reaches h1, h3, h4' && barque doctor").await;
     site.follow("Check a machine").await;
+    site.sh("h3", "grep override_rc /etc/needrestart/conf.d/barque-install.conf").await.ok();
     only_choices_are_written(&site).await;
     start_pods(&site).await;
     repeating_is_harmless(&site).await;

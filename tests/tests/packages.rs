@@ -29,6 +29,7 @@ async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
     sh(&format!("ln -s '{}' /run/dist; cd /run/dist; sha256sum --check SHA256SUMS", dist.display())).await;
     sh(PRIVATE_USR).await;
     assert!(sh(INSTALL).await.contains("sudo barque install"));
+    assert!(sh("dpkg-query -W -f '${Conffiles}' barque").await.contains("/etc/needrestart/conf.d/barque.conf"));
     sh("tar -xzOf /run/dist/*.tar.gz --wildcards '*/bin/barque' | cmp - /usr/bin/barque").await;
     assert!(sh("zcat /usr/share/man/man1/barque-cluster-token-create.1.gz").await.contains("ttl"));
     sh("bash -ec '. /usr/share/bash-completion/completions/barque; complete -p barque'").await;
@@ -37,6 +38,7 @@ async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
     sh("cp /usr/lib/systemd/system/barque*.service /run/systemd/system").await;
     sh(&format!("echo {} >/etc/barque-agent/environment", NO_EVICTION.replace("--set", "BARQUE_SET"))).await;
     sh("cd /; /usr/bin/barque install; test ! -e /etc/systemd/system/barque.service").await;
+    sh("test ! -e /etc/needrestart/conf.d/barque-install.conf").await;
     let run = format!("kubectl run hello --image {} --command -- sh -c 'echo packaged; sleep 3600'", docker::IMAGE);
     for script in [run.as_str(), "kubectl logs hello | grep -x packaged"] {
         eventually(script, || async {

@@ -2,7 +2,7 @@
 //! Every step is skipped if its result exists.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::join::ClusterNetworks;
@@ -18,7 +18,7 @@ use crate::doctor::{self, Target};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
-use crate::{api, detect, master, node, ready, systemd};
+use crate::{api, detect, master, needrestart, node, ready, systemd};
 
 const TOKENS: &str = "/barque/v1/cluster/tokens";
 const TOKEN_MINUTES: u64 = 60;
@@ -169,6 +169,7 @@ async fn set_up_master(
             master::init(identity, &request.place, request.networks.clone(), None, Detail::Chosen).await?
         }
     };
+    needrestart::install(Path::new(needrestart::DIR))?;
     systemd::MASTER.install().await?;
     Ok(config)
 }
@@ -233,6 +234,7 @@ async fn set_up_node(
         }
         (None, None, None) => return Err(Error::NeedsToken("a master without the CA key")),
     };
+    needrestart::install(Path::new(needrestart::DIR))?;
     systemd::NODE.install().await?;
     Ok(options)
 }

@@ -14,6 +14,7 @@ pub mod install;
 pub mod installed;
 pub mod invitation;
 pub mod master;
+mod needrestart;
 pub mod node;
 mod program;
 mod ready;

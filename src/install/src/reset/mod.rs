@@ -24,7 +24,7 @@ use self::cluster::Cluster;
 use self::machine::Machine;
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
-use crate::{detect, systemd};
+use crate::{detect, needrestart, systemd};
 
 /// As `TimeoutStopSec` of the units.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -216,6 +216,7 @@ impl Plan {
             self.keys_at_risk(cluster_survives).iter().try_for_each(|file| keys::save(file, dir))?;
         }
         println!("Removing files");
+        self.remove_shared_files()?;
         self.doomed().iter().try_for_each(|path| files::remove(path))?;
         let configured = [self.installed.master_dir.as_deref(), self.installed.node_dir.as_deref()];
         for directory in
@@ -232,6 +233,26 @@ impl Plan {
             println!("To finish, run on a remaining master:\n\n  {}", left.join("\n  "));
         }
         Ok(())
+    }
+
+    /// Removes what lies outside Barque's own directories, unless a role that stays needs it.
+    fn remove_shared_files(&self) -> Result<(), Error> {
+        let doomed = self.doomed();
+        let stays = |dir: &str, name: &str| {
+            let config = Path::new(dir).join(name);
+            config.exists() && !doomed.contains(&config)
+        };
+        if stays(NODE_DIR, NODE_CONFIG) {
+            return Ok(());
+        }
+        if let Some(node) = self.installed.node.as_ref().filter(|_| self.docker_socket().is_some()) {
+            let kubelet_dir = node.kubelet_dir.as_deref().unwrap_or(Path::new(files::KUBELET_DIR));
+            files::remove_empty_node_dirs(kubelet_dir, Path::new(files::LOG_DIR));
+        }
+        if stays(MASTER_DIR, MASTER_CONFIG) {
+            return Ok(());
+        }
+        needrestart::remove(Path::new(needrestart::DIR))
     }
 
     /// Whether the master is no member any more.
