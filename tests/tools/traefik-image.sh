@@ -4,6 +4,7 @@
 #   traefik-image.sh DIRECTORY    keeps the download there
 #   traefik-image.sh --existing   makes nothing, and prints the name only if the image exists
 set -eu
+# conda-forge's newest release of the pinned series, which may be older than the pin.
 version=3.7.1
 image=localhost/barque/traefik:v$version
 

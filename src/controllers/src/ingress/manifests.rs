@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::placement::Placement;
 
-/// The pinned version. `tests/tools/traefik-image.sh` builds the same one.
-pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.1";
+/// The pinned version. `tests/tools/traefik-image.sh` builds the newest of its series that conda-forge has.
+pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.20";
 
 /// The name of every object.
 pub const NAME: &str = "traefik";

@@ -72,3 +72,10 @@ fn a_users_own_traefik_is_neither_changed_nor_removed() {
     assert_eq!((replicas(&cluster), removals(&cluster)), (None, 0));
     assert!(cluster.told().iter().any(|event| event.contains("add-on is paused")), "{:?}", cluster.told());
 }
+
+#[test]
+fn the_pin_has_the_security_fixes_of_the_series_that_tests_run() {
+    let patch = TRAEFIK_IMAGE.strip_prefix("docker.io/library/traefik:v3.7.").unwrap();
+    assert!(patch.parse::<u32>().unwrap() >= 20);
+    assert!(include_str!("../../../../tests/tools/traefik-image.sh").contains("\nversion=3.7."));
+}
