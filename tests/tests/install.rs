@@ -12,7 +12,7 @@ const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print
     find /etc/systemd/system /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent ! -type d
     find /etc -path '/etc/needrestart/*' -name 'barque*'
     { nft list tables; iptables -S; ip6tables -S; cat /proc/[0-9]*/comm; } | sed -n /barque/p
-    awk '$2 ~ /^.var.lib.barque/ {print $2}' /proc/mounts";
+    awk '$2 ~ /^.var.lib.(barque|kubelet)/ {print $2}' /proc/mounts";
 
 #[track_caller]
 fn assert_has(text: &str, part: &str) {

@@ -56,7 +56,7 @@ pub struct Options {
     /// External CNI plugins that create Pod interfaces instead of the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cni: Option<barque_network::cni::CniOptions>,
-    /// The directory shared with CSI drivers; `/var/lib/kubelet` when absent.
+    /// The directory shared with CSI drivers and backup tools; `/var/lib/kubelet` when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubelet_dir: Option<PathBuf>,
     /// Pods the node takes.

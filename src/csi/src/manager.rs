@@ -2,7 +2,7 @@
 //! mount's [`Task`] works towards its goal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -99,6 +99,11 @@ impl Manager {
         let mount = Mount { record, goal, wake: Arc::default(), operation };
         self.spawn(Task::new(Arc::clone(self), &mount).run());
         mounts.insert(mount.record.target.clone(), mount);
+    }
+
+    /// The directory shared with drivers: [`Settings::root`].
+    pub fn kubelet_dir(&self) -> &Path {
+        &self.settings.root
     }
 
     /// Where a volume's directory or device appears.

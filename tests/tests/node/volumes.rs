@@ -18,6 +18,11 @@ async fn directory(node: &Node, pod: &Value) -> String {
     node.until(&find).await.trim().to_owned()
 }
 
+/// Where backup tools look for the Pod's volumes.
+fn published(pod: &Value) -> String {
+    format!("/var/lib/kubelet/pods/{}", uid(pod))
+}
+
 async fn until_in(node: &Node, pod: &str, script: &str) {
     eventually(script, || async {
         let output = node.exec(pod, script).await;
@@ -56,9 +61,13 @@ async fn secrets_are_private_and_go_when_the_pod_ends(node: &Node) {
     until_in(node, "secret", "grep new /relative/s/k").await;
     assert_eq!(node.exec("secret", "cat /key").await.ok(), "old");
 
-    node.sh(&format!("touch {dir}/volumes/tmp/end")).await.ok();
+    let public = published(&running);
+    let listed = node.sh(&format!("stat -c %u:%g:%a {public}; ls {public}/volumes")).await;
+    assert_eq!(listed.ok(), "0:0:750\nkubernetes.io~empty-dir\n");
+    node.sh(&format!("touch {public}/volumes/kubernetes.io~empty-dir/tmp/end")).await.ok();
     node.phase("secret", "Succeeded").await;
     node.until(&format!("! ls {dir}/volumes | grep . && ! grep {dir} /proc/self/mountinfo")).await;
+    node.sh(&format!("test ! -e {public}")).await.ok();
     assert_eq!(node.kubectl().ok("logs secret").await, "done\n");
 }
 
@@ -92,6 +101,7 @@ async fn host_directories_survive_their_pod(node: &Node) {
     node.exec("host", "touch /part/a /part/late/b /e/inner/c").await.ok();
     node.delete("host").await;
     node.until(&format!("! ls {dir} && ! grep {dir} /proc/self/mountinfo")).await;
+    node.sh(&format!("test ! -e {}", published(&running))).await.ok();
     node.sh("cd /run/site && ls part/a part/late/b disk/c").await.ok();
 }
 
@@ -153,9 +163,13 @@ async fn updates_and_restarts_change_neither_modes_nor_memory(node: &Node) {
     ))
     .await
     .ok();
+    // As after a reboot, the claim is no longer published.
+    let volumes = format!("{}/volumes", published(&running));
+    node.sh(&format!("umount {volumes}/kubernetes.io~local-volume/*")).await.ok();
     node.hosts.start(HOST, Daemon::Agent);
     until_in(node, "db", "true").await;
     assert_eq!(node.exec("db", "stat -c %a /data/key /memory/kept; cat /secret/k").await.ok(), "600\n600\nv");
+    node.until(&format!("ls {volumes}/kubernetes.io~local-volume/*/key {volumes}/*/memory/kept")).await;
 }
 
 async fn dev_fresh_empties_no_mount(node: &Node) {

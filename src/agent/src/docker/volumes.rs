@@ -5,6 +5,7 @@
 mod adapt;
 mod container;
 mod empty_dir;
+mod kubelet_dir;
 mod ownership;
 mod projection;
 mod support;
@@ -23,6 +24,7 @@ use barque_mounts::FsGroup;
 pub(crate) use self::adapt::{adapt, target};
 pub use self::container::sub_path;
 pub(crate) use self::container::{files_named_by, resolve, sub_path_key, sub_path_of};
+pub(crate) use self::kubelet_dir::publish as publish_in_kubelet_dir;
 pub use self::projection::replace;
 pub(crate) use self::support::Support;
 use super::claims;
@@ -206,23 +208,25 @@ pub(crate) fn release(data_dir: &Path, uid: &str) -> io::Result<()> {
     let pod = pod_dir(data_dir, uid);
     let volumes = fs::read_dir(pod.join(VOLUMES)).into_iter().flatten().flatten().map(|entry| entry.path());
     // All are tried: a file that cannot be deleted must not keep a Secret on the node.
-    let mut result = Ok(());
+    let mut result = kubelet_dir::unpublish(&pod);
     for path in [pod.join(MOUNTED), pod.join(SUB_PATHS)].into_iter().chain(volumes) {
         result = result.and(barque_mounts::unmount_and_remove(&path));
     }
     result
 }
 
-/// Detaches what a stopped agent has mounted in its data directory. For a node whose
-/// containers are removed: volumes in memory lose their content.
+/// Detaches what a stopped agent has mounted in its data directory or published below `kubeletDir`.
+/// For a node whose containers are removed: volumes in memory lose their content.
 pub fn unmount_all(data_dir: &Path) -> io::Result<()> {
     barque_mounts::unmount(&data_dir.join(PROBE))?;
-    barque_mounts::unmount_beneath(&data_dir.join(PODS))
+    let unpublished = kubelet_dir::unpublish_all(data_dir);
+    barque_mounts::unmount_beneath(&data_dir.join(PODS)).and(unpublished)
 }
 
 /// Removes a Pod's directory or a part of it. What is mounted there is detached, never emptied.
 pub(crate) async fn remove(path: PathBuf) -> io::Result<()> {
-    tokio::task::spawn_blocking(move || barque_mounts::unmount_and_remove(&path)).await?
+    let work = move || kubelet_dir::unpublish(&path).and_then(|()| barque_mounts::unmount_and_remove(&path));
+    tokio::task::spawn_blocking(work).await?
 }
 
 /// Whether any agent has created a container of the Pod: each has a termination log.

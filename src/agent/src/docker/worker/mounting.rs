@@ -28,10 +28,22 @@ impl Worker {
         self.memory.recursive_read_only = support.recursive_read_only;
         self.memory.volumes_released = false;
         let (data_dir, pod) = (self.shared.engine.data_dir.clone(), desired.clone());
+        let kubelet_dir = self.shared.csi.get().filter(|_| support.mounts).map(|csi| csi.kubelet_dir().to_owned());
         let work = move || {
-            volumes::SetUp { data_dir: &data_dir, desired: &pod, runtime: &facts, can_mount: support.mounts }.run()
+            let outcome =
+                volumes::SetUp { data_dir: &data_dir, desired: &pod, runtime: &facts, can_mount: support.mounts }.run();
+            let published = match kubelet_dir {
+                Some(root) if !outcome.incomplete => volumes::publish_in_kubelet_dir(&data_dir, &root, &pod),
+                _ => Ok(()),
+            };
+            (outcome, published)
         };
-        let outcome = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+        let (outcome, published) = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+        if let Err(error) = published {
+            tracing::warn!(pod = desired.full_name(), %error, "cannot publish volumes below kubeletDir");
+            let text = format!("backup tools may not find this Pod's volumes: {error}");
+            self.tell(desired, "Warning", "FailedPublishVolume", &text, "");
+        }
         for warning in &outcome.warnings {
             self.tell(desired, "Warning", "AlreadyMountedVolume", warning, "");
         }
