@@ -1,9 +1,19 @@
 //! The deadline on a pull's progress.
+//!
+//! All pulls share the engine's download slots. The classic image store reports a queued
+//! layer as `Waiting`. The containerd image store leaves it at `Pulling fs layer`, or repeats
+//! `Downloading` with the size of an earlier partial download, and queues manifests without
+//! any message. So a pull's own messages cannot tell a queue from a stall: one that holds no
+//! slot is given time for as long as other pulls download.
+//!
+//! While it extracts a layer, the classic store counts bytes and the containerd store counts
+//! seconds. Both are progress: nothing else tells that a large layer is being extracted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::engine::{Error, Progress};
@@ -11,23 +21,52 @@ use crate::engine::{Error, Progress};
 /// The engine may be silent for this many timeouts while it unpacks a layer, or
 /// while other pulls occupy all of its downloads.
 const BUSY_FACTOR: u32 = 5;
+/// A queued pull outlasts the last download by this many timeouts: one until a stalled
+/// download is cancelled and frees its slot, and one to start its own.
+const QUEUE_FACTOR: u32 = 2;
+
+/// When any pull of the node last received data.
+#[derive(Default)]
+pub struct Downloads(Mutex<Option<Instant>>);
 
 /// Follows a pull to its end. Repeated messages, which the containerd image store
 /// sends for a stalled layer, are no progress.
 pub async fn follow(
     mut messages: impl Stream<Item = Result<Progress, Error>> + Unpin,
     timeout: Duration,
+    downloads: &Downloads,
 ) -> Result<(), Error> {
-    let mut layers = HashMap::new();
+    let mut layers: HashMap<String, Progress> = HashMap::new();
+    // The layers whose download has moved, and which therefore hold a slot.
+    let mut active: HashSet<String> = HashSet::new();
     let mut advanced = Instant::now();
     loop {
         let limit = if engine_is_busy(&layers) { timeout * BUSY_FACTOR } else { timeout };
-        let next = timeout_at(advanced + limit, messages.next()).await.map_err(|_| Error::Stalled(limit))?;
+        let last_download = *downloads.0.lock();
+        let queued_until = last_download.filter(|_| active.is_empty()).map(|at| at + timeout * QUEUE_FACTOR);
+        let deadline = queued_until.unwrap_or(advanced).max(advanced + limit);
+        let Ok(next) = timeout_at(deadline, messages.next()).await else {
+            if active.is_empty() && *downloads.0.lock() != last_download {
+                continue;
+            }
+            return Err(Error::Stalled(limit));
+        };
         let Some(message) = next.transpose()? else { return Ok(()) };
-        if layers.get(&message.layer) != Some(&message) {
-            advanced = Instant::now();
-            layers.insert(message.layer.clone(), message);
+        let previous = layers.get(&message.layer);
+        if previous == Some(&message) {
+            continue;
         }
+        advanced = Instant::now();
+        let was_downloading = previous.is_some_and(|previous| previous.status == "Downloading");
+        if was_downloading || message.status == "Download complete" {
+            *downloads.0.lock() = Some(advanced);
+        }
+        if was_downloading && message.status == "Downloading" {
+            active.insert(message.layer.clone());
+        } else {
+            active.remove(&message.layer);
+        }
+        layers.insert(message.layer.clone(), message);
     }
 }
 
@@ -53,7 +92,7 @@ mod tests {
             }
             Ok(Progress { layer: "l".into(), status: status.into(), current })
         });
-        follow(Box::pin(messages), TIMEOUT).await
+        follow(Box::pin(messages), TIMEOUT, &Downloads::default()).await
     }
 
     #[tokio::test]
@@ -61,6 +100,35 @@ mod tests {
         assert_eq!(outcome("Downloading", 0..60).await, Ok(()));
         assert_eq!(outcome("Downloading", std::iter::repeat(7)).await, Err(Error::Stalled(TIMEOUT)));
         assert_eq!(outcome("Extracting", std::iter::repeat(7)).await, Err(Error::Stalled(TIMEOUT * BUSY_FACTOR)));
-        assert_eq!(follow(stream::pending(), TIMEOUT).await, Err(Error::Stalled(TIMEOUT)));
+        assert_eq!(follow(stream::pending(), TIMEOUT, &Downloads::default()).await, Err(Error::Stalled(TIMEOUT)));
+    }
+
+    /// Whether a pull that falls silent after these messages outlasts another that downloads
+    /// for many timeouts. Either way it is cancelled in the end.
+    async fn outlasts_a_download(steps: &[(&str, i64)]) -> bool {
+        let downloads = Downloads::default();
+        let step = |status: &str, current: i64| Progress { layer: "l".into(), status: status.into(), current };
+        let moving = stream::iter(0..200_i64).then(|current| async move {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            Ok(Progress { layer: "other".into(), status: "Downloading".into(), current })
+        });
+        let sent: Vec<Result<Progress, Error>> = steps.iter().map(|&(status, at)| Ok(step(status, at))).collect();
+        let silent = stream::iter(sent).chain(stream::pending());
+        let (first, second) = tokio::join!(
+            async { (follow(Box::pin(moving), TIMEOUT * 100, &downloads).await, Instant::now()) },
+            async { (follow(silent, TIMEOUT, &downloads).await, Instant::now()) },
+        );
+        assert_eq!(first.0, Ok(()));
+        assert!(matches!(second.0, Err(Error::Stalled(_))));
+        second.1 > first.1
+    }
+
+    #[tokio::test]
+    async fn a_queued_pull_waits_for_other_downloads_and_a_stalled_download_does_not() {
+        assert!(outlasts_a_download(&[]).await);
+        assert!(outlasts_a_download(&[("Pulling fs layer", 0)]).await);
+        assert!(outlasts_a_download(&[("Pulling fs layer", 0), ("Waiting", 0)]).await);
+        assert!(outlasts_a_download(&[("Downloading", 7), ("Downloading", 7)]).await);
+        assert!(!outlasts_a_download(&[("Downloading", 7), ("Downloading", 8)]).await);
     }
 }

@@ -34,6 +34,7 @@ pub struct Puller {
     store: Store,
     config_files: Vec<PathBuf>,
     progress_timeout: Duration,
+    downloads: progress::Downloads,
     slots: Semaphore,
     pulls: Mutex<Vec<Weak<Pull>>>,
     locks: Mutex<HashMap<String, Weak<AsyncMutex<()>>>>,
@@ -61,6 +62,7 @@ impl Puller {
             store,
             config_files: configured.map_or_else(|| node_credentials::search_path(data_dir), |file| vec![file]),
             progress_timeout: Duration::from_secs(options.progress_timeout_seconds.get().into()),
+            downloads: progress::Downloads::default(),
             slots: Semaphore::new(options.max_parallel_pulls.get().into()),
             pulls: Mutex::default(),
             locks: Mutex::default(),
@@ -158,7 +160,7 @@ impl Puller {
         }
         let mut refusals = Vec::new();
         for (login, origin) in logins {
-            match progress::follow(self.engine.pull(name, login), self.progress_timeout).await {
+            match progress::follow(self.engine.pull(name, login), self.progress_timeout, &self.downloads).await {
                 Ok(()) => return Ok(origin),
                 Err(Error::Engine(refusal)) if refusals.contains(&refusal) => {}
                 Err(Error::Engine(refusal)) => refusals.push(refusal),

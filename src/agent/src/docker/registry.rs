@@ -23,6 +23,9 @@ use super::engine::{Engine, message};
 
 /// Longest time that the import of one archive may take.
 const LOAD_TIMEOUT: Duration = Duration::from_hours(1);
+/// The engine sends the response headers of a pull with its first message, which may wait
+/// for a download slot. The deadline on progress ends a stalled pull long before this.
+const PULL_RESPONSE_TIMEOUT: Duration = Duration::from_hours(24);
 const LOAD_CHUNK_BYTES: usize = 256 * 1024;
 
 #[async_trait]
@@ -45,7 +48,8 @@ impl barque_images::Engine for Engine {
             status: step.status.unwrap_or_default(),
             current: step.progress_detail.and_then(|detail| detail.current).unwrap_or_default(),
         };
-        pull(&self.docker, image, credentials).map_ok(progress).map_err(failed).boxed()
+        let client = self.docker.clone().with_timeout(PULL_RESPONSE_TIMEOUT);
+        pull_with(&self.docker, &client, image, credentials).map_ok(progress).map_err(failed).boxed()
     }
 
     async fn load(&self, archive: &Path) -> Result<Vec<String>, Error> {
@@ -89,6 +93,16 @@ pub fn pull<'a>(
     image: &Reference,
     credentials: Option<&Credentials>,
 ) -> BoxStream<'a, Result<CreateImageInfo, bollard::errors::Error>> {
+    pull_with(docker, docker, image, credentials)
+}
+
+/// As [`pull`], with the download requested by `client`, which may have another timeout.
+fn pull_with<'a>(
+    docker: &'a Docker,
+    client: &Docker,
+    image: &Reference,
+    credentials: Option<&Credentials>,
+) -> BoxStream<'a, Result<CreateImageInfo, bollard::errors::Error>> {
     let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let credentials = credentials.map(|credentials| DockerCredentials {
         username: given(&credentials.username),
@@ -99,7 +113,7 @@ pub fn pull<'a>(
         ..DockerCredentials::default()
     });
     let options = CreateImageOptionsBuilder::new().from_image(&image.to_string()).build();
-    let steps = docker.create_image(Some(options), None, credentials.clone()).boxed();
+    let steps = client.create_image(Some(options), None, credentials.clone()).boxed();
     if !image.has_digest() {
         return steps;
     }
