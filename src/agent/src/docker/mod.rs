@@ -5,6 +5,7 @@ mod api_version;
 mod cgroups;
 mod checkpoint;
 mod claims;
+mod containerd;
 pub mod create;
 mod csi;
 mod dial;

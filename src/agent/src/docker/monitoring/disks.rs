@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::blocking;
 use crate::docker::engine::message;
 use crate::docker::storage::{self, Used};
-use crate::docker::{DockerRuntime, claims};
+use crate::docker::{DockerRuntime, claims, containerd};
 use crate::pods::model::{Desired, claim};
 
 /// A kubelet's `volumeStatsAggPeriod`.
@@ -50,14 +50,17 @@ pub struct Disks {
 impl Disks {
     /// Runs until it is dropped.
     pub async fn run(&self, runtime: &DockerRuntime) {
-        let (engine, mut engine_dir) = (&runtime.shared.engine, None);
+        let (engine, mut engine_dir) = (&runtime.shared.engine, None::<PathBuf>);
         loop {
             self.wanted.notified().await;
-            if engine_dir.is_none() {
-                engine_dir = engine.docker.info().await.ok().and_then(|info| info.docker_root_dir);
+            if engine_dir.is_none()
+                && let Ok(info) = engine.docker.info().await
+            {
+                engine_dir =
+                    blocking(move || containerd::root(&info).or(info.docker_root_dir.map(PathBuf::from))).await;
             }
             let (ours, theirs) = (engine.data_dir.clone(), engine_dir.clone());
-            let both = blocking(move || (filesystem(&ours), theirs.and_then(|dir| filesystem(Path::new(&dir))))).await;
+            let both = blocking(move || (filesystem(&ours), theirs.and_then(|dir| filesystem(&dir)))).await;
             *self.filesystems.lock() = both;
             let mut running: BTreeMap<String, Vec<String>> = BTreeMap::new();
             for entry in runtime.monitor.catalog.entries().iter().filter(|entry| entry.pid.is_some()) {

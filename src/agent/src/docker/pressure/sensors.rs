@@ -11,12 +11,9 @@ use barque_kubelet::procfs::memory_bytes;
 use bollard::models::SystemInfo;
 use nix::sys::statvfs::statvfs;
 
+use crate::docker::containerd;
 use crate::node::line_of;
 use crate::options::Options;
-
-/// Socket and default directory of a containerd that Docker did not start itself.
-const CONTAINERD_SOCKET: &str = "/run/containerd/containerd.sock";
-const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 
 pub(super) struct Sensors {
     node_dir: PathBuf,
@@ -27,13 +24,9 @@ pub(super) struct Sensors {
 
 impl Sensors {
     pub fn new(options: &Options, info: &SystemInfo) -> Self {
-        let mut driver = info.driver_status.iter().flatten().flatten();
-        let containerd_store = driver.any(|text| text.starts_with("io.containerd.snapshotter"));
-        let mut engine_dirs: Vec<_> = info.docker_root_dir.iter().map(PathBuf::from).collect();
-        let socket = info.containerd.as_ref().and_then(|containerd| containerd.address.as_deref());
-        if containerd_store && socket.is_none_or(|socket| socket.ends_with(CONTAINERD_SOCKET)) {
-            engine_dirs.push(CONTAINERD_ROOT.into());
-        }
+        let containerd_store = containerd::stores_images(info);
+        let engine_dirs: Vec<_> =
+            info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
         if (options.eviction.enabled || options.image_gc.enabled) && !engine_dirs.iter().any(|dir| dir.exists()) {
             tracing::warn!(?engine_dirs, "cannot see the engine's directory; its disk is not monitored");
         }
