@@ -6,6 +6,7 @@ mod adapt;
 mod container;
 mod empty_dir;
 mod kubelet_dir;
+pub(crate) mod nfs;
 mod ownership;
 mod projection;
 mod support;
@@ -18,7 +19,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use barque_api::k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
+use barque_api::k8s_openapi::api::core::v1::Volume;
 use barque_mounts::FsGroup;
 
 pub(crate) use self::adapt::{adapt, target};
@@ -87,23 +88,7 @@ fn mount_options(desired: &Desired, volume: &Volume) -> Option<MountOptions> {
         let options = empty_dir::memory_options(desired, dir, None);
         return Some([("type", "tmpfs".to_owned()), ("device", "tmpfs".to_owned()), ("o", options)]);
     }
-    let behind = claim(&desired.pod, volume).and_then(|(claim, _)| desired.volumes.get(&claim)?.spec.as_ref());
-    let export = volume.nfs.as_ref().or_else(|| behind?.nfs.as_ref())?;
-    let wishes = behind.and_then(|spec| spec.mount_options.as_deref()).unwrap_or_default();
-    Some([("type", "nfs".to_owned()), ("device", format!(":{}", export.path)), ("o", nfs_options(export, wishes))])
-}
-
-fn nfs_options(export: &NFSVolumeSource, wishes: &[String]) -> String {
-    let mut options = vec![format!("addr={}", export.server)];
-    // By itself the kernel would begin with version 3, `mount` does with 4.
-    if !wishes.iter().any(|wish| wish.contains("vers=")) {
-        options.push("nfsvers=4".to_owned());
-    }
-    if export.read_only == Some(true) {
-        options.push("ro".to_owned());
-    }
-    options.extend_from_slice(wishes);
-    options.join(",")
+    Some(nfs::Export::of(desired, volume)?.engine_options(None))
 }
 
 /// Where each volume of the Pod is.

@@ -135,6 +135,7 @@ pub struct Worker {
     pub(super) answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
     key: u64,
     resources: resizing::State,
+    nfs: volumes::nfs::Negotiations,
 }
 
 impl Worker {
@@ -158,6 +159,7 @@ impl Worker {
             answers: mpsc::channel(ANSWERS),
             key: 0,
             resources: resizing::State::default(),
+            nfs: volumes::nfs::Negotiations::default(),
         }
     }
 

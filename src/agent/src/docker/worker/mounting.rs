@@ -77,9 +77,17 @@ impl Worker {
             Err(problem) => (None, Some(tokens.err().unwrap_or(problem))),
         };
         for (volume, options) in volumes::left_to_engine(&self.shared.engine.data_dir, desired) {
-            let name = volumes::name_at_engine(desired.uid(), &volume.name);
-            if let Err(error) = self.shared.engine.create_volume(&name, desired.uid(), options).await {
-                problem = Some(format!("MountVolume.SetUp failed for volume {:?} : {}", volume.name, message(&error)));
+            let (engine, uid) = (&self.shared.engine, desired.uid());
+            let created = if let Some(export) = volumes::nfs::Export::of(desired, volume) {
+                let can_mount = self.shared.mount_support.get().is_some_and(|support| support.mounts);
+                let is_new = !self.memory.volumes.usable() && self.seen.live_sandbox().is_none();
+                self.nfs.create_volume(engine, uid, &volume.name, &export, can_mount, is_new).await
+            } else {
+                let name = volumes::name_at_engine(uid, &volume.name);
+                engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
+            };
+            if let Err(error) = created {
+                problem = Some(format!("MountVolume.SetUp failed for volume {:?} : {error}", volume.name));
             }
         }
         if let Err(error) =

@@ -1,0 +1,275 @@
+//! NFS volumes. The engine mounts them with `mount(2)`, which takes one protocol version
+//! and negotiates nothing. So the agent first finds the version as `mount.nfs` does, by
+//! trying each in turn, and then creates the engine's volume with the one that worked.
+
+use std::collections::HashMap;
+use std::net::ToSocketAddrs as _;
+use std::path::Path;
+use std::time::Duration;
+
+use barque_api::k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
+use bollard::query_parameters::RemoveVolumeOptions;
+use nix::errno::Errno;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use tokio::sync::oneshot;
+
+use super::{MountOptions, name_at_engine, pod_dir};
+use crate::docker::engine::{Engine, is_status, message};
+use crate::pods::model::{Desired, claim};
+
+/// How long a Pod's worker waits for a negotiation. Its next attempt waits for the same one.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// In a Pod's directory: short-lived trial mounts, by volume.
+const TRIALS: &str = "nfs-trials";
+/// In order of preference.
+const VERSIONS: [&str; 4] = ["4.2", "4.1", "4.0", "3"];
+/// Options for mountd, which version 4 does not use.
+const MOUNTD_OPTIONS: [&str; 4] = ["mountaddr", "mounthost", "mountproto", "mountvers"];
+/// With [`MOUNTD_OPTIONS`], those that a trial needs to reach the server as the engine will.
+const CONNECTION_OPTIONS: [&str; 14] = [
+    "addr",
+    "clientaddr",
+    "max_connect",
+    "mountport",
+    "nconnect",
+    "noresvport",
+    "port",
+    "proto",
+    "rdma",
+    "resvport",
+    "sec",
+    "tcp",
+    "udp",
+    "xprtsec",
+];
+
+/// What an NFS volume mounts, and how.
+#[derive(Debug, Clone)]
+pub(crate) struct Export {
+    server: String,
+    path: String,
+    /// The versions to try, in order.
+    versions: Vec<String>,
+    /// Mount options other than the version.
+    options: Vec<String>,
+}
+
+impl Export {
+    /// The export that a volume names, itself or through its claim.
+    pub fn of(desired: &Desired, volume: &Volume) -> Option<Self> {
+        let behind = claim(&desired.pod, volume).and_then(|(claim, _)| desired.volumes.get(&claim)?.spec.as_ref());
+        let source = volume.nfs.as_ref().or_else(|| behind?.nfs.as_ref())?;
+        Some(Self::new(source, behind.and_then(|spec| spec.mount_options.as_deref()).unwrap_or_default()))
+    }
+
+    fn new(source: &NFSVolumeSource, mount_options: &[String]) -> Self {
+        let (mut version, mut minor, mut options) = (None, None, Vec::new());
+        if source.read_only == Some(true) {
+            options.push("ro".to_owned());
+        }
+        for option in mount_options.iter().flat_map(|list| list.split(',')).filter(|option| !option.is_empty()) {
+            match option.split_once('=') {
+                Some(("vers" | "nfsvers", value)) => version = Some(value),
+                Some(("minorversion", value)) => minor = Some(value),
+                None if matches!(option, "v2" | "v3" | "v4" | "v4.0" | "v4.1" | "v4.2") => {
+                    version = option.strip_prefix('v');
+                }
+                _ => options.push(option.to_owned()),
+            }
+        }
+        let uses_mountd = options.iter().any(|option| MOUNTD_OPTIONS.contains(&key(option)));
+        let all = VERSIONS.into_iter().map(str::to_owned);
+        let versions = match (version, minor) {
+            (None | Some("4"), Some(minor)) => vec![format!("4.{minor}")],
+            (Some("4"), None) => all.filter(|version| version.starts_with('4')).collect(),
+            (Some(version), _) => vec![version.to_owned()],
+            (None, None) if uses_mountd => vec!["3".to_owned()],
+            (None, None) => all.collect(),
+        };
+        let bracketed = source.server.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let server = bracketed.unwrap_or(source.server.as_str()).to_owned();
+        Self { server, path: source.path.clone(), versions, options }
+    }
+
+    /// Options of the engine's volume. Without a negotiated version, a choice is left to the kernel.
+    pub fn engine_options(&self, negotiated: Option<&str>) -> MountOptions {
+        let fallback = if let [only] = self.versions.as_slice() { only.as_str() } else { "4" };
+        let mut options = vec![format!("addr={}", self.server), format!("nfsvers={}", negotiated.unwrap_or(fallback))];
+        options.extend_from_slice(&self.options);
+        [("type", "nfs".to_owned()), ("device", self.device()), ("o", options.join(","))]
+    }
+
+    /// The kernel takes all that follows the first colon as the path.
+    fn device(&self) -> String {
+        format!(":{}", self.path)
+    }
+
+    /// The server goes into a list of options, which has no escaping.
+    fn check_server(&self) -> Result<(), String> {
+        let is_plain = self.server.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c));
+        if is_plain && !self.server.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("NFS server {:?} is not a host name or an IP address", self.server))
+        }
+    }
+
+    /// A trial takes no locks, so it needs no lock daemon.
+    fn trial_options(&self, address: &str, version: &str) -> String {
+        let mut options = vec![format!("addr={address},nfsvers={version},nolock")];
+        let is_needed = |name: &str| CONNECTION_OPTIONS.contains(&name) || MOUNTD_OPTIONS.contains(&name);
+        options.extend(self.options.iter().filter(|option| is_needed(key(option))).cloned());
+        options.join(",")
+    }
+
+    /// The first version that `attempt` accepts. A server that is unreachable ends the search.
+    fn first_version(&self, mut attempt: impl FnMut(&str) -> Result<(), Errno>) -> Result<String, String> {
+        let mut failures = Vec::new();
+        for version in &self.versions {
+            let Err(errno) = attempt(version.as_str()) else { return Ok(version.clone()) };
+            let reason = if errno == Errno::ENODEV { "the node's kernel has no NFS client" } else { errno.desc() };
+            failures.push(format!("version {version}: {reason}"));
+            // Version 4 may also hide an export that version 3 serves.
+            if !matches!(errno, Errno::EPROTONOSUPPORT | Errno::EINVAL | Errno::ENOENT | Errno::EPERM | Errno::EACCES) {
+                break;
+            }
+        }
+        Err(format!("cannot mount NFS export {}:{}: {}", self.server, self.path, failures.join("; ")))
+    }
+
+    /// Mounts the export read-only at `target` and unmounts it. Blocks for minutes if the server is down.
+    fn negotiate(&self, target: &Path) -> Result<String, String> {
+        let unresolved = |reason: String| format!("cannot resolve NFS server {:?}: {reason}", self.server);
+        let addresses =
+            (self.server.as_str(), 0_u16).to_socket_addrs().map_err(|error| unresolved(error.to_string()))?;
+        // The engine prefers IPv4 too.
+        let address = addresses.min_by_key(|address| address.is_ipv6());
+        let address = address.ok_or_else(|| unresolved("it has no address".to_owned()))?;
+        // An IPv6 literal keeps its zone.
+        let address = if self.server.contains(':') { self.server.clone() } else { address.ip().to_string() };
+        barque_mounts::unmount(target)
+            .and_then(|()| std::fs::create_dir_all(target))
+            .map_err(|error| format!("cannot prepare {}: {error}", target.display()))?;
+        let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+        let device = self.device();
+        let version = self.first_version(|version| {
+            let options = self.trial_options(&address, version);
+            mount(Some(device.as_str()), target, Some("nfs"), flags, Some(options.as_str()))
+        })?;
+        umount2(target, MntFlags::MNT_DETACH)
+            .map_err(|error| format!("cannot unmount {}: {error}", target.display()))?;
+        Ok(version)
+    }
+}
+
+fn key(option: &str) -> &str {
+    option.split_once('=').map_or(option, |(name, _)| name)
+}
+
+/// A Pod's unfinished negotiations, by the name of the engine's volume.
+#[derive(Default)]
+pub(crate) struct Negotiations(HashMap<String, oneshot::Receiver<Result<String, String>>>);
+
+impl Negotiations {
+    /// Creates the engine's volume. One that exists is kept without contacting the server,
+    /// unless the Pod `is_new`: then it may name a version that the server refuses.
+    pub async fn create_volume(
+        &mut self,
+        engine: &Engine,
+        uid: &str,
+        volume: &str,
+        export: &Export,
+        can_mount: bool,
+        is_new: bool,
+    ) -> Result<(), String> {
+        let name = name_at_engine(uid, volume);
+        let exists = match engine.docker.inspect_volume(&name).await {
+            Ok(_) => true,
+            Err(error) if is_status(&error, 404) => false,
+            Err(error) => return Err(message(&error)),
+        };
+        if exists && !is_new {
+            return Ok(());
+        }
+        export.check_server()?;
+        let target = pod_dir(&engine.data_dir, uid).join(TRIALS).join(volume);
+        let version = if can_mount { Some(self.version(&name, export, &target).await?) } else { None };
+        if exists {
+            match engine.docker.remove_volume(&name, None::<RemoveVolumeOptions>).await {
+                // A stopped container still refers to it.
+                Err(error) if is_status(&error, 409) => return Ok(()),
+                removed => removed.map_err(|error| message(&error))?,
+            }
+        }
+        let options = export.engine_options(version.as_deref());
+        engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
+    }
+
+    async fn version(&mut self, name: &str, export: &Export, target: &Path) -> Result<String, String> {
+        let mut pending = match self.0.remove(name) {
+            Some(pending) => pending,
+            None => {
+                let (sender, receiver) = oneshot::channel();
+                let (export, target) = (export.clone(), target.to_owned());
+                // Not on the runtime's blocking pool, whose shutdown would wait for a dead server.
+                let thread = std::thread::Builder::new().name("nfs-trial".to_owned());
+                thread
+                    .spawn(move || drop(sender.send(export.negotiate(&target))))
+                    .map_err(|error| format!("cannot start a thread: {error}"))?;
+                receiver
+            }
+        };
+        let waited = tokio::time::timeout(TIMEOUT, &mut pending).await;
+        let Ok(result) = waited else {
+            self.0.insert(name.to_owned(), pending);
+            return Err(format!("NFS server {} did not respond within {}s", export.server, TIMEOUT.as_secs()));
+        };
+        result.map_err(|_| "the NFS trial mount was interrupted".to_owned())?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn export(server: &str, options: &[&str]) -> Export {
+        let source = NFSVolumeSource { server: server.to_owned(), path: "/a,b".to_owned(), read_only: None };
+        let options: Vec<String> = options.iter().copied().map(str::to_owned).collect();
+        Export::new(&source, &options)
+    }
+
+    #[test]
+    fn a_version_in_the_mount_options_wins() {
+        let versions = |options: &[&str]| export("files", options).versions.join(" ");
+        assert_eq!(versions(&["hard"]), "4.2 4.1 4.0 3");
+        assert_eq!(versions(&["nfsvers=4"]), "4.2 4.1 4.0");
+        assert_eq!(versions(&["hard,vers=4.1"]), "4.1");
+        assert_eq!(versions(&["vers=4", "minorversion=0"]), "4.0");
+        assert_eq!(versions(&["v3"]), "3");
+        assert_eq!(versions(&["mountvers=3"]), "3");
+    }
+
+    #[test]
+    fn refused_versions_are_skipped_and_an_unreachable_server_ends_the_search() {
+        let files = export("files", &[]);
+        for offered in VERSIONS {
+            let found =
+                files.first_version(|version| if version == offered { Ok(()) } else { Err(Errno::EPROTONOSUPPORT) });
+            assert_eq!(found, Ok(offered.to_owned()));
+        }
+        let expected = "cannot mount NFS export files:/a,b: version 4.2: Connection refused";
+        assert_eq!(files.first_version(|_| Err(Errno::ECONNREFUSED)), Err(expected.to_owned()));
+    }
+
+    #[test]
+    fn server_and_path_add_no_options() {
+        for server in ["files,sec=none", "a b", "a\"", ""] {
+            assert!(export(server, &[]).check_server().is_err(), "{server}");
+        }
+        let files = export("[fd00::1]", &["noatime", "vers=4", "port=2050"]);
+        assert_eq!(files.check_server(), Ok(()));
+        let options = files.engine_options(Some("4.2")).map(|(_, value)| value);
+        assert_eq!(options, ["nfs", ":/a,b", "addr=fd00::1,nfsvers=4.2,noatime,port=2050"]);
+        assert_eq!(files.trial_options("fd00::1", "4.1"), "addr=fd00::1,nfsvers=4.1,nolock,port=2050");
+    }
+}
