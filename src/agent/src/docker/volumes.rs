@@ -25,7 +25,7 @@ use barque_mounts::FsGroup;
 pub(crate) use self::adapt::{adapt, target};
 pub use self::container::sub_path;
 pub(crate) use self::container::{files_named_by, resolve, sub_path_key, sub_path_of};
-pub(crate) use self::kubelet_dir::publish as publish_in_kubelet_dir;
+pub(crate) use self::kubelet_dir::{nfs_target, publish as publish_in_kubelet_dir};
 pub use self::projection::replace;
 pub(crate) use self::support::Support;
 use super::claims;

@@ -1,7 +1,7 @@
 //! Publishes a Pod's volumes where the kubelet keeps them, because backup tools look there:
 //! `<kubeletDir>/pods/<uid>/volumes/<plugin>/<name>`.
 //!
-//! Each entry is a bind mount that no container of the Pod depends on. A link would dangle
+//! Each entry is a mount that no container of the Pod depends on. A link would dangle
 //! inside the tool's container. Entries are only ever unmounted and removed with `rmdir`,
 //! so nothing here can delete a file of a volume.
 //!
@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use barque_api::k8s_openapi::api::core::v1::Volume;
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolumeSpec, Volume};
 use barque_mounts::Root;
 
 use super::{PODS, VOLUMES, make_private, pod_dir, sources};
@@ -26,6 +26,7 @@ const RECORD: &str = "kubelet-dir";
 /// The kubelet's volume plugins, as it writes their names on disk.
 const EMPTY_DIR: &str = "kubernetes.io~empty-dir";
 const LOCAL: &str = "kubernetes.io~local-volume";
+const NFS: &str = "kubernetes.io~nfs";
 
 /// Publishes the volumes of a Pod that are set up. One failure does not hold up the others.
 ///
@@ -58,12 +59,24 @@ fn entry_of(desired: &Desired, volume: &Volume) -> Option<PathBuf> {
     if volume.empty_dir.is_some() {
         return Some(Path::new(EMPTY_DIR).join(&volume.name));
     }
+    let (name, spec) = persistent_volume(desired, volume)?;
+    (spec.local.is_some() && !claims::is_device(desired, volume)).then(|| Path::new(LOCAL).join(name))
+}
+
+/// Where an NFS volume is to be mounted. `None` if the Pod is not published.
+pub(crate) fn nfs_target(data_dir: &Path, desired: &Desired, volume: &Volume) -> Option<PathBuf> {
+    let published = fs::read_link(pod_dir(data_dir, desired.uid()).join(RECORD)).ok()?;
+    let name = if volume.nfs.is_some() { volume.name.as_str() } else { persistent_volume(desired, volume)?.0 };
+    Some(published.join(VOLUMES).join(NFS).join(name))
+}
+
+/// The PersistentVolume behind a claim, if its name can be a directory's.
+fn persistent_volume<'a>(desired: &'a Desired, volume: &Volume) -> Option<(&'a str, &'a PersistentVolumeSpec)> {
     let (claim, _) = claim(&desired.pod, volume)?;
     let persistent = desired.volumes.get(&claim)?;
     let name = persistent.metadata.name.as_deref()?;
-    let is_directory = persistent.spec.as_ref()?.local.is_some() && !claims::is_device(desired, volume);
     let is_one_component = Path::new(name).file_name().is_some_and(|last| last == name);
-    (is_directory && is_one_component).then(|| Path::new(LOCAL).join(name))
+    is_one_component.then_some((name, persistent.spec.as_ref()?))
 }
 
 fn bind(source: &Path, target: &Path) -> io::Result<()> {
@@ -97,7 +110,7 @@ pub(super) fn unpublish(own: &Path) -> io::Result<()> {
         found => found?,
     };
     let volumes = published.join(VOLUMES);
-    for plugin in [EMPTY_DIR, LOCAL].map(|plugin| volumes.join(plugin)) {
+    for plugin in [EMPTY_DIR, LOCAL, NFS].map(|plugin| volumes.join(plugin)) {
         for target in entries(&plugin)? {
             barque_mounts::unmount(&target).map_err(|error| at(&target, &error))?;
             if let Err(error) = fs::remove_dir(&target) {

@@ -1,10 +1,11 @@
 //! NFS volumes. The engine mounts them with `mount(2)`, which takes one protocol version
 //! and negotiates nothing. So the agent first finds the version as `mount.nfs` does, by
 //! trying each in turn, and then creates the engine's volume with the one that worked.
+//! For backup tools it also keeps a mount of its own, which no container depends on.
 
 use std::collections::HashMap;
 use std::net::ToSocketAddrs as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
@@ -114,7 +115,7 @@ impl Export {
         }
     }
 
-    /// A trial takes no locks, so it needs no lock daemon.
+    /// The agent's own mounts take no locks, so they need no lock daemon.
     fn trial_options(&self, address: &str, version: &str) -> String {
         let mut options = vec![format!("addr={address},nfsvers={version},nolock")];
         let is_needed = |name: &str| CONNECTION_OPTIONS.contains(&name) || MOUNTD_OPTIONS.contains(&name);
@@ -137,8 +138,26 @@ impl Export {
         Err(format!("cannot mount NFS export {}:{}: {}", self.server, self.path, failures.join("; ")))
     }
 
-    /// Mounts the export read-only at `target` and unmounts it. Blocks for minutes if the server is down.
+    /// Mounts the export read-only at `target` and unmounts it.
     fn negotiate(&self, target: &Path) -> Result<String, String> {
+        let version = self.mount_at(target, MsFlags::MS_RDONLY)?;
+        umount2(target, MntFlags::MNT_DETACH)
+            .map_err(|error| format!("cannot unmount {}: {error}", target.display()))?;
+        Ok(version)
+    }
+
+    /// Mounts the export for backup tools.
+    fn publish(&self, target: &Path) -> Result<String, String> {
+        let read_only = self.options.iter().any(|option| option == "ro");
+        self.mount_at(target, if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() }).inspect_err(|_| {
+            // A backup of an empty mount point would appear to succeed.
+            let _ = std::fs::remove_dir(target);
+        })
+    }
+
+    /// Returns the version that worked. Blocks for minutes if the server is down.
+    fn mount_at(&self, target: &Path, flags: MsFlags) -> Result<String, String> {
+        self.check_server()?;
         let unresolved = |reason: String| format!("cannot resolve NFS server {:?}: {reason}", self.server);
         let addresses =
             (self.server.as_str(), 0_u16).to_socket_addrs().map_err(|error| unresolved(error.to_string()))?;
@@ -150,15 +169,12 @@ impl Export {
         barque_mounts::unmount(target)
             .and_then(|()| std::fs::create_dir_all(target))
             .map_err(|error| format!("cannot prepare {}: {error}", target.display()))?;
-        let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+        let flags = flags | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
         let device = self.device();
-        let version = self.first_version(|version| {
+        self.first_version(|version| {
             let options = self.trial_options(&address, version);
             mount(Some(device.as_str()), target, Some("nfs"), flags, Some(options.as_str()))
-        })?;
-        umount2(target, MntFlags::MNT_DETACH)
-            .map_err(|error| format!("cannot unmount {}: {error}", target.display()))?;
-        Ok(version)
+        })
     }
 }
 
@@ -166,9 +182,9 @@ fn key(option: &str) -> &str {
     option.split_once('=').map_or(option, |(name, _)| name)
 }
 
-/// A Pod's unfinished negotiations, by the name of the engine's volume.
+/// A Pod's unfinished negotiations, by mount point.
 #[derive(Default)]
-pub(crate) struct Negotiations(HashMap<String, oneshot::Receiver<Result<String, String>>>);
+pub(crate) struct Negotiations(HashMap<PathBuf, oneshot::Receiver<Result<String, String>>>);
 
 impl Negotiations {
     /// Creates the engine's volume. One that exists is kept without contacting the server,
@@ -193,7 +209,7 @@ impl Negotiations {
         }
         export.check_server()?;
         let target = pod_dir(&engine.data_dir, uid).join(TRIALS).join(volume);
-        let version = if can_mount { Some(self.version(&name, export, &target).await?) } else { None };
+        let version = if can_mount { Some(self.run(export, &target, Export::negotiate).await?) } else { None };
         if exists {
             match engine.docker.remove_volume(&name, None::<RemoveVolumeOptions>).await {
                 // A stopped container still refers to it.
@@ -205,26 +221,39 @@ impl Negotiations {
         engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
     }
 
-    async fn version(&mut self, name: &str, export: &Export, target: &Path) -> Result<String, String> {
-        let mut pending = match self.0.remove(name) {
+    /// Mounts the export at the path where backup tools look, unless it is mounted there.
+    pub async fn publish(&mut self, export: &Export, target: &Path) -> Result<(), String> {
+        if barque_mounts::is_mount_point(target).unwrap_or(false) {
+            return Ok(());
+        }
+        self.run(export, target, Export::publish).await.map(drop)
+    }
+
+    async fn run(
+        &mut self,
+        export: &Export,
+        target: &Path,
+        work: fn(&Export, &Path) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let mut pending = match self.0.remove(target) {
             Some(pending) => pending,
             None => {
                 let (sender, receiver) = oneshot::channel();
                 let (export, target) = (export.clone(), target.to_owned());
                 // Not on the runtime's blocking pool, whose shutdown would wait for a dead server.
-                let thread = std::thread::Builder::new().name("nfs-trial".to_owned());
+                let thread = std::thread::Builder::new().name("nfs-mount".to_owned());
                 thread
-                    .spawn(move || drop(sender.send(export.negotiate(&target))))
+                    .spawn(move || drop(sender.send(work(&export, &target))))
                     .map_err(|error| format!("cannot start a thread: {error}"))?;
                 receiver
             }
         };
         let waited = tokio::time::timeout(TIMEOUT, &mut pending).await;
         let Ok(result) = waited else {
-            self.0.insert(name.to_owned(), pending);
+            self.0.insert(target.to_owned(), pending);
             return Err(format!("NFS server {} did not respond within {}s", export.server, TIMEOUT.as_secs()));
         };
-        result.map_err(|_| "the NFS trial mount was interrupted".to_owned())?
+        result.map_err(|_| "the NFS mount was interrupted".to_owned())?
     }
 }
 

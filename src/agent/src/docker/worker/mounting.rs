@@ -40,9 +40,7 @@ impl Worker {
         };
         let (outcome, published) = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
         if let Err(error) = published {
-            tracing::warn!(pod = desired.full_name(), %error, "cannot publish volumes below kubeletDir");
-            let text = format!("backup tools may not find this Pod's volumes: {error}");
-            self.tell(desired, "Warning", "FailedPublishVolume", &text, "");
+            self.report_unpublished(desired, &error.to_string());
         }
         for warning in &outcome.warnings {
             self.tell(desired, "Warning", "AlreadyMountedVolume", warning, "");
@@ -51,6 +49,12 @@ impl Worker {
             Some(problem) if outcome.incomplete => Err(problem),
             outdated => Ok(outdated),
         }
+    }
+
+    fn report_unpublished(&self, desired: &Desired, error: &str) {
+        tracing::warn!(pod = desired.full_name(), error, "cannot publish volumes below kubeletDir");
+        let text = format!("backup tools may not find this Pod's volumes: {error}");
+        self.tell(desired, "Warning", "FailedPublishVolume", &text, "");
     }
 
     /// Frees the volumes and tokens of a Pod that has ended. A failure is retried in the next round.
@@ -81,7 +85,14 @@ impl Worker {
             let created = if let Some(export) = volumes::nfs::Export::of(desired, volume) {
                 let can_mount = self.shared.mount_support.get().is_some_and(|support| support.mounts);
                 let is_new = !self.memory.volumes.usable() && self.seen.live_sandbox().is_none();
-                self.nfs.create_volume(engine, uid, &volume.name, &export, can_mount, is_new).await
+                let created = self.nfs.create_volume(engine, uid, &volume.name, &export, can_mount, is_new).await;
+                if created.is_ok()
+                    && let Some(target) = volumes::nfs_target(&engine.data_dir, desired, volume)
+                    && let Err(error) = self.nfs.publish(&export, &target).await
+                {
+                    self.report_unpublished(desired, &error);
+                }
+                created
             } else {
                 let name = volumes::name_at_engine(uid, &volume.name);
                 engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
