@@ -6,6 +6,9 @@ use tracing_subscriber::EnvFilter;
 /// Crates whose modules had the log target `barque::MODULE` in earlier releases.
 const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config"];
 
+/// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
+
 /// Repeats each `barque::MODULE` directive for the crates that may hold that module.
 fn with_moved_targets(filter: &str) -> String {
     let mut directives = Vec::new();
@@ -18,12 +21,17 @@ fn with_moved_targets(filter: &str) -> String {
     directives.join(",")
 }
 
+/// A later directive for the same module wins, so a user can still name them.
+fn with_quiet_targets(filter: &str) -> String {
+    format!("{QUIET},{filter}")
+}
+
 /// Installs the process's log output.
 ///
 /// # Errors
 /// When the filter cannot be parsed.
 pub fn install(log: &LogConfig) -> Result<(), tracing_subscriber::filter::ParseError> {
-    let filter = EnvFilter::builder().parse(with_moved_targets(&log.level))?;
+    let filter = EnvFilter::builder().parse(with_quiet_targets(&with_moved_targets(&log.level)))?;
     // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
     // error, which is what failed, would panic, and take whichever thread had something to say with it.
     let output = tracing_subscriber::fmt()
@@ -51,5 +59,16 @@ mod tests {
         let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
         assert!(logs("barque_server::server") && logs("barque_server::replica") && logs("barque_pki::certificates"));
         assert!(!logs("barque_server::backup"));
+    }
+
+    #[test]
+    fn calls_that_a_shutdown_interrupts_are_not_errors() {
+        let logs = |filter: &str, target| {
+            let filter: Targets = with_quiet_targets(filter).parse().unwrap();
+            filter.would_enable(target, &LevelFilter::ERROR.into_level().unwrap())
+        };
+        let default = LogConfig::default().level;
+        assert!(logs(&default, "openraft::core::raft_core") && !logs(&default, "openraft::raft::raft_inner"));
+        assert!(logs("openraft::raft::raft_inner=error", "openraft::raft::raft_inner"));
     }
 }

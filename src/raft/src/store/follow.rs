@@ -89,7 +89,9 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             () = sleep_until(core.next_multiple(pause)) => {}
         }
         if let Err(failure) = &core.raft.metrics().borrow_watched().running_state {
-            error!(%failure, "raft has stopped");
+            if !matches!(failure, openraft::errors::Fatal::Stopped) {
+                error!(%failure, "raft has stopped");
+            }
             break;
         }
     }
