@@ -4,6 +4,7 @@
 //! all Pods, a cgroup for each QoS class, and one for each Pod. Containers' cgroups belong to
 //! the container engine. All calls block.
 
+mod drop_ins;
 mod hierarchy;
 mod layout;
 mod resources;

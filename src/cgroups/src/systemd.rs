@@ -3,9 +3,10 @@
 //! systemd rewrites a unit's interface files whenever it reloads, so limits must also be
 //! properties of the unit. Interface: org.freedesktop.systemd1(5).
 
+use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{CPU_PERIOD, Error, Group, Resources, Version};
+use crate::{CPU_PERIOD, Error, Group, Resources, Version, drop_ins};
 
 /// systemd stores quotas in whole percent. In microseconds of a period.
 pub(crate) const QUOTA_STEP: u64 = CPU_PERIOD / 100;
@@ -23,11 +24,15 @@ const CALL: [&str; 6] = [
 pub(crate) type Run = Box<dyn Fn(&[&str]) -> Result<(), String> + Send + Sync>;
 
 /// The system's service manager.
-pub(crate) struct Systemd(pub(crate) Run);
+pub(crate) struct Systemd {
+    pub(crate) client: Run,
+    /// Its runtime directory.
+    pub(crate) runtime: PathBuf,
+}
 
 impl Systemd {
     pub(crate) fn system() -> Self {
-        Self(Box::new(|line| {
+        let client: Run = Box::new(|line| {
             let output =
                 Command::new(line[0]).args(&line[1..]).output().map_err(|error| format!("{}: {error}", line[0]))?;
             if output.status.success() {
@@ -35,12 +40,18 @@ impl Systemd {
             } else {
                 Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
             }
-        }))
+        });
+        Self { client, runtime: PathBuf::from("/run/systemd") }
+    }
+
+    /// Keeps a shutdown from stopping the slices of the tree at `root`, existing and future ones.
+    pub(crate) fn exempt_from_shutdown(&self, root: &Group) -> Result<(), Error> {
+        drop_ins::install(&self.runtime, root, || self.run(root, &["systemctl", "--no-ask-password", "daemon-reload"]))
     }
 
     /// Starts a slice, and waits until it is active.
     pub(crate) fn start(&self, group: &Group) -> Result<(), Error> {
-        // With default dependencies, a shutdown would kill containers before the agent has stopped them.
+        // The property takes effect only at the next reload; until then the drop-ins do its work.
         let start = [
             "StartTransientUnit",
             "ssa(sv)a(sa(sv))",
@@ -82,10 +93,11 @@ impl Systemd {
 
     /// Stops a slice and every unit in it.
     pub(crate) fn stop(&self, group: &Group) -> Result<(), Error> {
-        self.run(group, &["systemctl", "--no-ask-password", "stop", group.name()])
+        self.run(group, &["systemctl", "--no-ask-password", "stop", group.name()])?;
+        drop_ins::remove_properties(&self.runtime, group)
     }
 
     fn run(&self, group: &Group, line: &[&str]) -> Result<(), Error> {
-        (self.0)(line).map_err(|message| Error::Systemd { unit: group.name().to_owned(), message })
+        (self.client)(line).map_err(|message| Error::Systemd { unit: group.name().to_owned(), message })
     }
 }

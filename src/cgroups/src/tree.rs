@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::layout::is_name;
 use crate::systemd::{QUOTA_STEP, Systemd};
-use crate::{Driver, Error, Group, Hierarchy, Qos, Resources, Version};
+use crate::{Driver, Error, Group, Hierarchy, Qos, Resources, Version, drop_ins};
 
 const ROOT_PREFIX: &str = "kubepods_";
 const POD_PREFIX: &str = "pod";
@@ -44,6 +44,8 @@ struct State {
     lock: Option<File>,
     /// Whether the root has its memory limit.
     enforced: bool,
+    /// Whether a system shutdown leaves the tree to the agent.
+    exempt: bool,
     /// The CPU request that the Burstable class was given last.
     burstable: Option<u64>,
 }
@@ -101,7 +103,8 @@ impl Tree {
         Ok(pod)
     }
 
-    /// Gives the Burstable class the weight of its Pods, and retries a root limit that was below usage.
+    /// Gives the Burstable class the weight of its Pods, and retries what could not be set up, such as
+    /// a root limit that was below usage.
     pub fn balance(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         self.prepare(&mut state)?;
@@ -113,11 +116,13 @@ impl Tree {
             self.set(&self.class(Qos::Burstable), Resources { cpu_request, ..Resources::default() })?;
             state.burstable = Some(cpu_request);
         }
+        let result = if state.exempt { Ok(()) } else { self.exempt_from_shutdown() };
+        state.exempt = result.is_ok();
         if !state.enforced {
             self.set(&self.root, self.allocatable)?;
             state.enforced = true;
         }
-        Ok(())
+        result
     }
 
     /// Removes Pod cgroups that nobody claims. Returns how many of them still have processes.
@@ -165,6 +170,8 @@ impl Tree {
             return Ok(());
         }
         *state = State::default();
+        // Limits must not depend on this. `balance` retries it and returns the error.
+        state.exempt = self.exempt_from_shutdown().is_ok();
         self.create(&self.root)?;
         let lock = open_directory(&self.root)?;
         // Any user can hold this lock, so limits must not depend on getting it.
@@ -178,6 +185,13 @@ impl Tree {
         self.set(&self.class(Qos::BestEffort), Resources::default())?;
         state.lock = Some(lock);
         Ok(())
+    }
+
+    fn exempt_from_shutdown(&self) -> Result<(), Error> {
+        match self.driver {
+            Driver::Cgroupfs => Ok(()),
+            Driver::Systemd => self.systemd.exempt_from_shutdown(&self.root),
+        }
     }
 
     fn create(&self, group: &Group) -> Result<(), Error> {
@@ -262,7 +276,11 @@ fn remove_if_abandoned(driver: Driver, systemd: &Systemd, root: &Group) -> Resul
     if root.is_populated() || lock.as_ref().is_some_and(|lock| lock.try_lock().is_err()) {
         return Ok(());
     }
-    remove(driver, systemd, root)
+    remove(driver, systemd, root)?;
+    match driver {
+        Driver::Cgroupfs => Ok(()),
+        Driver::Systemd => drop_ins::uninstall(&systemd.runtime, root),
+    }
 }
 
 fn open_directory(group: &Group) -> Result<File, Error> {

@@ -31,12 +31,16 @@ impl Machine {
     }
 
     fn open(&self, driver: Driver, parent: &str) -> Result<Arc<Tree>, Error> {
+        Tree::with(self.systemd(), &driver.parent(&self.hierarchy, parent)?, driver, 1, NODE)
+    }
+
+    fn systemd(&self) -> Systemd {
         let calls = Arc::clone(&self.calls);
-        let systemd = Systemd(Box::new(move |line| {
+        let client: crate::systemd::Run = Box::new(move |line| {
             calls.lock().push(line.join(" "));
             Ok(())
-        }));
-        Tree::with(systemd, &driver.parent(&self.hierarchy, parent)?, driver, 1, NODE)
+        });
+        Systemd { client, runtime: self.dir.path().join("run") }
     }
 
     fn read(&self, path: &str) -> String {
@@ -126,6 +130,47 @@ fn systemd_gets_transient_slices_with_the_same_limits() {
             "SetUnitProperties sba(sv) {unit} true {count} MemoryAccounting b true TasksAccounting b true \
              {weight} CPUQuotaPerSecUSec t 130000 {memory} t 4096 TasksMax t 50"
         )));
+    }
+}
+
+/// Keeps out containers that systemd stops before their preStop hooks have run.
+#[test]
+fn slices_are_exempt_from_shutdown_after_one_reload() {
+    let machine = Machine::new(Version::V2);
+    for uid in ["a", "b"] {
+        start(&machine.open(Driver::Systemd, "x.slice").unwrap(), Qos::Burstable, uid);
+    }
+    for unit in ["x", "x-kubepods_00000001", "x-kubepods_00000001-"] {
+        let text = machine.read(&format!("run/system/{unit}.slice.d/10-x-kubepods_00000001.conf"));
+        assert!(text.ends_with("\n[Unit]\nDefaultDependencies=no\n"), "{unit}");
+    }
+    let calls = machine.calls.lock();
+    assert_eq!(calls.iter().rposition(|line| line.ends_with("daemon-reload")), Some(0));
+}
+
+#[test]
+fn a_failed_drop_in_is_reported_and_retried() {
+    let machine = Machine::new(Version::V2);
+    machine.write("run", "not a directory");
+    let tree = machine.open(Driver::Systemd, "/").unwrap();
+    assert!(tree.balance().is_err());
+    fs::remove_file(machine.dir.path().join("run")).unwrap();
+    tree.balance().unwrap();
+    assert!(machine.called("daemon-reload"));
+}
+
+#[test]
+fn drop_ins_are_removed_with_an_abandoned_tree() {
+    let machine = Machine::new(Version::V1);
+    let root = machine.hierarchy.group("/x.slice/x-kubepods_00000002.slice");
+    machine.systemd().exempt_from_shutdown(&root).unwrap();
+    machine.write("run/system/x.slice.d/own.conf", "");
+    for unit in ["x", "x-kubepods_00000002", "x-kubepods_00000002-poda"] {
+        machine.write(&format!("run/system.control/{unit}.slice.d/50-TasksMax.conf"), "");
+    }
+    remove_if_abandoned(Driver::Systemd, &machine.systemd(), &root).unwrap();
+    for directory in ["run/system", "run/system/x.slice.d", "run/system.control"] {
+        assert_eq!(fs::read_dir(machine.dir.path().join(directory)).unwrap().count(), 1, "{directory}");
     }
 }
 
