@@ -91,6 +91,12 @@ impl Systemd {
         self.run(group, &line)
     }
 
+    /// Sets a slice's swap limit to zero; cgroup v2 only.
+    pub(crate) fn disable_swap(&self, group: &Group) -> Result<(), Error> {
+        let set = ["SetUnitProperties", "sba(sv)", group.name(), "true", "1", "MemorySwapMax", "t", "0"];
+        self.run(group, &[&CALL[..], &set[..]].concat())
+    }
+
     /// Stops a slice and every unit in it.
     pub(crate) fn stop(&self, group: &Group) -> Result<(), Error> {
         self.run(group, &["systemctl", "--no-ask-password", "stop", group.name()])?;

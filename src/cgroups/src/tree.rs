@@ -46,6 +46,8 @@ struct State {
     enforced: bool,
     /// Whether a system shutdown leaves the tree to the agent.
     exempt: bool,
+    /// Whether the tree is kept from swapping, as far as the kernel can.
+    swap_disabled: bool,
     /// The CPU request that the Burstable class was given last.
     burstable: Option<u64>,
 }
@@ -116,13 +118,14 @@ impl Tree {
             self.set(&self.class(Qos::Burstable), Resources { cpu_request, ..Resources::default() })?;
             state.burstable = Some(cpu_request);
         }
-        let result = if state.exempt { Ok(()) } else { self.exempt_from_shutdown() };
-        state.exempt = result.is_ok();
+        let exempt = if state.exempt { Ok(()) } else { self.exempt_from_shutdown() };
+        let swap = if state.swap_disabled { Ok(()) } else { self.disable_swap() };
+        (state.exempt, state.swap_disabled) = (exempt.is_ok(), swap.is_ok());
         if !state.enforced {
             self.set(&self.root, self.allocatable)?;
             state.enforced = true;
         }
-        result
+        exempt.and(swap)
     }
 
     /// Removes Pod cgroups that nobody claims. Returns how many of them still have processes.
@@ -181,6 +184,7 @@ impl Tree {
             Err(Error::BelowUsage { .. }) => self.set(&self.root, self.allocatable.at_least(&self.root))?,
             Err(error) => return Err(error),
         }
+        state.swap_disabled = self.disable_swap().is_ok();
         classes.iter().try_for_each(|class| self.create(class))?;
         self.set(&self.class(Qos::BestEffort), Resources::default())?;
         state.lock = Some(lock);
@@ -192,6 +196,19 @@ impl Tree {
             Driver::Cgroupfs => Ok(()),
             Driver::Systemd => self.systemd.exempt_from_shutdown(&self.root),
         }
+    }
+
+    /// The kubelet's `NoSwap`. On v2 the root's limit covers the tree.
+    fn disable_swap(&self) -> Result<(), Error> {
+        if self.root.version() == Version::V1 {
+            return clear_swappiness(&self.root);
+        }
+        // A kernel without swap accounting lacks the file.
+        if self.root.read("memory.swap.max").is_none() {
+            return Ok(());
+        }
+        let property = if self.driver == Driver::Systemd { self.systemd.disable_swap(&self.root) } else { Ok(()) };
+        self.root.write("memory.swap.max", "0").and(property)
     }
 
     fn create(&self, group: &Group) -> Result<(), Error> {
@@ -281,6 +298,15 @@ fn remove_if_abandoned(driver: Driver, systemd: &Systemd, root: &Group) -> Resul
         Driver::Cgroupfs => Ok(()),
         Driver::Systemd => drop_ins::uninstall(&systemd.runtime, root),
     }
+}
+
+/// A v1 cgroup inherits its swappiness only when it is created, so existing descendants are set too.
+fn clear_swappiness(group: &Group) -> Result<(), Error> {
+    if group.number("memory.swappiness").is_some_and(|swappiness| swappiness > 0) {
+        // A container may exit meanwhile.
+        group.write("memory.swappiness", "0").or_else(|error| if group.exists() { Err(error) } else { Ok(()) })?;
+    }
+    group.children().iter().try_for_each(clear_swappiness)
 }
 
 fn open_directory(group: &Group) -> Result<File, Error> {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_cgroups::{Driver, Group, Hierarchy, PodCgroup, Qos, Resources, Tree};
-use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
+use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use tokio::sync::Notify;
 
 use super::DockerRuntime;
@@ -44,6 +44,8 @@ pub(super) struct Support {
     /// The most threads of a Pod.
     pub pod_pids: Option<u64>,
     pub negative_oom_scores: bool,
+    /// Whether containers have a swappiness, which only cgroup v1 knows.
+    pub swappiness: bool,
     discards_shares: bool,
     discards_quota: bool,
     discards_memory: bool,
@@ -115,6 +117,7 @@ impl DockerRuntime {
         let support = self.shared.cgroups.support.get_or_init(|| Support {
             pod_pids: pod_pids(&docker, pids),
             negative_oom_scores: dockerd.as_ref().is_some_and(|dockerd| dockerd.lowers_oom_scores),
+            swappiness: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_1) && info.memory_limit == Some(true),
             discards_shares: info.cpu_shares == Some(false),
             discards_quota: info.cpu_cfs_quota == Some(false),
             discards_memory: info.memory_limit == Some(false),

@@ -174,6 +174,26 @@ fn drop_ins_are_removed_with_an_abandoned_tree() {
     }
 }
 
+/// Keeps out Pods without a memory limit that fill the node's swap.
+#[test]
+fn pods_do_not_swap() {
+    let machine = Machine::new(Version::V2);
+    machine.open(Driver::Systemd, "/").unwrap().balance().unwrap();
+    assert!(!machine.called("MemorySwapMax t 0"), "the kernel has no swap accounting");
+    machine.write("kubepods_00000001.slice/memory.swap.max", "max\n");
+    machine.open(Driver::Systemd, "/").unwrap();
+    assert_eq!(machine.read("kubepods_00000001.slice/memory.swap.max"), "0");
+    assert!(machine.called("kubepods_00000001.slice true 1 MemorySwapMax t 0"));
+
+    let machine = Machine::new(Version::V1);
+    let files = ["", "/poda/running"].map(|path| format!("memory/kubepods_00000001{path}/memory.swappiness"));
+    for file in &files {
+        machine.write(file, "60\n");
+    }
+    machine.open(Driver::Cgroupfs, "/").unwrap();
+    assert_eq!(files.map(|file| machine.read(&file)), ["0", "0"]);
+}
+
 #[test]
 fn the_burstable_class_weighs_as_much_as_its_pods() {
     let machine = Machine::new(Version::V1);

@@ -24,6 +24,7 @@ impl Worker {
         host.cgroup_parent = self.resources.cgroup.as_ref().map(|cgroup| cgroup.parent().to_owned());
         // Also holds without a Pod cgroup, and programs can read it.
         host.pids_limit = support.pod_pids.map(u64::cast_signed);
+        host.memory_swappiness = support.swappiness.then_some(0);
         if !support.negative_oom_scores {
             host.oom_score_adj = host.oom_score_adj.map(|score| score.max(0));
         }
@@ -31,7 +32,10 @@ impl Worker {
             self.shared.engine.create_with_warnings(&labels::container_name(desired, name, attempt), body).await?;
         let path = desired.container(name).map(|(kind, _)| kind.field_path(name)).unwrap_or_default();
         // The engine checks forwarding once, and the agent may have enabled it since.
-        for warning in created.warnings.iter().filter(|warning| !warning.starts_with("IPv4 forwarding")) {
+        // No Pod asks for a swappiness.
+        let is_relevant =
+            |warning: &&String| !warning.starts_with("IPv4 forwarding") && !warning.contains("swappiness");
+        for warning in created.warnings.iter().filter(is_relevant) {
             self.tell(desired, "Warning", "EngineWarning", warning, &path);
         }
         Ok(created.id)
