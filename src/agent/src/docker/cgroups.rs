@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::DockerRuntime;
 use super::dockerd::Dockerd;
+use super::oom::OomLog;
 use crate::error::AgentError;
 use crate::node::line_of;
 use crate::options::{DockerOptions, Options};
@@ -36,6 +37,8 @@ pub(super) struct NodeCgroups {
     tree: OnceLock<Arc<Tree>>,
     support: OnceLock<Support>,
     changed: Notify,
+    /// Which cgroups the OOM killer has hit.
+    pub oom_log: OomLog,
 }
 
 /// What the engine and its kernel can enforce.
@@ -126,6 +129,9 @@ impl DockerRuntime {
             tracing::warn!(
                 "found no dockerd with CAP_SYS_RESOURCE; Guaranteed and critical Pods get an OOM score adjustment of 0"
             );
+        }
+        if let Err(error) = self.shared.cgroups.oom_log.open() {
+            tracing::info!(%error, "cannot read the kernel log; only OOM kills that Docker notices are reported");
         }
         if !docker.pod_cgroups {
             remove_abandoned(&self.shared.engine.docker, &docker.socket).await;

@@ -19,6 +19,7 @@ pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
+mod oom;
 mod outage;
 pub mod pause;
 pub(crate) mod pressure;

@@ -28,6 +28,8 @@ impl Worker {
         if !support.negative_oom_scores {
             host.oom_score_adj = host.oom_score_adj.map(|score| score.max(0));
         }
+        // Earlier kills cannot be this container's.
+        self.shared.cgroups.oom_log.refresh(self.shared.engine.world.now());
         let created =
             self.shared.engine.create_with_warnings(&labels::container_name(desired, name, attempt), body).await?;
         let path = desired.container(name).map(|(kind, _)| kind.field_path(name)).unwrap_or_default();

@@ -94,6 +94,7 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, mut known: Observed) -
         Some(network) => network.observe(&desired, &known).await?,
         None => shared.engine.observe(desired.uid(), &known).await?,
     };
+    let before = known.clone();
     for record in &mut known.containers {
         if let RunState::Running { started_at } = record.state
             && fresh.containers.iter().all(|other| other.id != record.id)
@@ -102,7 +103,10 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, mut known: Observed) -
             record.state = RunState::Exited(exit);
         }
     }
-    Ok(history::merge(&known, fresh, shared.engine.world.now()))
+    let now = shared.engine.world.now();
+    let mut seen = history::merge(&known, fresh, now);
+    shared.cgroups.oom_log.mark(&before, &mut seen, || shared.cgroups.pod(&desired), now);
+    Ok(seen)
 }
 
 /// How a removed container ended, if that is among the recent events the engine keeps.
