@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::socket::{getsockopt, sockopt};
 
-const DEFAULT_CONFIG: &str = "/etc/docker/daemon.json";
+pub(super) const DEFAULT_CONFIG: &str = "/etc/docker/daemon.json";
 /// The bit of CAP_SYS_RESOURCE; capabilities(7).
-const SYS_RESOURCE: u64 = 1 << 24;
+pub(super) const SYS_RESOURCE: u64 = 1 << 24;
 
 /// A `dockerd` on this machine that is not rootless.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,12 +22,7 @@ pub(super) struct Dockerd {
 impl Dockerd {
     /// The process behind a socket. `None` for a proxy or a virtual machine.
     pub fn find(socket: &str) -> Option<Self> {
-        let socket = Path::new(socket.trim_start_matches("unix://"));
-        let peer = getsockopt(&UnixStream::connect(socket).ok()?, sockopt::PeerCredentials).ok()?.pid();
-        // With socket activation, the listener was created by systemd.
-        let pid =
-            if peer == 1 { fs::read_to_string(socket.with_extension("pid")).ok()?.trim().parse().ok()? } else { peer };
-        let process = PathBuf::from(format!("/proc/{pid}"));
+        let process = process(socket)?;
         // In another cgroup namespace, the same path would name another cgroup.
         let namespaces = fs::read_link(process.join("ns/cgroup")).ok().zip(fs::read_link("/proc/self/ns/cgroup").ok());
         Self::read(&process).filter(|_| namespaces.is_none_or(|(theirs, ours)| theirs == ours))
@@ -57,6 +52,16 @@ impl Dockerd {
             lowers_oom_scores: capabilities & SYS_RESOURCE != 0,
         })
     }
+}
+
+/// The directory in `/proc` of whatever serves a socket.
+pub(super) fn process(socket: &str) -> Option<PathBuf> {
+    let socket = Path::new(socket.trim_start_matches("unix://"));
+    let peer = getsockopt(&UnixStream::connect(socket).ok()?, sockopt::PeerCredentials).ok()?.pid();
+    // With socket activation, the listener was created by systemd.
+    let pid =
+        if peer == 1 { fs::read_to_string(socket.with_extension("pid")).ok()?.trim().parse().ok()? } else { peer };
+    Some(PathBuf::from(format!("/proc/{pid}")))
 }
 
 #[cfg(test)]

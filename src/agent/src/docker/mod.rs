@@ -20,6 +20,7 @@ mod log_tail;
 mod logs;
 mod monitoring;
 mod oom;
+mod open_files;
 mod outage;
 pub mod pause;
 pub(crate) mod pressure;
@@ -120,6 +121,7 @@ impl DockerRuntime {
             architecture,
             ports: Mutex::default(),
             cgroups: cgroups::NodeCgroups::default(),
+            open_files: open_files::OpenFiles::default(),
             security_modules: tokio::sync::OnceCell::new(),
             metrics: barque_kubelet::recorder::Recorder::default(),
             pressure: pressure::Control::default(),

@@ -74,6 +74,8 @@ pub struct Shared {
     pub metrics: barque_kubelet::recorder::Recorder,
     /// The node's cgroups.
     pub(super) cgroups: super::cgroups::NodeCgroups,
+    /// Containers' limit of open files.
+    pub(super) open_files: super::open_files::OpenFiles,
     /// The engine's security features.
     pub(super) security_modules: tokio::sync::OnceCell<create::security::Modules>,
     /// Where to report.

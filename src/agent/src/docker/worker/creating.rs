@@ -28,6 +28,8 @@ impl Worker {
         if !support.negative_oom_scores {
             host.oom_score_adj = host.oom_score_adj.map(|score| score.max(0));
         }
+        let socket = self.shared.site.read().docker.socket.clone();
+        host.ulimits = self.shared.open_files.ulimits(socket).await;
         // Earlier kills cannot be this container's.
         self.shared.cgroups.oom_log.refresh(self.shared.engine.world.now());
         let created =
