@@ -110,7 +110,7 @@ impl Containers {
     /// How long ago a container ended.
     pub async fn ended_ago(&self, id: &str) -> Result<Duration, AgentError> {
         let ended = self.inspect(id).await?.state.and_then(|state| state.finished_at);
-        let ended = ended.and_then(|ended| ended.parse::<Timestamp>().ok());
+        let ended = ended.and_then(|ended| ended.parse::<Timestamp>().ok()).filter(|ended| ended.as_second() > 0);
         let ago = ended.map(|ended| World::system().now().duration_since(ended));
         Ok(ago.and_then(|ago| Duration::try_from(ago).ok()).unwrap_or_default())
     }

@@ -47,6 +47,8 @@ pub(super) struct Support {
     /// The most threads of a Pod.
     pub pod_pids: Option<u64>,
     pub negative_oom_scores: bool,
+    /// Whether the engine is known to run on the agent's kernel.
+    pub shares_kernel: bool,
     /// Whether containers have a swappiness, which only cgroup v1 knows.
     pub swappiness: bool,
     discards_shares: bool,
@@ -120,6 +122,7 @@ impl DockerRuntime {
         let support = self.shared.cgroups.support.get_or_init(|| Support {
             pod_pids: pod_pids(&docker, pids),
             negative_oom_scores: dockerd.as_ref().is_some_and(|dockerd| dockerd.lowers_oom_scores),
+            shares_kernel: dockerd.is_some(),
             swappiness: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_1) && info.memory_limit == Some(true),
             discards_shares: info.cpu_shares == Some(false),
             discards_quota: info.cpu_cfs_quota == Some(false),

@@ -98,12 +98,17 @@ fn recalled(container: &Container, status: &ContainerStatus, sandbox: &str, now:
 }
 
 fn exit_of(end: &ContainerStateTerminated, now: Timestamp) -> Exit {
+    let start_error = end.reason.as_deref() == Some("StartError");
     Exit {
-        started_at: end.started_at.as_ref().map(|time| time.0).filter(|time| *time != Timestamp::UNIX_EPOCH),
+        started_at: end
+            .started_at
+            .as_ref()
+            .map(|time| time.0)
+            .filter(|time| !start_error && *time != Timestamp::UNIX_EPOCH),
         finished_at: end.finished_at.as_ref().map_or(now, |time| time.0),
         code: end.exit_code,
         oom_killed: end.reason.as_deref() == Some("OOMKilled"),
-        start_error: end.reason.as_deref() == Some("StartError"),
+        start_error,
         message: end.message.clone().unwrap_or_default(),
     }
 }

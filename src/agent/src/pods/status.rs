@@ -504,7 +504,7 @@ fn terminated(id: &str, exit: &Exit) -> ContainerState {
             container_id: Some(format!("docker://{id}")),
             exit_code: exit.code,
             finished_at: Some(seconds(exit.finished_at)),
-            started_at: Some(seconds(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),
+            started_at: Some(seconds(exit.started_at.unwrap_or(exit.finished_at))),
             reason: Some(exit.reason().to_owned()),
             message: Some(exit.message.clone()).filter(|message| !message.is_empty()),
             signal: None,

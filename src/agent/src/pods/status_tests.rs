@@ -101,6 +101,7 @@ fn reasons_of_an_end() {
         let end = status(&one("Never"), &view, &ready(), 5);
         let terminated = &end["containerStatuses"][0]["state"]["terminated"];
         assert_eq!((&terminated["reason"], &terminated["message"]), (&json!(reason), &json!("m")));
+        assert_eq!(terminated["startedAt"], terminated["finishedAt"], "the time of the attempt, not 1970");
     }
 }
 

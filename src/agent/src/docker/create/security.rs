@@ -164,6 +164,14 @@ impl Context {
         Ok(ignored.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect())
     }
 
+    /// The name of a `Localhost` AppArmor profile.
+    pub fn apparmor_profile(&self) -> Option<&str> {
+        match &self.apparmor {
+            Some(Profile::Localhost(name)) => Some(name),
+            _ => None,
+        }
+    }
+
     /// The file of a `Localhost` seccomp profile, which the caller must add to the options.
     pub fn seccomp_file(&self) -> Option<&str> {
         match self.effective_seccomp(false) {

@@ -10,6 +10,8 @@ use crate::docker::create::security::{Context, Modules};
 
 /// The largest seccomp profile, in bytes. Docker's default has 13 KB.
 const MAX_PROFILE: u64 = 1 << 20;
+/// The kernel's list of AppArmor profiles, each as `NAME (MODE)`.
+const APPARMOR_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 
 impl Worker {
     /// Creates a container or sandbox in the Pod's cgroup. The engine's warnings become events.
@@ -64,6 +66,13 @@ impl Worker {
         for warning in context.check(*modules.await?, docker.seccomp_default)? {
             self.tell(desired, "Warning", "SecurityContextIgnored", warning, path);
         }
+        // The engine would fail only at the start, which counts as a run and can end the Pod.
+        if let Some(name) = context.apparmor_profile().filter(|_| self.shared.cgroups.support().shares_kernel)
+            && let Ok(profiles) = tokio::fs::read_to_string(APPARMOR_PROFILES).await
+            && !is_loaded(&profiles, name)
+        {
+            return Err(format!("AppArmor profile {name:?} is not loaded on the node"));
+        }
         let options = body.host_config.get_or_insert_default().security_opt.get_or_insert_default();
         options.extend(context.inherited_level(sandbox_label));
         if let Some(name) = context.seccomp_file().map(str::to_owned) {
@@ -86,6 +95,14 @@ impl Worker {
     }
 }
 
+fn is_loaded(profiles: &str, name: &str) -> bool {
+    // The engine loads its own profile on demand, and `//&` stacks several.
+    name.split("//&").all(|part| {
+        part == "docker-default"
+            || profiles.lines().any(|line| line.rsplit_once(" (").is_some_and(|(it, _)| it == part))
+    })
+}
+
 /// A seccomp profile as compact JSON: the engine takes the content, not a path.
 fn load_profile(root: &Path, name: &str) -> std::io::Result<String> {
     let path = root.join(name);
@@ -105,7 +122,14 @@ fn load_profile(root: &Path, name: &str) -> std::io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::load_profile;
+    use super::{is_loaded, load_profile};
+
+    #[test]
+    fn an_apparmor_profile_must_be_loaded_under_its_whole_name() {
+        let profiles = "web-strict (enforce)\nmy app (complain)\n";
+        let names = ["web-strict", "my app", "docker-default", "web", "web-strict//&db"];
+        assert_eq!(names.map(|name| is_loaded(profiles, name)), [true, true, true, false, false]);
+    }
 
     #[test]
     fn only_profiles_in_the_directory_are_loaded() {
