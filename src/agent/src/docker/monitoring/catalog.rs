@@ -59,7 +59,9 @@ impl Entry {
             Some(hierarchy?.group(Path::new(&path).ancestors().find(is_it)?.to_str()?))
         };
         let (cgroup, pod_cgroup) = (ancestor(&id), ancestor(&pod.uid));
-        let started = state.started_at.and_then(|time| time.parse::<Timestamp>().ok());
+        // A container that never ran has the engine's zero time.
+        let times = [state.started_at, seen.created].into_iter().flatten();
+        let started = times.filter_map(|time| time.parse::<Timestamp>().ok()).find(|time| time.as_second() > 0);
         let container = Container {
             name,
             image: label(labels::IMAGE).or(config.image).unwrap_or_default(),
