@@ -1,4 +1,4 @@
-//! Engines that serve Docker's API but cannot run Pods. The agent needs containers that see its
+//! Engines that serve Docker's API but are unfit for Pods. The agent needs containers that see its
 //! mounts, share its user IDs, and have network namespaces that it can enter.
 
 use std::time::Duration;
@@ -26,40 +26,34 @@ impl Engine {
         Ok(Self { version: get(&client, "version").await?, info: get(&client, "info").await? })
     }
 
-    /// A failed check, if this kind of engine is not supported.
-    pub(super) fn refusal(&self) -> Option<Finding> {
+    /// A failure if Pods cannot run on this kind of engine, and a warning if they run with less.
+    pub(super) fn objection(&self) -> Option<Finding> {
         let system = self.info["OperatingSystem"].as_str().unwrap_or_default();
         let data_root = self.info["DockerRootDir"].as_str().unwrap_or_default();
         let mut components = self.version["Components"].as_array().into_iter().flatten();
-        let (reason, remedy) = if components.any(|it| it["Name"] == "Podman Engine") {
-            (
-                "the Docker socket is served by Podman, which is not supported",
-                "`apt-get remove podman-docker`, then `apt-get install docker.io`",
-            )
-        } else if system.starts_with("Docker Desktop") {
-            (
-                "Docker Desktop runs containers in a virtual machine, out of reach of Pod networks and volumes",
-                "`apt-get install docker.io`, and use its socket",
-            )
-        } else if data_root.starts_with("/var/snap/") || system.starts_with("Ubuntu Core") {
-            (
+        let install = "`apt-get install docker.io`, and use its socket";
+        if data_root.starts_with("/var/snap/") || system.starts_with("Ubuntu Core") {
+            Some(Finding::fail(
+                "docker",
                 "Docker is installed as a snap, whose confinement hides Pods' volumes from it",
                 "`snap remove docker` (which deletes its images and volumes), then `apt-get install docker.io`",
-            )
-        } else if self.has_security_option("name=rootless") {
-            (
-                "Docker is rootless, so it cannot use the node's network, mounts and cgroups",
-                "`apt-get install docker.io`, then `systemctl enable --now docker`, and use its socket",
-            )
+            ))
         } else if self.has_security_option("name=userns") {
-            (
+            Some(Finding::fail(
+                "docker",
                 "Docker runs with userns-remap, which breaks volume ownership, privileged Pods and host namespaces",
                 "remove userns-remap from /etc/docker/daemon.json or dockerd's flags, then `systemctl restart docker`",
-            )
+            ))
+        } else if components.any(|it| it["Name"] == "Podman Engine") {
+            Some(Finding::warn("docker", "the Docker socket is served by Podman, which is untested", install))
+        } else if system.starts_with("Docker Desktop") {
+            let reason = "Docker Desktop's containers are in a virtual machine, without the Pod network and cgroups";
+            Some(Finding::warn("docker", reason, install))
+        } else if self.has_security_option("name=rootless") {
+            Some(Finding::warn("docker", "Docker is rootless, so Pods lack the Pod network and cgroups", install))
         } else {
-            return None;
-        };
-        Some(Finding::fail("docker", reason, remedy))
+            None
+        }
     }
 
     /// Each option is a list such as `name=seccomp,profile=builtin`.
@@ -80,21 +74,21 @@ mod tests {
     use super::*;
 
     fn finding(component: &str, info: Value) -> Value {
-        json!(Engine { version: json!({"Components": [{"Name": component}]}), info }.refusal())
+        json!(Engine { version: json!({"Components": [{"Name": component}]}), info }.objection())
     }
 
     #[test]
-    fn engines_that_cannot_run_pods_are_refused() {
-        for (component, info, reason) in [
-            ("Engine", json!({"DockerRootDir": "/var/snap/docker/common/var-lib-docker"}), "snap"),
-            ("Engine", json!({"DockerRootDir": "/data", "OperatingSystem": "Ubuntu Core 24"}), "snap"),
-            ("Engine", json!({"SecurityOptions": ["name=apparmor", "name=userns"]}), "userns-remap"),
-            ("Engine", json!({"SecurityOptions": ["name=rootless"]}), "rootless"),
-            ("Engine", json!({"OperatingSystem": "Docker Desktop"}), "Docker Desktop"),
-            ("Podman Engine", json!({"SecurityOptions": ["name=rootless"]}), "Podman"),
+    fn unfit_engines_are_named() {
+        for (component, info, reason, level) in [
+            ("Engine", json!({"DockerRootDir": "/var/snap/docker/common/var-lib-docker"}), "snap", "fail"),
+            ("Engine", json!({"DockerRootDir": "/data", "OperatingSystem": "Ubuntu Core 24"}), "snap", "fail"),
+            ("Engine", json!({"SecurityOptions": ["name=apparmor", "name=userns"]}), "userns-remap", "fail"),
+            ("Engine", json!({"SecurityOptions": ["name=rootless"]}), "rootless", "warn"),
+            ("Engine", json!({"OperatingSystem": "Docker Desktop"}), "Docker Desktop", "warn"),
+            ("Podman Engine", json!({"SecurityOptions": ["name=rootless"]}), "Podman", "warn"),
         ] {
             let found = finding(component, info);
-            assert_eq!(found["level"], "fail", "{reason}");
+            assert_eq!(found["level"], level, "{reason}");
             assert!(found["message"].as_str().unwrap().contains(reason), "{found}");
         }
     }

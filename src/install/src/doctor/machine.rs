@@ -51,8 +51,8 @@ pub(super) async fn docker(socket: &str) -> Finding {
 }
 
 async fn running_docker(socket: &str, version: &str) -> Finding {
-    match Engine::inspect(socket).await.map(|engine| engine.refusal()) {
-        Ok(Some(refusal)) => refusal,
+    match Engine::inspect(socket).await.map(|engine| engine.objection()) {
+        Ok(Some(objection)) => objection,
         _ if is_older(version, &MIN_DOCKER) => {
             Finding::warn("docker", format!("Docker {version} is untested"), "upgrade to 20.10 or later")
         }
