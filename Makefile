@@ -51,6 +51,7 @@ ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
 DOCKER_CURRENT := $(HOME)/.cache/barque/docker-current
+MACHINES := $(HOME)/.cache/barque/machines
 DRILL := $(HOME)/.cache/barque/drill
 PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
@@ -58,7 +59,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -77,8 +78,9 @@ rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || \
   $(or $(1),true) >&2 | sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
+# A release build links long after RocksDB is done, and does without the libraries of tests and benchmarks.
 define compile
-@$(call rocksdb,cargo build $(WORKSPACE) --lib)
+@$(call rocksdb,cargo build $(WORKSPACE) $(if $(filter release,$(PROFILE)),$(1),--lib))
 cargo build $(WORKSPACE) $(1)
 endef
 
@@ -125,6 +127,11 @@ test-docker-current: ## Run the node and agent tests on Debian sid's Docker with
 	$(MAKE) test ARGS="-E 'package(barque-tests) & test(/^node::/)'"
 	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
+
+test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
+	@$(call need,e2fsprogs mmdebstrap openssh-client qemu-system-x86 xz-utils)
+	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)
 
 lint: packages ## Check formatting, and lint Rust, Python and shell
 	cargo fmt --all --check

@@ -1,0 +1,93 @@
+"""Runs the release packages on virtual machines with Debian 13, systemd and cgroup v2. Needs root."""
+
+import argparse
+import contextlib
+import pathlib
+import signal
+import sys
+import time
+from collections.abc import Callable, Sequence
+
+import lab
+import one_node
+import three_machines
+from cluster import Cluster
+
+Step = Callable[[Cluster], None]
+
+# The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
+SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {
+    "cluster": ([1, 2, 3], 1, three_machines.SET_UP, three_machines.CHECKS),
+    "node": ([4], 2, one_node.SET_UP, one_node.CHECKS),
+}
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("directory", type=pathlib.Path, help="holds image/, and gets the machines' disks and logs")
+    parser.add_argument("dist", type=pathlib.Path, help="the packages and their SHA256SUMS")
+    parser.add_argument("--scenario", choices=SCENARIOS, help="run only this one")
+    parser.add_argument("--keep", action="store_true", help="leave the machines running")
+    parser.add_argument("--steps", nargs="+", metavar="STEP", help="run only these, on machines that were kept")
+    arguments = parser.parse_args()
+    if arguments.steps:
+        if not arguments.scenario:
+            parser.error("--steps needs --scenario")
+        _, _, set_up, checks = SCENARIOS[arguments.scenario]
+        names = [step.__name__ for step in [*set_up, *checks]]
+        if not set(arguments.steps) <= set(names):
+            parser.error(f"the steps of {arguments.scenario} are: {' '.join(names)}")
+    if not (arguments.dist / "SHA256SUMS").is_file():
+        parser.error(f"{arguments.dist} has no SHA256SUMS: run `make dist`")
+    return arguments
+
+
+def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
+    """Returns whether each step passed. One that could not run did not."""
+    numbers, cpus, set_up, checks = SCENARIOS[name]
+    directory = arguments.directory.resolve()
+    machines = [lab.Machine(directory, number, cpus) for number in numbers]
+    cluster = Cluster(machines, arguments.dist, directory / f"{name}.kubeconfig")
+    steps = [step for step in [*set_up, *checks] if not arguments.steps or step.__name__ in arguments.steps]
+    passed = [False] * len(steps)
+    try:
+        for index, step in enumerate(steps):
+            start, problem = time.monotonic(), ""
+            try:
+                step(cluster)
+                passed[index] = True
+            except lab.Failure as failure:
+                problem = f": {failure}"
+            seconds = time.monotonic() - start
+            print(f"{'FAIL' if problem else 'PASS'} [{seconds:4.0f} s] {name} {step.__name__}{problem}", flush=True)
+            if problem and step in set_up:
+                break
+    finally:
+        for machine in machines:
+            if machine.pid() and not all(passed):
+                with contextlib.suppress(lab.Failure):
+                    machine.save_journal()
+            if not arguments.keep:
+                machine.destroy()
+    return passed
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    lab.enter_namespace()
+    lab.serve_dns()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    start = time.monotonic()
+    try:
+        names = [arguments.scenario] if arguments.scenario else list(SCENARIOS)
+        passed = [result for name in names for result in run_scenario(name, arguments)]
+    finally:
+        if not arguments.keep:
+            lab.remove_namespace()
+    print(f"{(time.monotonic() - start) / 60:.0f} minutes; the machines' logs are in {arguments.directory}")
+    print(f"{passed.count(True)} passed, {passed.count(False)} failed")
+    return 0 if all(passed) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
