@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolumeSpec, Volume};
 use barque_mounts::Root;
 
-use super::{PODS, VOLUMES, make_private, pod_dir, sources};
+use super::{PODS, VOLUMES, make_private, nfs, pod_dir, sources};
 use crate::docker::claims;
 use crate::docker::create::Source;
 use crate::pods::model::{Desired, claim};
@@ -112,7 +112,8 @@ pub(super) fn unpublish(own: &Path) -> io::Result<()> {
     let volumes = published.join(VOLUMES);
     for plugin in [EMPTY_DIR, LOCAL, NFS].map(|plugin| volumes.join(plugin)) {
         for target in entries(&plugin)? {
-            barque_mounts::unmount(&target).map_err(|error| at(&target, &error))?;
+            let detached = if plugin.ends_with(NFS) { nfs::detach(&target) } else { barque_mounts::unmount(&target) };
+            detached.map_err(|error| at(&target, &error))?;
             if let Err(error) = fs::remove_dir(&target) {
                 tracing::warn!(path = %target.display(), %error, "cannot remove a volume's mount point; keeping it");
             }

@@ -4,13 +4,17 @@
 //! For backup tools it also keeps a mount of its own, which no container depends on.
 
 use std::collections::HashMap;
+use std::fs::File;
+use std::io;
 use std::net::ToSocketAddrs as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
 use bollard::query_parameters::RemoveVolumeOptions;
 use nix::errno::Errno;
+use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tokio::sync::oneshot;
 
@@ -22,12 +26,14 @@ use crate::pods::model::{Desired, claim};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// In a Pod's directory: short-lived trial mounts, by volume.
 const TRIALS: &str = "nfs-trials";
+/// In a Pod's directory: mounts on their way to the path for backup tools, by volume.
+const STAGING: &str = "nfs-staging";
 /// In order of preference.
 const VERSIONS: [&str; 4] = ["4.2", "4.1", "4.0", "3"];
 /// Options for mountd, which version 4 does not use.
 const MOUNTD_OPTIONS: [&str; 4] = ["mountaddr", "mounthost", "mountproto", "mountvers"];
 /// With [`MOUNTD_OPTIONS`], those that a trial needs to reach the server as the engine will.
-const CONNECTION_OPTIONS: [&str; 14] = [
+const CONNECTION_OPTIONS: [&str; 17] = [
     "addr",
     "clientaddr",
     "max_connect",
@@ -38,8 +44,11 @@ const CONNECTION_OPTIONS: [&str; 14] = [
     "proto",
     "rdma",
     "resvport",
+    "retrans",
     "sec",
+    "soft",
     "tcp",
+    "timeo",
     "udp",
     "xprtsec",
 ];
@@ -146,13 +155,10 @@ impl Export {
         Ok(version)
     }
 
-    /// Mounts the export for backup tools.
-    fn publish(&self, target: &Path) -> Result<String, String> {
+    /// Mounts the export, writable unless the volume is read-only.
+    fn stage(&self, target: &Path) -> Result<String, String> {
         let read_only = self.options.iter().any(|option| option == "ro");
-        self.mount_at(target, if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() }).inspect_err(|_| {
-            // A backup of an empty mount point would appear to succeed.
-            let _ = std::fs::remove_dir(target);
-        })
+        self.mount_at(target, if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() })
     }
 
     /// Returns the version that worked. Blocks for minutes if the server is down.
@@ -176,6 +182,14 @@ impl Export {
             mount(Some(device.as_str()), target, Some("nfs"), flags, Some(options.as_str()))
         })
     }
+}
+
+/// Unmounts without waiting for the server. The kernel ends the session when the last
+/// reference to a mount goes, so a thread of its own drops that.
+pub(super) fn detach(target: &Path) -> io::Result<()> {
+    let last = File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(target)?;
+    barque_mounts::unmount(target)?;
+    std::thread::Builder::new().name("nfs-unmount".to_owned()).spawn(move || drop(last)).map(drop)
 }
 
 fn key(option: &str) -> &str {
@@ -209,7 +223,7 @@ impl Negotiations {
         }
         export.check_server()?;
         let target = pod_dir(&engine.data_dir, uid).join(TRIALS).join(volume);
-        let version = if can_mount { Some(self.run(export, &target, Export::negotiate).await?) } else { None };
+        let version = if can_mount { Some(self.run(export, &target, Export::negotiate, TIMEOUT).await?) } else { None };
         if exists {
             match engine.docker.remove_volume(&name, None::<RemoveVolumeOptions>).await {
                 // A stopped container still refers to it.
@@ -222,11 +236,23 @@ impl Negotiations {
     }
 
     /// Mounts the export at the path where backup tools look, unless it is mounted there.
-    pub async fn publish(&mut self, export: &Export, target: &Path) -> Result<(), String> {
+    ///
+    /// `target` appears only with the mount, because a backup of an empty directory would appear to succeed.
+    /// And a mount that ends after the Pod has gone stays in the agent's own directory.
+    pub async fn publish(&mut self, export: &Export, pod: &Path, volume: &str, target: &Path) -> Result<(), String> {
         if barque_mounts::is_mount_point(target).unwrap_or(false) {
             return Ok(());
         }
-        self.run(export, target, Export::publish).await.map(drop)
+        let _ = std::fs::remove_dir(target);
+        let staging = pod.join(STAGING).join(volume);
+        // The Pod does not need this mount, so it waits for it only once.
+        let timeout = if self.0.contains_key(&staging) { Duration::ZERO } else { TIMEOUT };
+        self.run(export, &staging, Export::stage, timeout).await?;
+        let none = None::<&str>;
+        let bound = std::fs::create_dir_all(target)
+            .and_then(|()| Ok(mount(Some(&staging), target, none, MsFlags::MS_BIND, none)?))
+            .inspect_err(|_| drop(std::fs::remove_dir(target)));
+        bound.and(detach(&staging)).map_err(|error| format!("{}: {error}", target.display()))
     }
 
     async fn run(
@@ -234,6 +260,7 @@ impl Negotiations {
         export: &Export,
         target: &Path,
         work: fn(&Export, &Path) -> Result<String, String>,
+        timeout: Duration,
     ) -> Result<String, String> {
         let mut pending = match self.0.remove(target) {
             Some(pending) => pending,
@@ -243,12 +270,16 @@ impl Negotiations {
                 // Not on the runtime's blocking pool, whose shutdown would wait for a dead server.
                 let thread = std::thread::Builder::new().name("nfs-mount".to_owned());
                 thread
-                    .spawn(move || drop(sender.send(work(&export, &target))))
+                    .spawn(move || {
+                        if sender.send(work(&export, &target)).is_err() {
+                            let _ = barque_mounts::unmount(&target);
+                        }
+                    })
                     .map_err(|error| format!("cannot start a thread: {error}"))?;
                 receiver
             }
         };
-        let waited = tokio::time::timeout(TIMEOUT, &mut pending).await;
+        let waited = tokio::time::timeout(timeout, &mut pending).await;
         let Ok(result) = waited else {
             self.0.insert(target.to_owned(), pending);
             return Err(format!("NFS server {} did not respond within {}s", export.server, TIMEOUT.as_secs()));

@@ -88,7 +88,8 @@ impl Worker {
                 let created = self.nfs.create_volume(engine, uid, &volume.name, &export, can_mount, is_new).await;
                 if created.is_ok()
                     && let Some(target) = volumes::nfs_target(&engine.data_dir, desired, volume)
-                    && let Err(error) = self.nfs.publish(&export, &target).await
+                    && let Err(error) =
+                        self.nfs.publish(&export, &volumes::pod_dir(&engine.data_dir, uid), &volume.name, &target).await
                 {
                     self.report_unpublished(desired, &error);
                 }
