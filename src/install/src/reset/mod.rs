@@ -211,6 +211,9 @@ impl Plan {
             if !self.is_last_master {
                 left.extend(self.delete_node(node, containers_removed).await);
             }
+        } else if let Some(data_dir) = self.data_dirs()[1].filter(|dir| dir.join("pods").exists()) {
+            // The configuration is lost, but the records of mounts elsewhere are about to be removed.
+            self.unless_forced(teardown::unmount(data_dir).map_err(Error::from))?;
         }
         if let Some(dir) = &self.installed.master_dir {
             self.keys_at_risk(cluster_survives).iter().try_for_each(|file| keys::save(file, dir))?;
