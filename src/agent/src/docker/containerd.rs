@@ -2,11 +2,9 @@
 //! names containerd's socket, but not its root directory.
 
 use std::fs;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use bollard::models::SystemInfo;
-use nix::sys::socket::{getsockopt, sockopt};
 
 /// The defaults of a containerd that Docker did not start itself.
 const SYSTEM_SOCKET: &str = "/run/containerd/containerd.sock";
@@ -38,13 +36,10 @@ pub(super) fn root(info: &SystemInfo) -> Option<PathBuf> {
             Some(Path::new(info.docker_root_dir.as_deref()?).join(MANAGED_ROOT))
         }
     };
-    listener(socket).and_then(|process| root_in_use(&process)).or_else(assumed).filter(|root| root.is_dir())
-}
-
-/// The directory in `/proc` of the process behind a socket.
-fn listener(socket: &str) -> Option<PathBuf> {
-    let pid = getsockopt(&UnixStream::connect(socket).ok()?, sockopt::PeerCredentials).ok()?.pid();
-    Some(PathBuf::from(format!("/proc/{pid}")))
+    super::dockerd::process(socket)
+        .and_then(|process| root_in_use(&process))
+        .or_else(assumed)
+        .filter(|root| root.is_dir())
 }
 
 /// Open files tell the root whether a flag, the configuration or one of its imports set it.

@@ -72,6 +72,10 @@ impl OomLog {
                 _ => break,
             }
         }
+        if kills.refreshed_at == Timestamp::default() {
+            // Those of the backlog may be of any age.
+            kills.anonymous.clear();
+        }
         kills.refreshed_at = now;
     }
 

@@ -29,8 +29,9 @@ const RESYNC_PERIOD: Duration = Duration::from_mins(5);
 /// One container.
 pub struct Entry {
     pub pod: PodRef,
-    /// Without usage. `started` is the epoch if it never ran.
+    /// Without usage. `started` is the time of its creation if it never ran.
     pub container: Container,
+    pub has_run: bool,
     /// Set while it runs.
     pub pid: Option<u32>,
     /// `None` if the engine's processes are out of sight, as in a virtual machine.
@@ -59,20 +60,20 @@ impl Entry {
             Some(hierarchy?.group(Path::new(&path).ancestors().find(is_it)?.to_str()?))
         };
         let (cgroup, pod_cgroup) = (ancestor(&id), ancestor(&pod.uid));
-        // A container that never ran has the engine's zero time.
-        let times = [state.started_at, seen.created].into_iter().flatten();
-        let started = times.filter_map(|time| time.parse::<Timestamp>().ok()).find(|time| time.as_second() > 0);
+        // What has not happened has the engine's zero time.
+        let time = |text: Option<String>| text?.parse::<Timestamp>().ok().filter(|time| time.as_second() > 0);
+        let started = time(state.started_at);
         let container = Container {
             name,
             image: label(labels::IMAGE).or(config.image).unwrap_or_default(),
             cgroup: cgroup.as_ref().map_or_else(|| format!("/docker/{id}"), |group| group.path().to_owned()),
             id,
-            started: started.unwrap_or_default().max(Timestamp::UNIX_EPOCH),
+            started: started.or(time(seen.created)).unwrap_or_default(),
             ..Container::default()
         };
         let host_network = seen.host_config.and_then(|host| host.network_mode).is_some_and(|mode| mode == "host");
         let links = links.zip(seen.log_path.filter(|path| !path.is_empty()));
-        Some(Self { pod, container, pid, cgroup, pod_cgroup, host_network, links })
+        Some(Self { pod, container, has_run: started.is_some(), pid, cgroup, pod_cgroup, host_network, links })
     }
 
     pub fn is_sandbox(&self) -> bool {

@@ -10,7 +10,6 @@ mod sample;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_kubelet::cgroup::Detail;
 use barque_kubelet::stats::Node;
 use barque_kubelet::{cadvisor, metrics, procfs, resource, summary};
@@ -127,7 +126,7 @@ impl DockerRuntime {
         for entry in self.monitor.catalog.entries().iter().filter(|entry| !entry.is_sandbox()) {
             match entry.pid {
                 Some(_) => running += 1,
-                None if entry.container.started == Timestamp::UNIX_EPOCH => created += 1,
+                None if !entry.has_run => created += 1,
                 None => exited += 1,
             }
         }
