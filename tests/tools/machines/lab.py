@@ -161,16 +161,17 @@ class Machine:
             run("ip", "-batch", "-", stdin=links.encode())
         network = f"[Match]\nName=eth0\n[Network]\nAddress={self.address}/24\nGateway={GATEWAY}\nDNS={GATEWAY}\n"
         kernel = [
-            "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0",
+            "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 modprobe.blacklist=cfg80211,lpc_ich,pcspkr",
             f"systemd.hostname={self.name}",
             f"systemd.set_credential_binary=network.network.10-lab:{base64.b64encode(network.encode()).decode()}",
         ]
         cpu = "-accel kvm -cpu host"
         if not KVM:
             # x86-64-v2, the least that the packages need. With fixed addresses, QEMU translates a program only once.
-            cpu = "-accel tcg -cpu qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt,+cx16"
+            cpu = "-accel tcg -cpu qemu64,-svm,+ssse3,+sse4.1,+sse4.2,+popcnt,+cx16"
             kernel.append("mitigations=off norandmaps init_on_alloc=0 cryptomgr.notests")
-        devices = f"""-nodefaults -display none -daemonize -machine q35 {cpu} -smp {self.cpus} -m 2G -device virtio-rng-pci
+        devices = f"""-nodefaults -display none -daemonize -machine q35,sata=off,smbus=off,i8042=off
+            {cpu} -smp {self.cpus} -m 2G -device virtio-rng-pci
             -netdev tap,id=lab,ifname={self.name},script=no,downscript=no
             -device virtio-net-pci,netdev=lab,romfile=,mac=02:78:00:00:00:{self.number:02x} -serial chardev:console"""
         run(

@@ -22,7 +22,7 @@ def boot(cluster: Cluster) -> None:
 def install_package(cluster: Cluster) -> None:
     def install(machine: Machine) -> None:
         name = cluster.copy_package(machine, ".deb")
-        machine.run(f"DEBIAN_FRONTEND=noninteractive apt-get install --yes ./{name}")
+        machine.run(f"DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get install --yes ./{name}")
         expect_in("the version", machine.run("barque --version"), f"barque {name.split('_')[1].replace('~', '-')} (")
         expect("processes that the package started", machine.run("pgrep --exact barque || true"), "")
 
