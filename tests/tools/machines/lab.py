@@ -29,7 +29,7 @@ OUTSIDE_NAME, OUTSIDE_ADDRESS = "outside.example.org", "192.0.2.7"
 KVM = os.access("/dev/kvm", os.R_OK | os.W_OK)
 # For any one command or condition. An emulated CPU is some twenty times slower than a real one.
 TIMEOUT_SECONDS = 600
-POLL_SECONDS = 3
+POLL_SECONDS = 5
 
 
 class Failure(Exception):

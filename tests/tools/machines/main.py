@@ -6,6 +6,7 @@ import pathlib
 import signal
 import sys
 import time
+import traceback
 from collections.abc import Callable, Sequence
 
 import lab
@@ -58,6 +59,9 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
                 passed[index] = True
             except lab.Failure as failure:
                 problem = f": {failure}"
+            except (LookupError, ValueError):
+                # A response had another shape than the step expects.
+                problem = f": {traceback.format_exc()}"
             seconds = time.monotonic() - start
             print(f"{'FAIL' if problem else 'PASS'} [{seconds:4.0f} s] {name} {step.__name__}{problem}", flush=True)
             if problem and step in set_up:

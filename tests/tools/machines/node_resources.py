@@ -184,12 +184,15 @@ def ends(status: Json) -> dict[str, str]:
     }
 
 
-def container_cgroup(cluster: Cluster, name: str, container_name: str = "main") -> str:
+def container_id(cluster: Cluster, name: str, container_name: str = "main") -> str:
     statuses = cluster.get("pod", name)["status"]["containerStatuses"]
-    (identifier,) = [
-        each["containerID"].removeprefix("docker://") for each in statuses if each["name"] == container_name
-    ]
-    return cluster.machines[0].run(f"find /sys/fs/cgroup/kubepods* -name docker-{identifier}.scope | grep .")
+    identifier: str = next(each["containerID"] for each in statuses if each["name"] == container_name)
+    return identifier.removeprefix("docker://")
+
+
+def container_cgroup(cluster: Cluster, name: str, container_name: str = "main") -> str:
+    scope = f"docker-{container_id(cluster, name, container_name)}.scope"
+    return cluster.machines[0].run(f"find /sys/fs/cgroup/kubepods* -name {scope} | grep .")
 
 
 def pod_cgroup(cluster: Cluster, name: str) -> str:

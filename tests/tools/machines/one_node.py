@@ -157,10 +157,10 @@ def restarts(cluster: Cluster) -> None:
     """Barque's services stop without an error or a lost container. Pods come back after Docker's restart."""
     (machine,) = cluster.machines
     cluster.start(pod("steady", container()))
+    main = node_resources.container_id(cluster, "steady")
     containers = "docker ps --quiet --no-trunc"
     before, cursor = machine.run(containers), machine.run("journalctl --quiet --lines=0 --show-cursor").split()[-1]
     machine.run("systemctl stop barque-agent barque")
-    (main,) = machine.run("docker ps --quiet --filter label=io.kubernetes.container.name=main").split()
     expect_in(
         "DNS without the agent", machine.run(f"docker exec {main} nslookup -type=a {OUTSIDE_NAME}."), OUTSIDE_ADDRESS
     )
