@@ -15,7 +15,8 @@ AGENT_OPTIONS: dict[str, object] = {
     "reservedMemory": f"{RESERVED_MIB}Mi",
     "runtime.docker.podPidsLimit": POD_PIDS,
     "eviction.hard.memoryAvailable": f"{EVICTION_MIB}Mi",
-    "eviction.pressureTransitionPeriodSeconds": 20,
+    "eviction.pressureTransitionPeriodSeconds": 30,
+    "shutdown.gracePeriodSeconds": 135,
 }
 
 

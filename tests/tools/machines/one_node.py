@@ -202,7 +202,7 @@ def graceful_shutdown(cluster: Cluster) -> None:
             resources=resources,
         )
         volume = {"name": "log", "hostPath": {"path": "/srv/shutdown", "type": "DirectoryOrCreate"}}
-        pods.append(pod(name, hooked, volumes=[volume], terminationGracePeriodSeconds=30))
+        pods.append(pod(name, hooked, volumes=[volume], terminationGracePeriodSeconds=120))
     machine.run("rm -rf /srv/shutdown")
     cluster.start(*pods)
     machine.run("systemctl daemon-reload")

@@ -90,6 +90,8 @@ def upgrade_package(cluster: Cluster) -> None:
 
 
 def reset_all(cluster: Cluster) -> None:
+    # Or the Pods of each machine would start again on the next.
+    cluster.kubectl("cordon", *(machine.name for machine in cluster.machines))
     for machine in reversed(cluster.machines):
         reset(machine)
     in_parallel(lambda machine: machine.run("dpkg --purge barque; test ! -e /usr/bin/barque"), cluster.machines)
@@ -168,7 +170,7 @@ def expect_serving(cluster: Cluster) -> None:
         for pod in ready_pods(cluster, "web", REPLICAS, cluster.machines):
             expect(
                 "the note, by DNS",
-                cluster.execute(pod["metadata"]["name"], "wget -qO- -T 20 notes:8080/data/note"),
+                cluster.execute(pod["metadata"]["name"], "timeout 30 wget -qO- notes:8080/data/note"),
                 NOTE,
             )
 
