@@ -112,6 +112,8 @@ def dns_response(query: bytes) -> bytes:
 def serve_dns() -> None:
     """Serves the machines' upstream DNS until the program ends."""
     server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    # Both scenarios may run at once.
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     server.bind((GATEWAY, 53))
 
     def serve() -> None:

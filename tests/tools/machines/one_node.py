@@ -18,12 +18,16 @@ DENY_MKDIR = {
 }
 
 
-def install_tarball(cluster: Cluster) -> None:
+def boot(cluster: Cluster) -> None:
     (machine,) = cluster.machines
     machine.create()
     prepare(machine, node_resources.AGENT_OPTIONS)
     machine.run("fallocate -l 1G /swapfile; chmod 600 /swapfile; mkswap -q /swapfile; swapon /swapfile")
     expect("Docker's cgroups", machine.run("docker info --format '{{.CgroupDriver}} {{.CgroupVersion}}'"), "systemd 2")
+
+
+def install_tarball(cluster: Cluster) -> None:
+    (machine,) = cluster.machines
     machine.run(
         f"tar -xzf {cluster.copy_package(machine, '.tar.gz')} -C /usr/local --strip-components=1 --no-overwrite-dir"
     )
@@ -231,7 +235,7 @@ def doctor_refuses_userns_remap(cluster: Cluster) -> None:
     expect("its verdict", report.splitlines()[-1], "refused")
 
 
-SET_UP = [install_tarball]
+SET_UP = [boot, install_tarball]
 CHECKS = [
     *node_resources.CHECKS,
     apparmor,
