@@ -107,7 +107,8 @@ def prepare(machine: Machine, agent_options: dict[str, object]) -> None:
         if options:
             line = ",".join(f"{option}={value}" for option, value in options.items())
             machine.write(
-                f"/etc/systemd/system/{unit}.service.d/tests.conf", f"[Service]\nEnvironment=BARQUE_SET={line}\nTimeoutStopSec=300\n"
+                f"/etc/systemd/system/{unit}.service.d/tests.conf",
+                f"[Service]\nEnvironment=BARQUE_SET={line}\nTimeoutStopSec=300\n",
             )
 
 
