@@ -109,7 +109,7 @@ def top(cluster: Cluster) -> None:
 def oom_kills(cluster: Cluster) -> None:
     """Twelve kills at about one time are all named, and no other death by SIGKILL is."""
     limit = {"limits": {"memory": "32Mi"}}
-    gate = {"resources": limit, "volumeMounts": [{"name": "gate", "mountPath": "/gate"}]}
+    gate: Json = {"resources": limit, "volumeMounts": [{"name": "gate", "mountPath": "/gate"}]}
     wait, allocate = "until [ -e /gate/open ]; do sleep 3; done", "dd if=/dev/zero of=/dev/null bs=100M count=1"
     greedy = [container(f"{wait}; {allocate}; true", f"greedy-{number}", **gate) for number in range(12)]
     others = [container(f"{wait}; exit 137", "exits", **gate), container(name="killed", **gate)]
