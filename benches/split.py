@@ -28,10 +28,10 @@ PARTS = {
     "TLS": r"rustls::",
     "Raft": r"openraft::|barque_raft::(?!state::|vault::)|barque_store::codec::|barque_proto::|tonic::|prost::",
     "apply": r"barque_raft::state::|barque_store::replica::",
-    "decode": r"serde_json::(de|read)::|barque_api::(schema::(decode|strict)|yaml::read)::|protobuf::decode::|Record::(object|typed)",
-    "encode": r"serde_json::ser::|barque_api::(json|yaml::emit)::|protobuf::encode::|Draft::encode|http::(present|list)::",
+    "decode": r"serde_json::(de|read)::|barque_model::schema::(decode|strict)::|barque_api::yaml::read::|protobuf::decode::|Record::(object|typed)",
+    "encode": r"serde_json::ser::|barque_model::json::|barque_api::yaml::emit::|protobuf::encode::|Draft::encode|http::(present|list)::",
     "admission": r"barque_apiserver::(admission|auth|fairness|pipeline|http::access)::|barque_cel::"
-    r"|barque_api::(kinds|managed|patch|schema|validation)::",
+    r"|barque_api::(kinds|managed|patch|validation)::|barque_model::schema::",
     "HTTP": r"barque_apiserver::http::|\b(hyper|hyper_util|h2|httparse|axum)::|^<?http::",
 }
 # They serve several parts, but mostly these.

@@ -4,44 +4,35 @@
 //! A kind is a [`resource::Resource`] row. Objects are [`object::Object`]s
 //! (JSON maps) everywhere except where logic wants fields by name; there the
 //! typed views of [`k8s_openapi`] are decoded from the same bytes ([`typed`]).
+//! What is common to all kinds is re-exported from [`barque_model`].
 
-pub mod budget;
 pub mod crd;
 pub mod cron;
 #[cfg(test)]
 mod decoders_tests;
 pub mod discovery;
-pub mod hex;
-pub mod json;
 pub mod kinds;
 pub mod managed;
 pub mod manifest;
-pub mod names;
-pub mod networks;
 pub mod node_volumes;
-pub mod object;
 pub mod openapi;
 pub mod patch;
 pub mod policy;
-pub mod quantity;
 pub mod quota;
 pub mod removed;
 pub mod resource;
-pub mod schema;
 pub mod selector;
 pub mod service_addresses;
-pub mod status;
 pub mod storable;
 pub mod sysctls;
 pub mod table;
 #[cfg(test)]
 mod testing;
 pub mod tolerations;
-pub mod typed;
 pub mod validation;
-pub mod world;
 pub mod yaml;
 
+pub use barque_model::{budget, hex, json, names, networks, object, quantity, schema, status, typed, world};
 pub use k8s_openapi;
 pub use object::Object;
 pub use resource::{Registry, Resource};

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::crd::CustomKind;
 use crate::object::Object;
+pub use crate::object::split_api_version;
 use crate::schema;
 use crate::status::FieldError;
 
@@ -426,10 +427,4 @@ impl Registry {
     pub fn by_storage(&self, storage: &str) -> Option<&Arc<Resource>> {
         self.by_storage.get(storage)
     }
-}
-
-/// Splits `apps/v1` into `("apps", "v1")` and `v1` into `("", "v1")`.
-#[must_use]
-pub fn split_api_version(api_version: &str) -> (&str, &str) {
-    api_version.split_once('/').unwrap_or(("", api_version))
 }

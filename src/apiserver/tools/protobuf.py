@@ -3,7 +3,7 @@
 
 Run by hand when the API level changes:
 
-    tools/protobuf.py path/to/k8s-pb/src path/to/api/data/schema.txt
+    tools/protobuf.py path/to/k8s-pb/src path/to/model/data/schema.txt
 
 k8s-pb (a crate) has the numbers, schema.txt the JSON names and what Go holds by
 pointer. Only facts are taken over. The format is read by

@@ -179,6 +179,8 @@ fn unescape(value: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -194,5 +196,21 @@ mod tests {
         assert!(FieldSelector::parse("=,!=").expect("valid").is_everything());
         assert_eq!(selector.exact("a.b"), Some("x,y"));
         assert_eq!(selector.exact("c"), None);
+    }
+
+    proptest! {
+        #[test]
+        fn field_selectors_find_the_values_that_were_escaped(
+            terms in prop::collection::vec(("[a-z]{1,4}(\\.[a-z]{1,4})?", any::<bool>(), "[a-c\\\\,=! ]{0,6}"), 0..4),
+        ) {
+            let escaped = |value: &str| value.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=");
+            let written = terms.iter().map(|(field, negated, value)| {
+                format!("{field}{}{}", if *negated { "!=" } else { "=" }, escaped(value))
+            });
+            let text = written.collect::<Vec<_>>().join(",");
+            let requirements =
+                terms.into_iter().map(|(field, negated, value)| FieldRequirement { field, value, negated }).collect();
+            prop_assert_eq!(FieldSelector::parse(&text), Ok(FieldSelector { requirements }), "{}", text);
+        }
     }
 }

@@ -40,6 +40,12 @@ pub fn texts(list: Option<&Value>) -> Vec<String> {
     list.filter_map(Value::as_str).map(ToOwned::to_owned).collect()
 }
 
+/// Splits `apps/v1` into `("apps", "v1")` and `v1` into `("", "v1")`.
+#[must_use]
+pub fn split_api_version(api_version: &str) -> (&str, &str) {
+    api_version.split_once('/').unwrap_or(("", api_version))
+}
+
 impl Object {
     /// Takes a JSON value that must be an object.
     ///

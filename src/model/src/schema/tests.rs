@@ -1,7 +1,11 @@
 use serde_json::json;
 
 use super::*;
-use crate::testing::object;
+use crate::object::{Object, split_api_version};
+
+fn object(value: Value) -> Object {
+    Object::from_value(value).expect("an object")
+}
 
 fn deployment() -> &'static TypeDef {
     builtin().kind("apps", "v1", "Deployment").expect("known")
@@ -247,7 +251,7 @@ fn upstream_samples_pass() {
         let decoded = decode_json(&bytes, Limits::default()).expect("decodes");
         assert_eq!(decoded.duplicates, [] as [String; 0]);
         let object = object(decoded.value);
-        let (group, version) = crate::resource::split_api_version(object.api_version());
+        let (group, version) = split_api_version(object.api_version());
         let Some(def) = builtin().kind(group, version, object.kind()) else { continue };
         seen += 1;
         let findings = check(&object, def);

@@ -51,7 +51,7 @@ pub struct Decoded {
 }
 
 /// How many duplicate fields are reported.
-pub(crate) const MAX_DUPLICATES: usize = 100;
+pub const MAX_DUPLICATES: usize = 100;
 
 /// Deepest nesting that is parsed, safely below the limit of `serde_json`.
 pub(crate) const MAX_PARSED_DEPTH: usize = 120;

@@ -90,7 +90,8 @@ impl<'a> Budget<'a> {
     }
 }
 
-pub(crate) fn too_large(limit: usize) -> StatusError {
+/// 413 for a value that takes more than `limit` bytes when decoded.
+pub fn too_large(limit: usize) -> StatusError {
     let text = format!("Request entity too large: too many values, decoding them takes more than {limit} bytes");
     StatusError::new(Reason::RequestEntityTooLarge, text)
 }

@@ -25,7 +25,7 @@ use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use serde_json::{Error, Map, Value};
 
-use crate::resource::split_api_version;
+use crate::object::split_api_version;
 use crate::schema::{self, Type, TypeDef};
 
 /// Go's zero time.

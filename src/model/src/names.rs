@@ -38,7 +38,7 @@ const BITS_BEYOND: &str = "must not have bits set beyond the prefix length";
 const ZEROS_IN_NETWORK: &str = "must not have leading 0s in IP or prefix length";
 
 /// What is wrong with addresses and networks that were allowed once.
-pub(crate) const AMBIGUOUS: &[&str] = &[MAPPED_ADDRESS, MAPPED_NETWORK, BITS_BEYOND, ZEROS_IN_NETWORK];
+pub const AMBIGUOUS: &[&str] = &[MAPPED_ADDRESS, MAPPED_NETWORK, BITS_BEYOND, ZEROS_IN_NETWORK];
 
 /// `text (e.g. 'a',  or 'b', regex used for validation is '...')`.
 fn regex_error(text: &str, regex: &str, examples: &[&str]) -> String {
@@ -413,7 +413,7 @@ pub fn cidr(value: &str) -> Vec<String> {
 
 /// An IPv4 address without the zeros that make some programs read its numbers
 /// as octal ones.
-pub(crate) fn without_zeros(address: &str) -> String {
+pub fn without_zeros(address: &str) -> String {
     let number = |part: &str| match part.trim_start_matches('0') {
         "" if !part.is_empty() => "0".to_owned(),
         rest => rest.to_owned(),

@@ -9,8 +9,7 @@ mod parse;
 
 use serde_json::Value;
 
-pub(crate) use parse::{RESERVED_PREFIX, depth, map_has_reserved_key};
-pub use parse::{from_untrusted, read, read_converted, read_within};
+pub use parse::{RESERVED_PREFIX, depth, from_untrusted, map_has_reserved_key, read, read_converted, read_within};
 
 /// First byte of U+2028 and U+2029, which Go escapes, and of many other characters.
 const PUNCTUATION: u8 = 0xe2;

@@ -52,7 +52,7 @@ pub fn normalize_whole(object: &mut Object, typedef: &TypeDef) -> Findings {
 }
 
 /// As [`normalize`], for a value that is decoded by itself and may be no object.
-pub(crate) fn normalize_struct(value: &mut Value, typedef: &TypeDef) -> Findings {
+pub fn normalize_struct(value: &mut Value, typedef: &TypeDef) -> Findings {
     let mut walk = Walk { findings: Findings::default(), whole: false };
     let trail = Trail { parent: None, owner: typedef, field: "" };
     match value {
@@ -271,7 +271,7 @@ impl Walk {
 }
 
 /// What Go's decoder calls the type of a value.
-pub(crate) fn kind_of(value: &Value) -> &'static str {
+pub fn kind_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "bool",

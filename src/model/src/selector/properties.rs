@@ -68,18 +68,4 @@ proptest! {
         let expected = selector.requirements.iter().all(|requirement| holds(requirement, &labels));
         prop_assert_eq!(selector.matches(&labels), expected, "{} of {:?}", selector, labels);
     }
-
-    #[test]
-    fn field_selectors_find_the_values_that_were_escaped(
-        terms in prop::collection::vec(("[a-z]{1,4}(\\.[a-z]{1,4})?", any::<bool>(), "[a-c\\\\,=! ]{0,6}"), 0..4),
-    ) {
-        let escaped = |value: &str| value.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=");
-        let written = terms.iter().map(|(field, negated, value)| {
-            format!("{field}{}{}", if *negated { "!=" } else { "=" }, escaped(value))
-        });
-        let text = written.collect::<Vec<_>>().join(",");
-        let requirements =
-            terms.into_iter().map(|(field, negated, value)| FieldRequirement { field, value, negated }).collect();
-        prop_assert_eq!(FieldSelector::parse(&text), Ok(FieldSelector { requirements }), "{}", text);
-    }
 }

@@ -1,7 +1,7 @@
-//! Label and field selectors: as query parameters write them, and as objects
+//! Label selectors: as query parameters write them, and as objects
 //! carry them.
 //!
-//! Syntax and texts: `k8s.io/apimachinery/pkg/{labels,fields}`.
+//! Syntax and texts: `k8s.io/apimachinery/pkg/labels`.
 
 use std::fmt;
 
@@ -9,12 +9,6 @@ use serde_json::{Map, Value};
 
 use crate::names;
 use crate::object::Object;
-
-mod field;
-mod selectable;
-
-pub use field::{FieldRequirement, FieldSelector};
-pub use selectable::Selectable;
 
 /// How a label's value is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

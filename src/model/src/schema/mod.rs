@@ -22,11 +22,10 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 
 pub use alike::alike;
-pub use check::{Findings, check, normalize, normalize_whole, undecodable};
-pub(crate) use check::{kind_of, normalize_struct};
+pub use check::{Findings, check, kind_of, normalize, normalize_struct, normalize_whole, undecodable};
 pub use complete::{complete, is_whole};
-pub use decode::{Decoded, Limits, decode_json, decode_json_within};
-pub(crate) use decode::{MAX_DUPLICATES, MAX_PARSED_DEPTH, parse_json};
+pub use decode::{Decoded, Limits, MAX_DUPLICATES, decode_json, decode_json_within};
+pub(crate) use decode::{MAX_PARSED_DEPTH, parse_json};
 pub use strict::Faults;
 
 /// Whether and how a list is merged by server-side apply.

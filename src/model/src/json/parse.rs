@@ -15,7 +15,7 @@ use crate::budget::{Budget, MAX_DECODED_BYTES, weight};
 use crate::schema::{MAX_PARSED_DEPTH, parse_json};
 
 /// Prefix of the map keys that `serde_json` gives a meaning.
-pub(crate) const RESERVED_PREFIX: &str = "$serde_json::private::";
+pub const RESERVED_PREFIX: &str = "$serde_json::private::";
 
 /// Levels that [`read`] follows beyond the parser's own limit. Earlier versions
 /// stored up to 127 levels of embedded JSON below 100 of protobuf.
@@ -93,12 +93,13 @@ fn has_reserved_key(value: &Value) -> bool {
     }
 }
 
-pub(crate) fn map_has_reserved_key(map: &Map<String, Value>) -> bool {
+/// Whether a key at any depth begins with [`RESERVED_PREFIX`].
+pub fn map_has_reserved_key(map: &Map<String, Value>) -> bool {
     map.iter().any(|(key, value)| key.starts_with(RESERVED_PREFIX) || has_reserved_key(value))
 }
 
 /// Levels of nested lists and maps.
-pub(crate) fn depth(value: &Value) -> usize {
+pub fn depth(value: &Value) -> usize {
     match value {
         Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
         Value::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),

@@ -1,0 +1,11 @@
+//! Field selectors, which depend on the kind, and the label selectors of
+//! [`barque_model::selector`].
+//!
+//! Syntax and texts: `k8s.io/apimachinery/pkg/fields`.
+
+mod field;
+mod selectable;
+
+pub use barque_model::selector::*;
+pub use field::{FieldRequirement, FieldSelector};
+pub use selectable::Selectable;
