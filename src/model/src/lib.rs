@@ -7,6 +7,7 @@
 //! because decoding such a view needs it.
 
 pub mod budget;
+pub mod crd;
 pub mod hex;
 pub mod json;
 pub mod names;

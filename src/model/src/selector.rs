@@ -10,6 +10,10 @@ use serde_json::{Map, Value};
 use crate::names;
 use crate::object::Object;
 
+mod selectable;
+
+pub use selectable::{Selectable, SelectableFields};
+
 /// How a label's value is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use barque_api::k8s_openapi::api::core::v1::Service;
-use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use barque_model::k8s_openapi::api::core::v1::Service;
+use barque_model::k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::records::Protocol;
 

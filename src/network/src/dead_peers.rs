@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::k8s_openapi::api::discovery::v1::Endpoint;
+use barque_model::k8s_openapi::api::discovery::v1::Endpoint;
 
 use crate::attachments;
 use crate::probe::PROBE_PORT;
@@ -138,7 +138,7 @@ impl PeerMonitor {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::k8s_openapi::api::core::v1::ServicePort;
+    use barque_model::k8s_openapi::api::core::v1::ServicePort;
     use serde_json::{Value, json};
 
     use super::*;
@@ -157,8 +157,8 @@ mod tests {
         let slice =
             json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": endpoints});
         let services = Services::new(
-            std::iter::once(Arc::new(barque_api::typed::from_value(service).unwrap())),
-            std::iter::once(Arc::new(barque_api::typed::from_value(slice).unwrap())),
+            std::iter::once(Arc::new(barque_model::typed::from_value(service).unwrap())),
+            std::iter::once(Arc::new(barque_model::typed::from_value(slice).unwrap())),
         );
         let dead = DeadPeers { names: ["dead".to_owned()].into(), addresses: [ip(&1)].into() };
         let dns = ([169, 254, 0, 1].into(), "169.254.0.2:53".parse().unwrap());

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use barque_api::k8s_openapi::api::core::v1::ServicePort;
-use barque_api::k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
+use barque_model::k8s_openapi::api::core::v1::ServicePort;
+use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 
 use crate::dead_peers::DeadPeers;
 use crate::records::Protocol;

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use barque_api::k8s_openapi::api::core::v1::Pod;
-use barque_api::k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
-use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
-use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use barque_api::selector::LabelSelector;
+use barque_model::k8s_openapi::api::core::v1::Pod;
+use barque_model::k8s_openapi::api::networking::v1::{
+    IPBlock, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
+};
+use barque_model::k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
+use barque_model::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use barque_model::selector::LabelSelector;
 use serde_json::{Value, json};
 
 use crate::records::{Block, Policy, Protocol, Rule, cidr};

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_model::k8s_openapi::api::core::v1::Node;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

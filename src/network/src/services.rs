@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use barque_api::k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use barque_model::k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// Label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";

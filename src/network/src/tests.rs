@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use barque_api::typed;
+use barque_model::typed;
 use ipnet::IpNet;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

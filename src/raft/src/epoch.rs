@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_store::{MasterId, Revision};
 
 /// Lower bits of a term: they count the elections of an epoch, one every ten

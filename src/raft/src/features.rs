@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{
     Draft, FEATURES, Key, Op, Precondition, Record, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome,
 };

@@ -253,7 +253,7 @@ mod tests {
     fn transactions_fit_into_the_size_that_is_expected_of_them() {
         let (name, uid) = ("one-of-a-few-replicas-x7k2p", "0af76519-16cd-43dd-8448-eb211c80319c");
         let object = serde_json::json!({"metadata": {"name": name, "uid": uid}, "data": "x".repeat(1024)});
-        let draft = Draft::encode(&barque_api::Object::from_value(object).expect("an object"));
+        let draft = Draft::encode(&barque_model::Object::from_value(object).expect("an object"));
         let key = Key::new("configmaps", "kube-system", name);
         let preconditions = vec![Precondition::Absent(key.clone())];
         let ops = vec![Op::Put(key, draft)];

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::{digest, hkdf};
-use barque_api::hex;
+use barque_model::hex;
 use barque_store::codec;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,6 +1,6 @@
 //! What revocation needs to know of a certificate, and whether it is revoked.
 
-use barque_api::hex;
+use barque_model::hex;
 use barque_store::{MasterId, Snapshot};
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;

@@ -1,6 +1,6 @@
 //! Revocations as they are stored. No kind of the API uses these resources.
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{Draft, Key, MasterId, Op, Precondition, Record, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
-use barque_api::world::World;
+use barque_model::Object;
+use barque_model::world::World;
 use barque_store::{Draft, Key, Limits, MemoryStore, Op, Precondition, RequestId, Store, Txn, TxnOutcome};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};

@@ -199,7 +199,7 @@ impl Drop for Lookout {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::Object;
+    use barque_model::Object;
     use futures::FutureExt;
     use proptest::prelude::*;
     use serde_json::json;

@@ -4,9 +4,9 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use barque_api::selector::Selectable;
-use barque_api::typed::{self, Decode};
-use barque_api::{Object, Resource, json};
+use barque_model::selector::{Selectable, SelectableFields};
+use barque_model::typed::{self, Decode};
+use barque_model::{Object, json};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -356,7 +356,7 @@ impl Record {
     /// kept for it. `resource` is a built-in row that shows objects as they are
     /// stored.
     #[must_use]
-    pub fn selectable(&self, resource: &Resource) -> &Selectable {
+    pub fn selectable(&self, resource: &impl SelectableFields) -> &Selectable {
         self.views().selectable.get_or_init(|| Box::new(Selectable::of(resource, &self.object_once())))
     }
 
@@ -550,22 +550,19 @@ mod tests {
     /// Keeps out that one list with a selector leaves every Pod decoded.
     #[test]
     fn selectors_leave_nothing_decoded() {
-        let registry = barque_api::kinds::builtin();
-        let pods = registry.by_storage("pods").expect("a row");
+        struct Pods;
+        impl SelectableFields for Pods {
+            fn selectable_fields(&self, pod: &Object) -> Vec<(&'static str, String)> {
+                let node = pod.get(&["spec", "nodeName"]).and_then(Value::as_str);
+                vec![("spec.nodeName", node.unwrap_or_default().to_owned())]
+            }
+        }
         let metadata = json!({"name": "a", "namespace": "default", "labels": {"app": "web"}});
         let pod = object(json!({"metadata": metadata, "spec": {"nodeName": "n1"}}));
         let record = Record::seal(Key::new("pods", "default", "a"), &Draft::encode(&pod), Revision(1));
-        let kept = record.selectable(pods);
+        let kept = record.selectable(&Pods);
         assert_eq!((kept.label("app"), kept.label("tier")), (Some("web"), None));
-        for (text, expected) in [
-            ("spec.nodeName=n1,metadata.name=a,metadata.namespace=default", true),
-            ("spec.host=n1,status.phase!=Failed", true),
-            ("spec.nodeName!=n1", false),
-            ("spec.nodeName=", false),
-        ] {
-            let selector = barque_api::selector::FieldSelector::parse(text).expect("valid");
-            assert_eq!(selector.matches_kept(pods, kept), expected, "{text}");
-        }
+        assert_eq!((kept.field("metadata.name"), kept.field("spec.nodeName")), ("a", "n1"));
         assert!(record.views().object.get().is_none());
     }
 

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use barque_api::crd;
 use barque_faults::{Bug, Place};
+use barque_model::crd;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
@@ -456,7 +456,7 @@ fn holds(condition: &Precondition, current: Option<&Arc<Record>>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::Object;
+    use barque_model::Object;
     use serde_json::json;
 
     use super::*;

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use std::future::Future;
 use std::sync::OnceLock;
 
-use barque_api::hex;
-use barque_api::world::World;
+use barque_model::hex;
+use barque_model::world::World;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{
     Draft, Event, EventKind, HistoryError, Key, Limits, Op, Precondition, Record, Replica, RequestId, Restored,
     Revision, Term, Txn, TxnOutcome,

@@ -27,6 +27,7 @@ pub mod structural;
 pub mod types;
 pub mod values;
 
+pub use barque_model::crd::STORAGE;
 pub use definition::{Conversion, Definition, Scale, Version, compare_versions, sort_rows};
 pub use kind::{CustomKind, Part};
 pub use structural::Schema;
@@ -36,8 +37,6 @@ use serde_json::Value;
 use crate::object::Object;
 use crate::validation::Fields;
 
-/// Storage name of CustomResourceDefinitions.
-pub const STORAGE: &str = "customresourcedefinitions.apiextensions.k8s.io";
 /// Finalizer that holds a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 

@@ -1,6 +1,6 @@
 //! Field selectors: the few fields by which lists and watches can be narrowed.
 
-use super::Selectable;
+use super::{Selectable, SelectableFields};
 use crate::object::Object;
 use crate::resource::Resource;
 use crate::status::StatusError;
@@ -118,6 +118,12 @@ impl FieldSelector {
     }
 }
 
+impl SelectableFields for Resource {
+    fn selectable_fields(&self, object: &Object) -> Vec<(&'static str, String)> {
+        (self.strategy.fields)(object)
+    }
+}
+
 /// The node of a Pod had another name before 1.0.
 fn present_name<'a>(resource: &Resource, field: &'a str) -> &'a str {
     if field == "spec.host" && &*resource.kind == "Pod" && resource.custom().is_none() {
@@ -180,6 +186,7 @@ fn unescape(value: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
 
@@ -196,6 +203,33 @@ mod tests {
         assert!(FieldSelector::parse("=,!=").expect("valid").is_everything());
         assert_eq!(selector.exact("a.b"), Some("x,y"));
         assert_eq!(selector.exact("c"), None);
+    }
+
+    #[test]
+    fn labels_are_found_in_whatever_order_they_were_written() {
+        let registry = crate::kinds::builtin();
+        let row = registry.by_path("", "v1", "pods").expect("a row");
+        let pod = json!({"metadata": {"labels": {"z": "1", "a": "2", "m": "3", "B": "4"}}});
+        let kept = Selectable::of(row, &Object::from_value(pod).expect("an object"));
+        let found = ["z", "a", "m", "B", "b"].map(|key| kept.label(key));
+        assert_eq!(found, [Some("1"), Some("2"), Some("3"), Some("4"), None]);
+    }
+
+    #[test]
+    fn field_selectors_match_cached_fields() {
+        let registry = crate::kinds::builtin();
+        let pods = registry.by_storage("pods").expect("a row");
+        let pod = json!({"metadata": {"name": "a", "namespace": "default"}, "spec": {"nodeName": "n1"}});
+        let kept = Selectable::of(pods, &Object::from_value(pod).expect("an object"));
+        for (text, expected) in [
+            ("spec.nodeName=n1,metadata.name=a,metadata.namespace=default", true),
+            ("spec.host=n1,status.phase!=Failed", true),
+            ("spec.nodeName!=n1", false),
+            ("spec.nodeName=", false),
+        ] {
+            let selector = FieldSelector::parse(text).expect("valid");
+            assert_eq!(selector.matches_kept(pods, &kept), expected, "{text}");
+        }
     }
 
     proptest! {

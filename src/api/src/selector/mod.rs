@@ -4,8 +4,6 @@
 //! Syntax and texts: `k8s.io/apimachinery/pkg/fields`.
 
 mod field;
-mod selectable;
 
 pub use barque_model::selector::*;
 pub use field::{FieldRequirement, FieldSelector};
-pub use selectable::Selectable;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use barque_api::k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
+use barque_model::k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use ipnet::IpNet;
 
 use super::nat::{Affinity, Frontend};

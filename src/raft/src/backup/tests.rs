@@ -1,4 +1,4 @@
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{Draft, Key, RememberedOutcome, RememberedResult, RequestId};
 use serde_json::json;
 

@@ -28,7 +28,7 @@ pub struct Plan {
     /// The highest epoch that is known from elsewhere.
     pub known: Epoch,
     /// The time, for the choice of the new epoch and its first revision.
-    pub now: barque_api::k8s_openapi::jiff::Timestamp,
+    pub now: barque_model::k8s_openapi::jiff::Timestamp,
 }
 
 /// Why there is no new group.

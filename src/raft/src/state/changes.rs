@@ -168,7 +168,7 @@ impl Increment {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::Object;
+    use barque_model::Object;
     use barque_store::{Draft, Limits, Op, RequestId, Restored, Term, Txn};
     use proptest::prelude::*;
     use rocksdb::DB;

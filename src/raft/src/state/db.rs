@@ -461,7 +461,7 @@ pub fn load(db: &DB, path: &Path, vault: &Vault) -> Result<Loaded, OpenError> {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::Object;
+    use barque_model::Object;
     use barque_store::{Draft, Limits, Op, Replica, RequestId, Term, Txn};
     use serde_json::json;
 

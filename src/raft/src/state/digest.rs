@@ -49,7 +49,7 @@ impl Digest {
 mod tests {
     use std::sync::Arc;
 
-    use barque_api::Object;
+    use barque_model::Object;
     use barque_store::{Draft, Key, Limits, Op, Replica, RequestId, Term, Txn};
     use proptest::prelude::*;
     use serde_json::json;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Term, Txn};
 use parking_lot::Mutex;
 use serde_json::json;

@@ -610,7 +610,7 @@ mod tests {
     fn a_lean_reply_has_no_objects() {
         use barque_store::{Draft, Key, OpResult, Record, Revision};
         let object = serde_json::json!({"metadata": {"name": "a"}, "data": "x".repeat(1024)});
-        let draft = Draft::encode(&barque_api::Object::from_value(object).expect("an object"));
+        let draft = Draft::encode(&barque_model::Object::from_value(object).expect("an object"));
         let record = Arc::new(Record::seal(Key::new("configmaps", "default", "a"), &draft, Revision(7)));
         let result = OpResult { revision: Revision(7), record: Some(record), changed: true };
         let outcome = TxnOutcome::Committed { revision: Revision(7), results: vec![result] };

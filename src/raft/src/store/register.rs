@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{
     Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Snapshot, StoreError, Term, Txn, TxnOutcome,
 };

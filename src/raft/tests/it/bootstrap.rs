@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use barque_api::world::World;
+use barque_model::world::World;
 use barque_raft::recovery::{self, Plan};
 use barque_raft::{Epoch, Member, MemberRole, Options, RaftStore, Stage};
 use barque_store::{MasterId, Store, StoreError};

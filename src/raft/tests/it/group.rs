@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_raft::disk::{Space, SpaceProbe};
 use barque_raft::{Bounds, FEATURE_LEVEL, Member, Options, RaftStore, Role, Timings, incoming};
 use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Store, StoreError, Txn, TxnOutcome};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use barque_api::world::World;
+use barque_model::world::World;
 use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Plan, RecoveryError};
 use barque_raft::{Epoch, KeyRing, Options, RaftStore, Vault};

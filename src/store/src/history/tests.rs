@@ -1,6 +1,6 @@
 //! The history's budget, seen through a replica.
 
-use barque_api::{Object, crd};
+use barque_model::{Object, crd};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;

@@ -4,7 +4,7 @@
 //! a cluster alive. Each exemption has its own bound, and what a client can use up is
 //! never what a deletion needs. `docs/storage.md` has the rules as tables.
 
-use barque_api::json;
+use barque_model::json;
 use barque_store::{Draft, Key, Op, Record, Snapshot, Txn};
 
 /// Counted for each object on top of its weight: its key, and entries in maps and indexes.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_api::Object;
+use barque_model::Object;
 use barque_store::{MemoryStore, RequestId, Store, Term};
 use serde_json::{Value, json};
 

@@ -1,8 +1,23 @@
 //! What selectors can ask of an object. It is worth keeping where the decoded
 //! object, which is some ten times as large, is not.
 
+use std::ops::Deref;
+
 use crate::object::Object;
-use crate::resource::Resource;
+
+/// A resource, as far as field selectors are concerned.
+pub trait SelectableFields {
+    /// Paths and values of an object's selectable fields, other than
+    /// `metadata.name` and `metadata.namespace`.
+    fn selectable_fields(&self, object: &Object) -> Vec<(&'static str, String)>;
+}
+
+/// Lets callers pass `&Arc<Resource>`: generic arguments get no deref coercion.
+impl<P: Deref<Target: SelectableFields>> SelectableFields for P {
+    fn selectable_fields(&self, object: &Object) -> Vec<(&'static str, String)> {
+        <P::Target as SelectableFields>::selectable_fields(self, object)
+    }
+}
 
 /// The labels and selectable fields of an object of a built-in kind.
 #[derive(Debug)]
@@ -15,10 +30,10 @@ pub struct Selectable {
 impl Selectable {
     /// Of an object in the shape of its row.
     #[must_use]
-    pub fn of(resource: &Resource, object: &Object) -> Self {
+    pub fn of(resource: &impl SelectableFields, object: &Object) -> Self {
         let labels = object.labels().into_iter().flatten();
         let labels = labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
-        let mut fields = (resource.strategy.fields)(object);
+        let mut fields = resource.selectable_fields(object);
         fields.push(("metadata.name", object.name().to_owned()));
         fields.push(("metadata.namespace", object.namespace().to_owned()));
         Self { labels: labels.collect(), fields: fields.into_boxed_slice() }
@@ -35,22 +50,5 @@ impl Selectable {
     #[must_use]
     pub fn field(&self, path: &str) -> &str {
         self.fields.iter().find(|(name, _)| *name == path).map_or("", |(_, value)| value.as_str())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn labels_are_found_in_whatever_order_they_were_written() {
-        let registry = crate::kinds::builtin();
-        let row = registry.by_path("", "v1", "pods").expect("a row");
-        let pod = json!({"metadata": {"labels": {"z": "1", "a": "2", "m": "3", "B": "4"}}});
-        let kept = Selectable::of(row, &Object::from_value(pod).expect("an object"));
-        let found = ["z", "a", "m", "B", "b"].map(|key| kept.label(key));
-        assert_eq!(found, [Some("1"), Some("2"), Some("3"), Some("4"), None]);
     }
 }
