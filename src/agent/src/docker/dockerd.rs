@@ -1,14 +1,16 @@
 //! What the engine's API does not report, read from its process.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use nix::sys::socket::{getsockopt, sockopt};
+use serde_json::Value;
 
-pub(super) const DEFAULT_CONFIG: &str = "/etc/docker/daemon.json";
+const DEFAULT_CONFIG: &str = "/etc/docker/daemon.json";
 /// The bit of CAP_SYS_RESOURCE; capabilities(7).
-pub(super) const SYS_RESOURCE: u64 = 1 << 24;
+const SYS_RESOURCE: u64 = 1 << 24;
 
 /// A `dockerd` on this machine that is not rootless.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,29 +31,68 @@ impl Dockerd {
     }
 
     fn read(process: &Path) -> Option<Self> {
-        let read = |name: &str| fs::read_to_string(process.join(name)).ok();
-        let is_rootless = read("uid_map").is_some_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]));
-        if !read("comm")?.starts_with("dockerd") || is_rootless {
+        if !read(process, "comm")?.starts_with("dockerd") || is_rootless(process) {
             return None;
         }
-        let line = read("cmdline")?;
-        let flag =
-            |name: &str| line.split('\0').flat_map(|word| word.splitn(2, '=')).skip_while(|word| *word != name).nth(1);
-        let configured = || {
-            let text = fs::read(process.join("cwd").join(flag("--config-file").unwrap_or(DEFAULT_CONFIG))).ok()?;
-            Some(serde_json::from_slice::<serde_json::Value>(&text).ok()?.get("cgroup-parent")?.as_str()?.to_owned())
-        };
-        let status = read("status")?;
-        let capabilities =
-            status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok())?;
+        let configured = || Some(config(process)?.get("cgroup-parent")?.as_str()?.to_owned());
+        let parent = flag_values(process, "--cgroup-parent")?.pop().or_else(configured);
         Some(Self {
-            cgroup_parent: flag("--cgroup-parent")
-                .map(str::to_owned)
-                .or_else(configured)
-                .filter(|parent| !parent.is_empty()),
-            lowers_oom_scores: capabilities & SYS_RESOURCE != 0,
+            cgroup_parent: parent.filter(|parent| !parent.is_empty()),
+            lowers_oom_scores: has_sys_resource(process)?,
         })
     }
+}
+
+/// The values of a flag on a process's command line, in order.
+pub(super) fn flag_values(process: &Path, name: &str) -> Option<Vec<String>> {
+    let line = read(process, "cmdline")?;
+    let words: Vec<&str> = line.split('\0').collect();
+    let value = |(at, word): (usize, &&str)| match word.strip_prefix(name)? {
+        "" => words.get(at + 1).map(|value| (*value).to_owned()),
+        rest => rest.strip_prefix('=').map(str::to_owned),
+    };
+    Some(words.iter().enumerate().filter_map(value).collect())
+}
+
+/// dockerd's `daemon.json`: null if it is absent or not JSON, `None` if it cannot be read.
+pub(super) fn config(daemon: &Path) -> Option<Value> {
+    let file = match flag_values(daemon, "--config-file")?.pop() {
+        Some(file) => daemon.join("cwd").join(file),
+        None => default_config(daemon)?,
+    };
+    match fs::read_to_string(file) {
+        Ok(text) => Some(serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default()),
+        Err(error) => (error.kind() == ErrorKind::NotFound).then_some(Value::Null),
+    }
+}
+
+fn default_config(daemon: &Path) -> Option<PathBuf> {
+    // The daemon of a system container is in a user namespace too, but reads the usual file.
+    let environment = if is_rootless(daemon) { read(daemon, "environ")? } else { String::new() };
+    let variable =
+        |prefix: &str| environment.split('\0').find_map(|entry| entry.strip_prefix(prefix)).map(PathBuf::from);
+    if variable("ROOTLESSKIT_STATE_DIR=").is_none() {
+        return Some(PathBuf::from(DEFAULT_CONFIG));
+    }
+    let directory = variable("XDG_CONFIG_HOME=").or_else(|| Some(variable("HOME=")?.join(".config")))?;
+    Some(directory.join("docker/daemon.json"))
+}
+
+pub(super) fn has_sys_resource(process: &Path) -> Option<bool> {
+    Some(u64::from_str_radix(&status(process, "CapEff:")?, 16).ok()? & SYS_RESOURCE != 0)
+}
+
+pub(super) fn is_rootless(process: &Path) -> bool {
+    read(process, "uid_map").is_some_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
+}
+
+/// A field of a process's `status` file.
+pub(super) fn status(process: &Path, key: &str) -> Option<String> {
+    read(process, "status")?.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().to_owned())
+}
+
+pub(super) fn read(directory: &Path, name: &str) -> Option<String> {
+    fs::read(directory.join(name)).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// The directory in `/proc` of whatever serves a socket.

@@ -5,14 +5,13 @@
 //! say what it can grant, so that is read from its processes.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bollard::models::ResourcesUlimits;
 use parking_lot::Mutex;
 
-use super::dockerd::{self, DEFAULT_CONFIG, SYS_RESOURCE};
+use super::dockerd::{self, config, flag_values, has_sys_resource, is_rootless, read, status};
 
 /// The soft and hard limit where the engine can grant it.
 const WANTED: u64 = 1 << 20;
@@ -70,8 +69,8 @@ fn containerds(procfs: &Path, daemon: &Path) -> Vec<PathBuf> {
 
 /// The highest limit that a process can give its children, apart from `fs.nr_open`.
 fn grantable(process: &Path) -> Option<u64> {
-    let capabilities = u64::from_str_radix(&status(process, "CapEff:")?, 16).ok()?;
-    if capabilities & SYS_RESOURCE == 0 || is_rootless(process) { hard_limit(process) } else { Some(u64::MAX) }
+    // Capabilities in a user namespace raise no limit.
+    if !has_sys_resource(process)? || is_rootless(process) { hard_limit(process) } else { Some(u64::MAX) }
 }
 
 fn hard_limit(process: &Path) -> Option<u64> {
@@ -80,48 +79,12 @@ fn hard_limit(process: &Path) -> Option<u64> {
     values.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Capabilities in a user namespace raise no limit.
-fn is_rootless(process: &Path) -> bool {
-    read(process, "uid_map").is_some_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
-}
-
 /// Whether dockerd has a default for `nofile`; `None` if its configuration cannot be read.
 fn has_default(daemon: &Path) -> Option<bool> {
-    let line = read(daemon, "cmdline")?;
-    let words: Vec<&str> = line.split('\0').flat_map(|word| word.split('=')).collect();
-    if words.windows(2).any(|pair| pair[0] == "--default-ulimit" && pair[1] == "nofile") {
+    if flag_values(daemon, "--default-ulimit")?.iter().any(|value| value.starts_with("nofile=")) {
         return Some(true);
     }
-    let file = match words.windows(2).find(|pair| pair[0] == "--config-file") {
-        Some(pair) => daemon.join("cwd").join(pair[1]),
-        None => default_config(daemon)?,
-    };
-    let text = match fs::read_to_string(file) {
-        Ok(text) => text,
-        Err(error) => return (error.kind() == ErrorKind::NotFound).then_some(false),
-    };
-    let config = serde_json::from_str::<serde_json::Value>(text.trim_start_matches('\u{feff}'));
-    Some(config.is_ok_and(|config| config.pointer("/default-ulimits/nofile").is_some()))
-}
-
-fn default_config(daemon: &Path) -> Option<PathBuf> {
-    // The daemon of a system container is in a user namespace too, but reads the usual file.
-    let environment = if is_rootless(daemon) { read(daemon, "environ")? } else { String::new() };
-    let variable =
-        |prefix: &str| environment.split('\0').find_map(|entry| entry.strip_prefix(prefix)).map(PathBuf::from);
-    if variable("ROOTLESSKIT_STATE_DIR=").is_none() {
-        return Some(PathBuf::from(DEFAULT_CONFIG));
-    }
-    let directory = variable("XDG_CONFIG_HOME=").or_else(|| Some(variable("HOME=")?.join(".config")))?;
-    Some(directory.join("docker/daemon.json"))
-}
-
-fn status(process: &Path, key: &str) -> Option<String> {
-    read(process, "status")?.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().to_owned())
-}
-
-fn read(directory: &Path, name: &str) -> Option<String> {
-    fs::read(directory.join(name)).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    Some(config(daemon)?.pointer("/default-ulimits/nofile").is_some())
 }
 
 #[cfg(test)]
