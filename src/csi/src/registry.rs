@@ -17,7 +17,7 @@ use crate::proto::node_client::NodeClient;
 use crate::proto::registration::registration_client::RegistrationClient;
 use crate::proto::registration::{self, PluginInfo, RegistrationStatus};
 use crate::proto::{Empty, NodeInfo};
-use crate::task::backoff;
+use crate::task::BACKOFF;
 use crate::{Error, Manager, api, node};
 
 pub const DIRECTORY: &str = "plugins_registry";
@@ -101,7 +101,7 @@ async fn serve(manager: Arc<Manager>, socket: PathBuf) {
     for failures in 1..u32::MAX {
         let Err(error) = register(&manager, &socket).await;
         tracing::warn!(socket = %socket.display(), error = error.text(), "plugin registration failed");
-        sleep(backoff(failures)).await;
+        sleep(BACKOFF.delay(failures)).await;
     }
 }
 

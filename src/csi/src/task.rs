@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::validation::Fields as _;
+use barque_model::backoff::Backoff;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use tokio::sync::Notify;
 
@@ -13,8 +14,8 @@ use crate::manager::{Goal, Mount};
 use crate::record::Record;
 use crate::{Error, Manager, Volume, paths};
 
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const MAX_RETRY: Duration = Duration::from_mins(2);
+/// Delays between failed calls to a driver.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_mins(2));
 /// The longest pause while waiting for an attachment, a driver or a master.
 const MAX_POLL: Duration = Duration::from_secs(4);
 /// Polls before the first event about a wait (about 4 s), and between later ones.
@@ -23,11 +24,6 @@ const POLLS_PER_EVENT: u32 = 30;
 /// Attaching a cloud disk often takes half a minute.
 const QUIET_ATTACH_POLLS: u32 = 19;
 const REPUBLISH_PERIOD: Duration = Duration::from_mins(1);
-
-/// The pause after that many earlier failures in a row.
-pub fn backoff(failures: u32) -> Duration {
-    FIRST_RETRY.saturating_mul(2u32.saturating_pow(failures)).min(MAX_RETRY)
-}
 
 pub struct Task {
     pub manager: Arc<Manager>,
@@ -128,7 +124,7 @@ impl Task {
 
     fn retry(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        backoff(self.failures)
+        BACKOFF.delay(self.failures)
     }
 
     /// Reports a failure, and returns the pause before the next attempt.
@@ -137,7 +133,7 @@ impl Task {
             let polls = self.polls;
             self.polls = polls.wrapping_add(1);
             let quiet = if matches!(error, Error::NotAttached(_)) { QUIET_ATTACH_POLLS } else { QUIET_POLLS };
-            (backoff(polls).min(MAX_POLL), polls % POLLS_PER_EVENT == quiet && self.record().ready.is_none())
+            (BACKOFF.delay(polls).min(MAX_POLL), polls % POLLS_PER_EVENT == quiet && self.record().ready.is_none())
         } else {
             (self.retry(), true)
         };

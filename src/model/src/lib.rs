@@ -1,11 +1,12 @@
 //! The types that every layer shares: objects and their JSON, errors, names,
-//! quantities, label selectors, and the injected clock. No I/O, and no
-//! dependency on another crate of the workspace.
+//! quantities, label selectors, CIDR blocks, backoff, and the injected clock.
+//! No I/O, and no dependency on another crate of the workspace.
 //!
 //! Per-kind behavior (defaults, validation, the registry) is in `barque-api`.
 //! [`typed`] is here because the store caches typed views, and [`schema`]
 //! because decoding such a view needs it.
 
+pub mod backoff;
 pub mod budget;
 pub mod crd;
 pub mod hex;

@@ -4,15 +4,13 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use barque_store::ObjectName;
 use tokio::time::Instant;
 
 use crate::metrics::QueueMeter;
 
-/// First pause after a failure.
-const BACKOFF_BASE: Duration = Duration::from_millis(10);
-/// Longest pause between attempts.
-const BACKOFF_CAP: Duration = Duration::from_mins(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_mins(1));
 /// Rests that are remembered before those that are over are forgotten.
 const MIN_RESTS: usize = 64;
 
@@ -125,7 +123,7 @@ impl WorkQueue {
                 meter.retries.inc();
             }
             let failures = self.failures.entry(key.clone()).or_insert(0);
-            let pause = BACKOFF_BASE.saturating_mul(1 << (*failures).min(16)).min(BACKOFF_CAP);
+            let pause = BACKOFF.delay(*failures);
             *failures += 1;
             self.add_at(key.clone(), now + pause);
             // What has changed since the pass began need not wait.

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use barque_runtime::ObjectName;
 use tokio::time::Instant;
 
@@ -19,6 +20,8 @@ pub const BACKOFF_BASE: Duration = Duration::from_millis(500);
 pub const BACKOFF_CAP: Duration = Duration::from_secs(10);
 /// A parked Pod is tried again after this long, whatever has happened.
 pub const PARKED_AT_MOST: Duration = Duration::from_mins(1);
+/// The delay stops growing after this many doublings, even below a configured cap.
+const MAX_DOUBLINGS: u32 = 8;
 
 type Rank = (Reverse<i32>, i64, ObjectName);
 
@@ -45,7 +48,7 @@ struct Waiting {
 
 /// See the module's documentation. Bounded by the number of Pods.
 pub struct PendingQueue {
-    backoff: (Duration, Duration),
+    backoff: Backoff,
     waiting: HashMap<ObjectName, Waiting>,
     ready: BTreeSet<Rank>,
     pausing: BTreeSet<(Instant, ObjectName)>,
@@ -63,7 +66,7 @@ impl PendingQueue {
     #[must_use]
     pub fn new(first: Duration, longest: Duration) -> Self {
         Self {
-            backoff: (first, longest),
+            backoff: Backoff::new(first, longest),
             waiting: HashMap::new(),
             ready: BTreeSet::new(),
             pausing: BTreeSet::new(),
@@ -266,8 +269,8 @@ impl PendingQueue {
 }
 
 impl Waiting {
-    fn pause(&mut self, (first, longest): (Duration, Duration)) -> Duration {
-        let pause = first.saturating_mul(1 << self.failures.min(8)).min(longest);
+    fn pause(&mut self, backoff: Backoff) -> Duration {
+        let pause = backoff.delay(self.failures.min(MAX_DOUBLINGS));
         self.failures = self.failures.saturating_add(1);
         pause
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
+
 /// A delay that doubles from `initial` to `maximum`.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
@@ -23,13 +25,16 @@ pub const FORGIVEN_AFTER: i64 = 600;
 impl Schedule {
     /// The delay after `count` failures in a row (1 for the first).
     pub fn delay(self, count: u32) -> Duration {
-        let factor = 1u32.checked_shl(count.saturating_sub(1)).unwrap_or(u32::MAX);
-        Duration::from_secs(u64::from(self.initial.saturating_mul(factor).min(self.maximum)))
+        self.backoff().delay(count.saturating_sub(1))
     }
 
     /// The delay that follows `seconds` of delay (0 for none so far).
     pub fn next(self, seconds: u32) -> u32 {
-        if seconds == 0 { self.initial } else { seconds.saturating_mul(2).min(self.maximum) }
+        self.backoff().next(Duration::from_secs(seconds.into())).as_secs() as u32
+    }
+
+    fn backoff(self) -> Backoff {
+        Backoff::new(Duration::from_secs(self.initial.into()), Duration::from_secs(self.maximum.into()))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
+use barque_model::backoff::Backoff;
 use barque_proto::v1::agent_message::Body as Say;
 use barque_proto::v1::master_message::Body as Heard;
 use barque_proto::v1::sessions_client::SessionsClient;
@@ -25,10 +26,8 @@ use self::masters::{Lease, Masters};
 use crate::assignments::Rejected;
 use crate::member::{Foreign, Member};
 
-/// First delay after a failed attempt.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-/// Longest delay between attempts.
-const RETRY_MAX: Duration = Duration::from_secs(1);
+/// Delays between failed attempts, before jitter.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Delay after a master refused the node for a reason that will not pass soon.
 const REFUSED_DELAY: Duration = Duration::from_secs(3);
 /// A session that lasted this long was a good one: no growing delays after it.
@@ -123,7 +122,7 @@ impl Session {
 
     /// Keeps the node connected until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
-        let mut delay = RETRY_MIN;
+        let mut delay = RETRY.initial;
         let mut redirects = 0;
         let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT };
         loop {
@@ -138,7 +137,7 @@ impl Session {
                 }
                 End::Lost | End::Silent => {
                     if begun.elapsed() > LASTING {
-                        delay = RETRY_MIN;
+                        delay = RETRY.initial;
                     }
                     jittered(delay)
                 }
@@ -146,7 +145,7 @@ impl Session {
                 End::Refused => jittered(REFUSED_DELAY),
             };
             redirects = 0;
-            delay = (delay * 2).min(RETRY_MAX);
+            delay = RETRY.next(delay);
             if self.fence_at(past.cut_off_since).is_some_and(|at| Instant::now() >= at) {
                 self.member.fence();
             }

@@ -15,6 +15,7 @@ use barque_api::budget::{MAX_DECODED_BYTES, weight};
 use barque_api::hex;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
+use barque_model::backoff::Backoff;
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -90,14 +91,14 @@ fn is_passing(error: &OutboundError) -> bool {
 }
 
 async fn ask(caller: &dyn JsonCaller, question: &Question) -> Result<Bytes, OutboundError> {
-    let Retry { attempts, mut pause } = question.retry;
+    let Retry { attempts, pause } = question.retry;
+    let backoff = Backoff::uncapped(pause);
     let mut attempt = 1;
     loop {
         match caller.post(&question.client, question.body.clone(), question.timeout).await {
             Err(error) if attempt < attempts && is_passing(&error) => {
+                tokio::time::sleep(backoff.delay(attempt - 1)).await;
                 attempt += 1;
-                tokio::time::sleep(pause).await;
-                pause *= 2;
             }
             answer => return answer,
         }

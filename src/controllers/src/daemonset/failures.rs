@@ -4,12 +4,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use parking_lot::Mutex;
 
-/// Pause after the first failure.
-const BASE: Duration = Duration::from_secs(1);
-/// Longest pause.
-const CAP: Duration = Duration::from_mins(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(15));
 /// A node that has been quiet for so long is forgotten.
 const FORGET: Duration = Duration::from_mins(30);
 
@@ -30,7 +28,7 @@ impl Failures {
         all.retain(|_, last| now.saturating_sub(last.at) < FORGET);
         match all.get_mut(&key) {
             None => {
-                all.insert(key, Last { pause: BASE, at: now });
+                all.insert(key, Last { pause: BACKOFF.initial, at: now });
                 Ok(())
             }
             Some(last) => {
@@ -38,7 +36,7 @@ impl Failures {
                 if !left.is_zero() {
                     return Err(left);
                 }
-                *last = Last { pause: (last.pause * 2).min(CAP), at: now };
+                *last = Last { pause: BACKOFF.next(last.pause), at: now };
                 Ok(())
             }
         }

@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
+use barque_model::backoff::Backoff;
 
 use crate::{clock, pods};
 
-/// Pause after the first failure.
-const BASE: Duration = Duration::from_secs(10);
-/// Longest pause.
-const CAP: Duration = Duration::from_mins(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
 
 /// When a Pod has ended, as well as it can be told.
 pub fn finished_at(pod: &Pod, now: Timestamp) -> Timestamp {
@@ -46,8 +44,7 @@ pub fn remaining(failures: i32, last: Timestamp, now: Timestamp) -> Duration {
     if failures <= 0 {
         return Duration::ZERO;
     }
-    let doublings = u32::try_from(failures - 1).unwrap_or(0).min(16);
-    clock::until(now, last, BASE.saturating_mul(1 << doublings).min(CAP))
+    clock::until(now, last, BACKOFF.delay(failures.unsigned_abs() - 1))
 }
 
 /// What is left of the pause, from when Pods succeeded and failed.

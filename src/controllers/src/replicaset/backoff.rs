@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_model::backoff::Backoff;
 use barque_runtime::Outline;
 
 use crate::clock;
@@ -13,7 +14,7 @@ use crate::pods::REJECTED;
 
 /// Older rejections do not count.
 const WINDOW: Duration = Duration::from_hours(1);
-const MAX_DELAY: Duration = Duration::from_mins(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 
 /// How long a set with these failed Pods still waits before it creates `missing` ones.
 pub(super) fn remaining(failed: &[Typed<Outline>], missing: usize, now: Timestamp) -> Option<Duration> {
@@ -25,6 +26,6 @@ pub(super) fn remaining(failed: &[Typed<Outline>], missing: usize, now: Timestam
     let rejected: Vec<Timestamp> = failed.iter().filter_map(rejection).collect();
     // One rejection for each Pod may be a race with the scheduler.
     let doublings = rejected.len().checked_div(missing)?.checked_sub(2)?;
-    let delay = Duration::from_secs(2_u64.saturating_pow(u32::try_from(doublings).unwrap_or(u32::MAX)));
-    Some(clock::until(now, rejected.into_iter().max()?, delay.min(MAX_DELAY))).filter(|left| !left.is_zero())
+    let delay = BACKOFF.delay(u32::try_from(doublings).unwrap_or(u32::MAX));
+    Some(clock::until(now, rejected.into_iter().max()?, delay)).filter(|left| !left.is_zero())
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::watch;
@@ -24,7 +25,7 @@ use crate::{Sockets, Zone};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(5));
 
 /// Manages the DNS process of a directory. Dropping it leaves the process running.
 pub struct Supervisor {
@@ -62,13 +63,13 @@ impl Supervisor {
 
     /// Keeps a process serving the latest zone, until the sender of the zones is dropped.
     pub async fn run(self, mut zones: watch::Receiver<Arc<Zone>>) {
-        let mut backoff = POLL_INTERVAL;
+        let mut delay = BACKOFF.initial;
         loop {
             let started = Instant::now();
             let Err(error) = self.supervise(&mut zones).await else { return };
             warn!(error = error.with_cause(), "cluster DNS failed; retrying");
-            backoff = if started.elapsed() > MAX_BACKOFF { POLL_INTERVAL } else { (backoff * 2).min(MAX_BACKOFF) };
-            sleep(backoff).await;
+            delay = if started.elapsed() > BACKOFF.max { BACKOFF.initial } else { BACKOFF.next(delay) };
+            sleep(delay).await;
         }
     }
 

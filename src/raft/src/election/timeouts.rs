@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
+
 use crate::options::Timings;
 
 /// Longer round trips are a fault, and stretch no timeout further.
@@ -124,7 +126,7 @@ impl Timeouts {
 
     /// For an election to be decided, after so many `failed` ones in a row.
     pub fn election(&self, failed: u32, jitter: f64) -> Duration {
-        let back_off = |base: Duration| (base * 2_u32.pow(failed.min(MAX_DOUBLINGS))).min(MAX_BACKOFF / 2).max(base);
+        let back_off = |base: Duration| Backoff::new(base, MAX_BACKOFF / 2).delay(failed.min(MAX_DOUBLINGS)).max(base);
         back_off(self.durable(self.election_min)) + back_off(self.spread().max(self.sync)).mul_f64(jitter)
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use barque_proto::v1::answer::Body as Told;
 use barque_proto::v1::peers_client::PeersClient;
 use barque_proto::v1::question::Body as Asked;
@@ -47,8 +48,8 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 pub(crate) const MAX_MESSAGE_BYTES: usize = 96 << 20;
 /// For a ping on a connection for bulk, where it queues behind megabytes of data.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest pause between two attempts to connect.
-const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Delays between attempts to connect.
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(50));
 
 /// Metadata of a forwarded request whose sender needs no objects in the reply:
 /// it takes them from its own state. Others get them.
@@ -293,7 +294,7 @@ impl Link {
                     info!(peer = %self.peer, end = ?end.err(), "connection to peer lost");
                 }
                 Err(error) => {
-                    delay = (delay * 2).clamp(Duration::from_millis(5), MAX_RETRY_DELAY);
+                    delay = RECONNECT.next(delay);
                     let refused = error.is_refused();
                     debug!(peer = %self.peer, error = %crate::error::chain(&error), "peer not reached");
                     let was_refused = self.is_refused();

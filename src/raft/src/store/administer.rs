@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use barque_proto::v1::Envelope;
 use barque_store::{Leadership, MasterId, StoreError};
 use futures::future::maybe_done;
@@ -487,7 +488,8 @@ impl Core {
             let status = self.status();
             find(&status, heir).is_ok_and(|member| member.lag == Some(0))
         };
-        let mut hold = self.transfer_timeouts(heir).durable(FIRST_HOLD);
+        let backoff = Backoff::uncapped(self.transfer_timeouts(heir).durable(FIRST_HOLD));
+        let mut hold = backoff.initial;
         loop {
             // Who waits for all of them keeps new ones back already.
             let mut kept_back = Box::pin(maybe_done(Arc::clone(&self.entries).acquire_many_owned(all)));
@@ -509,7 +511,7 @@ impl Core {
             }
             drop(kept_back);
             tokio::time::sleep(hold).await;
-            hold *= 2;
+            hold = backoff.next(hold);
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
+use barque_model::backoff::Backoff;
 use barque_proto::v1::Envelope;
 use barque_store::trace::{self, SpanContext};
 use barque_store::{MasterId, StoreError, Term, Txn, TxnOutcome, codec};
@@ -31,10 +32,9 @@ use crate::store::pace::{Pace, Room};
 use crate::store::quota::{Admission, InFlight, Reservation};
 use crate::types::{Batch, size_of};
 
-/// Pause before looking for the leader again, unless it changes sooner: the
-/// first, and the longest. A new leader takes writes a moment after it is known.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// Delays before looking for the leader again, unless it changes sooner. A new
+/// leader takes writes a moment after it is known.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(10));
 /// Longest wait of a batch for transactions that are about to join it.
 const COMPANY_PATIENCE: Duration = Duration::from_millis(10);
 /// Forwarded requests under way at once.
@@ -230,7 +230,7 @@ impl Core {
         // Once another master has been asked, the outcome may come with the log.
         let mut place: Option<Waiter> = None;
         let mut leadership = self.leadership.subscribe();
-        let mut pause = FIRST_PAUSE;
+        let mut pause = RETRY.initial;
         loop {
             if let Err(stopped) = self.check_alive() {
                 // What may be in a log already must not be called undone.
@@ -294,7 +294,7 @@ impl Core {
                 outcome = applied_here(&mut place) => return Ok(outcome),
                 changed = changed => changed,
             };
-            pause = if changed.is_ok() { FIRST_PAUSE } else { LONGEST_PAUSE.min(pause * 2) };
+            pause = if changed.is_ok() { RETRY.initial } else { RETRY.next(pause) };
         }
     }
 
