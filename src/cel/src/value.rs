@@ -8,12 +8,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use base64::Engine as _;
+use ipnet::IpNet;
 use serde_json::{Map as JsonMap, Value as Json};
 
 use crate::error::EvalError;
 use crate::library::authz::{Authorizer, AuthzVal, Check};
 use crate::library::format::NamedFormat;
-use crate::library::net::Cidr;
 use crate::library::time::{self, Timestamp};
 use crate::library::url::Url;
 use crate::limits::MAX_VALUE_DEPTH;
@@ -97,7 +97,7 @@ pub enum Value<'a> {
     /// An internet address.
     Ip(IpAddr),
     /// An internet network.
-    Cidr(Cidr),
+    Cidr(IpNet),
     /// A named format of text.
     Format(&'static NamedFormat),
     /// A semantic version.
@@ -413,7 +413,7 @@ impl<'a> Value<'a> {
             Self::Map(map) => map.len() as u64,
             Self::Ip(IpAddr::V4(_)) => 4,
             Self::Ip(IpAddr::V6(_)) => 16,
-            Self::Cidr(cidr) => u64::from(cidr.bits()).div_ceil(8),
+            Self::Cidr(cidr) => u64::from(cidr.prefix_len()).div_ceil(8),
             _ => 1,
         }
     }

@@ -1,20 +1,17 @@
-//! Blocks of addresses (`10.0.0.0/16`, `2001:db8::/48`).
+//! CIDR blocks (`10.0.0.0/16`, `2001:db8::/48`) as the API accepts them.
+//!
+//! [`IpNet`] is the workspace's CIDR type. [`Network`] adds the API's parsing rules to it: `IpNet`'s own parser
+//! accepts octets with leading zeros, which some programs read as octal, and keeps host bits.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// Bits of the number in which addresses of both families are kept.
-const WIDTH: u8 = 128;
+use ipnet::IpNet;
 
-/// A block of addresses.
+/// An [`IpNet`] without host bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
-    /// The first address, its first bit leftmost in both families.
-    base: u128,
-    prefix: u8,
-    is_ipv4: bool,
-}
+pub struct Network(IpNet);
 
 /// A text that is no block of addresses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,14 +20,9 @@ pub struct InvalidNetwork(String);
 
 fn bits(address: IpAddr) -> u128 {
     match address {
-        IpAddr::V4(v4) => u128::from(u32::from(v4)) << 96,
+        IpAddr::V4(v4) => u128::from(u32::from(v4)),
         IpAddr::V6(v6) => u128::from(v6),
     }
-}
-
-/// The leftmost bits, so many.
-fn mask(prefix: u8) -> u128 {
-    u128::MAX.checked_shl(u32::from(WIDTH - prefix)).unwrap_or_default()
 }
 
 impl FromStr for Network {
@@ -40,18 +32,15 @@ impl FromStr for Network {
         let parsed = text.split_once('/').and_then(|(address, prefix)| {
             // Parsing takes a sign, too.
             let has_digits_only = prefix.bytes().all(|byte| byte.is_ascii_digit());
-            let (address, prefix) = (address.parse::<IpAddr>().ok()?, prefix.parse::<u8>().ok()?);
-            let longest = if address.is_ipv4() { 32 } else { WIDTH };
-            let network = Self { base: bits(address) & mask(prefix.min(WIDTH)), prefix, is_ipv4: address.is_ipv4() };
-            (has_digits_only && prefix <= longest).then_some(network)
+            IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok().filter(|_| has_digits_only)
         });
-        parsed.ok_or_else(|| InvalidNetwork(text.to_owned()))
+        parsed.map(|network| Self(network.trunc())).ok_or_else(|| InvalidNetwork(text.to_owned()))
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.nth(0), self.prefix)
+        fmt::Display::fmt(&self.0, f)
     }
 }
 
@@ -59,47 +48,52 @@ impl Network {
     /// Length of the prefix in bits.
     #[must_use]
     pub fn prefix(&self) -> u8 {
-        self.prefix
+        self.0.prefix_len()
     }
 
     /// Whether its addresses are of the older family.
     #[must_use]
     pub fn is_ipv4(&self) -> bool {
-        self.is_ipv4
+        matches!(self.0, IpNet::V4(_))
     }
 
     /// The address at an offset from the first one.
     #[must_use]
     pub fn nth(&self, offset: u128) -> IpAddr {
-        let address = self.part(offset, if self.is_ipv4 { 32 } else { WIDTH }).base;
-        if self.is_ipv4 { Ipv4Addr::from((address >> 96) as u32).into() } else { Ipv6Addr::from(address).into() }
+        let address = bits(self.0.network()) | (offset & bits(self.0.hostmask()));
+        if self.is_ipv4() { Ipv4Addr::from(address as u32).into() } else { Ipv6Addr::from(address).into() }
     }
 
     /// Whether it has an address.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.is_ipv4 == address.is_ipv4() && (self.base ^ bits(address)) & mask(self.prefix) == 0
+        self.0.contains(&address)
     }
 
     /// Which of the blocks of a longer prefix, into which this one is divided,
     /// share addresses with another network; `None` if none does.
     #[must_use]
     pub fn parts_in(&self, other: &Self, prefix: u8) -> Option<std::ops::RangeInclusive<u128>> {
-        let common = mask(self.prefix.min(other.prefix));
-        if self.is_ipv4 != other.is_ipv4 || (self.base ^ other.base) & common != 0 {
-            return None;
-        }
-        let index = |address: u128| (address & !mask(self.prefix)).checked_shr(u32::from(WIDTH - prefix)).unwrap_or(0);
-        let first = self.base.max(other.base);
-        let last = (self.base | !mask(self.prefix)).min(other.base | !mask(other.prefix));
-        Some(index(first)..=index(last))
+        // Two blocks are either disjoint or nested.
+        let inner = if self.0.contains(&other.0) { other.0 } else { other.0.contains(&self.0).then_some(self.0)? };
+        let offset = |address: IpAddr| bits(address) & bits(self.0.hostmask());
+        let index = |address: IpAddr| offset(address).checked_shr(self.host_bits(prefix)).unwrap_or(0);
+        Some(index(inner.network())..=index(inner.broadcast()))
     }
 
     /// One of the blocks of a longer prefix into which this one is divided.
+    ///
+    /// # Panics
+    /// If `prefix` is longer than the family's addresses.
     #[must_use]
     pub fn part(&self, index: u128, prefix: u8) -> Self {
-        let offset = index.checked_shl(u32::from(WIDTH - prefix)).unwrap_or_default();
-        Self { base: self.base | (offset & !mask(self.prefix)), prefix, is_ipv4: self.is_ipv4 }
+        let offset = index.checked_shl(self.host_bits(prefix)).unwrap_or(0);
+        Self(IpNet::new_assert(self.nth(offset), prefix))
+    }
+
+    /// The address bits that follow a prefix of this length.
+    fn host_bits(&self, prefix: u8) -> u32 {
+        u32::from(self.0.max_prefix_len().saturating_sub(prefix))
     }
 }
 
@@ -125,6 +119,12 @@ mod tests {
         for text in ["10.0.0.0", "10.0.0.0/33", "x/8", "::/129", "10.0.0.0/-1", "10.0.0.0/+8", "10.0.0.0/", ""] {
             assert!(text.parse::<Network>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn leading_zeros_are_refused_in_octets_but_not_in_the_prefix() {
+        assert!("010.0.0.0/8".parse::<Network>().is_err());
+        assert_eq!(network("10.0.0.0/008"), network("10.0.0.0/8"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use ipnet::IpNet;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 
@@ -11,7 +12,7 @@ pub(super) fn on_local_bridge(ip: IpAddr) -> bool {
     let Ok(mut interfaces) = getifaddrs() else { return true };
     interfaces.any(|interface| {
         let subnet = interface.address.as_ref().and_then(ip_of).zip(interface.netmask.as_ref().and_then(ip_of));
-        subnet.is_some_and(|(own, mask)| same_subnet(own, ip, mask))
+        subnet.is_some_and(|(own, mask)| IpNet::with_netmask(own, mask).is_ok_and(|subnet| subnet.contains(&ip)))
             && is_container_bridge(&Path::new("/sys/class/net").join(&interface.interface_name))
     })
 }
@@ -19,14 +20,6 @@ pub(super) fn on_local_bridge(ip: IpAddr) -> bool {
 fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-}
-
-fn same_subnet(a: IpAddr, b: IpAddr, mask: IpAddr) -> bool {
-    match (a, b, mask) {
-        (IpAddr::V4(a), IpAddr::V4(b), IpAddr::V4(mask)) => (a & mask) == (b & mask),
-        (IpAddr::V6(a), IpAddr::V6(b), IpAddr::V6(mask)) => (a & mask) == (b & mask),
-        _ => false,
-    }
 }
 
 /// Docker and the CNI bridge plugin name their ports `veth*`. A bridge with any

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Function, Outcome, no_overload};
 use crate::error::EvalError;
-use crate::library::net::{self, Cidr};
+use crate::library::net;
 use crate::library::url::Url;
 use crate::value::{Key, Map, Text, Value};
 
@@ -21,18 +21,18 @@ pub(super) const TABLE: &[(&str, Function)] = &[
     ("isLinkLocalUnicast", property),
     ("isGlobalUnicast", property),
     ("cidr", |name, args| match args {
-        [Value::String(text)] => Cidr::parse(text).map(Value::Cidr).map_err(EvalError::new),
+        [Value::String(text)] => net::parse_cidr(text).map(Value::Cidr).map_err(EvalError::new),
         _ => no_overload(name, args),
     }),
-    ("isCIDR", |name, args| test(name, args, |text| Cidr::parse(text).is_ok())),
+    ("isCIDR", |name, args| test(name, args, |text| net::parse_cidr(text).is_ok())),
     ("containsIP", contains_ip),
     ("containsCIDR", contains_cidr),
     ("prefixLength", |name, args| match args {
-        [Value::Cidr(net)] => Ok(Value::Int(i64::from(net.bits()))),
+        [Value::Cidr(net)] => Ok(Value::Int(i64::from(net.prefix_len()))),
         _ => no_overload(name, args),
     }),
     ("masked", |name, args| match args {
-        [Value::Cidr(net)] => Ok(Value::Cidr(net.masked())),
+        [Value::Cidr(net)] => Ok(Value::Cidr(net.trunc())),
         _ => no_overload(name, args),
     }),
     ("url", |name, args| match args {
@@ -58,7 +58,7 @@ fn test<'a>(name: &str, args: &[Value<'a>], holds: fn(&str) -> bool) -> Outcome<
 fn ip<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::String(text)] => net::parse_ip(text).map(Value::Ip).map_err(EvalError::new),
-        [Value::Cidr(net)] => Ok(Value::Ip(net.ip())),
+        [Value::Cidr(net)] => Ok(Value::Ip(net.addr())),
         _ => no_overload(name, args),
     }
 }
@@ -94,16 +94,16 @@ fn contains_ip<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
         [Value::Cidr(net), Value::String(text)] => (net, net::parse_ip(text).map_err(EvalError::new)?),
         _ => return no_overload(name, args),
     };
-    Ok(Value::Bool(net.contains(address)))
+    Ok(Value::Bool(net.contains(&address)))
 }
 
 fn contains_cidr<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
     let (net, other) = match args {
         [Value::Cidr(net), Value::Cidr(other)] => (net, *other),
-        [Value::Cidr(net), Value::String(text)] => (net, Cidr::parse(text).map_err(EvalError::new)?),
+        [Value::Cidr(net), Value::String(text)] => (net, net::parse_cidr(text).map_err(EvalError::new)?),
         _ => return no_overload(name, args),
     };
-    Ok(Value::Bool(net.contains_net(other)))
+    Ok(Value::Bool(net.contains(&other)))
 }
 
 fn part<'a>(name: &str, args: &[Value<'a>], of: fn(&Url) -> String) -> Outcome<'a> {

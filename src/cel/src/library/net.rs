@@ -3,15 +3,9 @@
 //!
 //! Source: `k8s.io/apiserver/pkg/cel/library/{ip,cidr}.go`.
 
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-/// An internet network; bits behind the prefix may be set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cidr {
-    address: IpAddr,
-    prefix: u8,
-}
+use ipnet::IpNet;
 
 /// Reads an address.
 pub(crate) fn parse_ip(text: &str) -> Result<IpAddr, String> {
@@ -51,72 +45,27 @@ fn read(text: &str) -> Result<IpAddr, String> {
     })
 }
 
-impl Cidr {
-    /// Reads a network.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        const FAILED: &str = "network address parse error during conversion from string";
-        // Upstream says it twice.
-        let failed = |why: &str| format!("{FAILED}: {FAILED}: netip.ParsePrefix({text:?}): {why}");
-        let (address, prefix) = text.split_once('/').ok_or_else(|| failed("no '/'"))?;
-        if address.contains('%') {
-            return Err(failed("IPv6 zones cannot be present in a prefix"));
-        }
-        let address = read(address).map_err(|why| failed(&why))?;
-        if let IpAddr::V6(v6) = address
-            && v6.to_ipv4_mapped().is_some()
-        {
-            return Err(format!("{FAILED}: IPv4-mapped IPv6 address {text:?} is not allowed"));
-        }
-        let plain = !prefix.is_empty()
-            && prefix.chars().all(|c| c.is_ascii_digit())
-            && (prefix.len() == 1 || !prefix.starts_with('0'));
-        let prefix: u8 = if plain { prefix.parse().ok() } else { None }
-            .ok_or_else(|| failed(&format!("bad bits after slash: {prefix:?}")))?;
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        if prefix > bits {
-            return Err(failed("prefix length out of range"));
-        }
-        Ok(Self { address, prefix })
+/// Parses a network, keeping its host bits. Stricter than [`IpNet`]'s parser, and with the messages of Go's `netip`.
+pub(crate) fn parse_cidr(text: &str) -> Result<IpNet, String> {
+    const FAILED: &str = "network address parse error during conversion from string";
+    // Upstream says it twice.
+    let failed = |why: &str| format!("{FAILED}: {FAILED}: netip.ParsePrefix({text:?}): {why}");
+    let (address, prefix) = text.split_once('/').ok_or_else(|| failed("no '/'"))?;
+    if address.contains('%') {
+        return Err(failed("IPv6 zones cannot be present in a prefix"));
     }
-
-    pub(crate) fn bits(self) -> u8 {
-        self.prefix
+    let address = read(address).map_err(|why| failed(&why))?;
+    if let IpAddr::V6(v6) = address
+        && v6.to_ipv4_mapped().is_some()
+    {
+        return Err(format!("{FAILED}: IPv4-mapped IPv6 address {text:?} is not allowed"));
     }
-
-    pub(crate) fn ip(self) -> IpAddr {
-        self.address
-    }
-
-    pub(crate) fn masked(self) -> Self {
-        Self { address: mask(self.address, self.prefix), prefix: self.prefix }
-    }
-
-    pub(crate) fn contains(self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.address.is_ipv4() && mask(address, self.prefix) == mask(self.address, self.prefix)
-    }
-
-    pub(crate) fn contains_net(self, other: Self) -> bool {
-        self.contains(mask(other.address, other.prefix)) && self.prefix <= other.prefix
-    }
-}
-
-fn mask(address: IpAddr, prefix: u8) -> IpAddr {
-    match address {
-        IpAddr::V4(v4) => {
-            let mask = u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0);
-            IpAddr::V4(Ipv4Addr::from(u32::from(v4) & mask))
-        }
-        IpAddr::V6(v6) => {
-            let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0);
-            IpAddr::V6(Ipv6Addr::from(u128::from(v6) & mask))
-        }
-    }
-}
-
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
-    }
+    let plain = !prefix.is_empty()
+        && prefix.chars().all(|c| c.is_ascii_digit())
+        && (prefix.len() == 1 || !prefix.starts_with('0'));
+    let prefix: u8 = if plain { prefix.parse().ok() } else { None }
+        .ok_or_else(|| failed(&format!("bad bits after slash: {prefix:?}")))?;
+    IpNet::new(address, prefix).map_err(|_| failed("prefix length out of range"))
 }
 
 /// Properties of an address, by the name of the function that asks.
