@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::kinds::resources::{Amounts, amounts, pod_limits, pod_requests, qos_class};
 use crate::object::Object;
 use crate::quantity::Quantity;
+use crate::selector::{Operator, Predicate};
 use crate::validation::Fields as _;
 
 /// Storage name of quotas.
@@ -294,29 +295,25 @@ fn devices(claim: &Object) -> Amounts {
 /// One condition of a quota on the objects it is about.
 struct Scope<'a> {
     name: &'a str,
-    operator: &'a str,
-    values: Vec<&'a str>,
+    operator: Operator,
+    values: Vec<String>,
 }
 
 impl Scope<'_> {
     /// Whether one of some names, of which there may be none, fits.
     fn accepts(&self, names: &[&str]) -> bool {
-        match self.operator {
-            "In" => names.iter().any(|name| self.values.contains(name)),
-            "NotIn" => names.is_empty() || names.iter().any(|name| !self.values.contains(name)),
-            "DoesNotExist" => names.is_empty(),
-            _ => !names.is_empty(),
-        }
+        let predicate = Predicate::new(self.operator, &self.values);
+        if names.is_empty() { predicate.accepts(None) } else { names.iter().any(|&name| predicate.accepts(Some(name))) }
     }
 }
 
 fn scopes(quota: &Object) -> Vec<Scope<'_>> {
     let spec = quota.at("spec");
-    let plain = spec.texts("scopes").map(|name| Scope { name, operator: "Exists", values: Vec::new() });
+    let plain = spec.texts("scopes").map(|name| Scope { name, operator: Operator::Exists, values: Vec::new() });
     let selected = spec.at("scopeSelector").list("matchExpressions").iter().map(|expression| Scope {
         name: expression.text("scopeName"),
-        operator: expression.text("operator"),
-        values: expression.texts("values").collect(),
+        operator: Operator::from_name(expression.text("operator")).unwrap_or(Operator::Exists),
+        values: expression.texts("values").map(str::to_owned).collect(),
     });
     plain.chain(selected).collect()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use barque_model::selector::Predicate;
 
 type Labels = BTreeMap<String, String>;
 
@@ -13,22 +14,13 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
 }
 
 /// Whether a selector selects an object with these labels; an empty selector
-/// selects everything. Expressions with an unknown operator select nothing
+/// selects everything. Invalid expressions select nothing
 /// (validation keeps them out of the store).
 pub fn matches(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
-    let value_of = |key: &str| labels.and_then(|labels| labels.get(key));
-    let pairs = selector.match_labels.iter().flatten().all(|(key, value)| value_of(key) == Some(value));
-    pairs
+    contains_all(selector.match_labels.as_ref(), labels)
         && selector.match_expressions.iter().flatten().all(|rule| {
-            let value = value_of(&rule.key);
-            let listed = value.is_some_and(|value| rule.values.iter().flatten().any(|other| other == value));
-            match rule.operator.as_str() {
-                "In" => listed,
-                "NotIn" => !listed,
-                "Exists" => value.is_some(),
-                "DoesNotExist" => value.is_none(),
-                _ => false,
-            }
+            let value = labels.and_then(|labels| labels.get(&rule.key)).map(String::as_str);
+            Predicate::from_label_requirement(&rule.operator, rule.values.as_deref().unwrap_or_default()).accepts(value)
         })
 }
 
@@ -73,6 +65,9 @@ mod tests {
             (json!({"matchExpressions": [{"key": "zone", "operator": "NotIn", "values": ["a"]}]}), true),
             (json!({"matchExpressions": [{"key": "zone", "operator": "Exists"}]}), false),
             (json!({"matchExpressions": [{"key": "zone", "operator": "DoesNotExist"}]}), true),
+            (json!({"matchExpressions": [{"key": "tier", "operator": "NotIn"}]}), false),
+            (json!({"matchExpressions": [{"key": "tier", "operator": "Exists", "values": ["front"]}]}), false),
+            (json!({"matchExpressions": [{"key": "tier", "operator": "Near", "values": ["front"]}]}), false),
         ] {
             let selector: LabelSelector = serde_json::from_value(selector).unwrap();
             assert_eq!(matches(&selector, Some(&labels)), expected, "{}", format_selector(&selector));

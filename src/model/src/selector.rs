@@ -10,8 +10,10 @@ use serde_json::{Map, Value};
 use crate::names;
 use crate::object::Object;
 
+mod predicate;
 mod selectable;
 
+pub use predicate::Predicate;
 pub use selectable::{Selectable, SelectableFields};
 
 /// How a label's value is compared.
@@ -38,6 +40,18 @@ pub enum Operator {
 }
 
 impl Operator {
+    /// The operator that a `metav1.LabelSelectorRequirement` calls `name`.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "In" => Some(Self::In),
+            "NotIn" => Some(Self::NotIn),
+            "Exists" => Some(Self::Exists),
+            "DoesNotExist" => Some(Self::DoesNotExist),
+            _ => None,
+        }
+    }
+
     fn text(self) -> &'static str {
         match self {
             Self::Equals => "=",
@@ -68,19 +82,7 @@ impl Requirement {
     /// Whether a label of this value (`None`: absent) satisfies it.
     #[must_use]
     pub fn accepts(&self, value: Option<&str>) -> bool {
-        let listed = |value: &str| self.values.iter().any(|v| v == value);
-        let compared = |wanted: fn(&i64, &i64) -> bool| {
-            let (Some(value), [limit]) = (value, self.values.as_slice()) else { return false };
-            matches!((value.parse(), limit.parse()), (Ok(value), Ok(limit)) if wanted(&value, &limit))
-        };
-        match self.operator {
-            Operator::Equals | Operator::DoubleEquals | Operator::In => value.is_some_and(listed),
-            Operator::NotEquals | Operator::NotIn => !value.is_some_and(listed),
-            Operator::Exists => value.is_some(),
-            Operator::DoesNotExist => value.is_none(),
-            Operator::GreaterThan => compared(i64::gt),
-            Operator::LessThan => compared(i64::lt),
-        }
+        Predicate::new(self.operator, &self.values).accepts(value)
     }
 }
 
@@ -142,13 +144,9 @@ impl LabelSelector {
         }
         for expression in selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten() {
             let text = |name: &str| expression.get(name).and_then(Value::as_str).unwrap_or_default();
-            let operator = match text("operator") {
-                "In" => Operator::In,
-                "NotIn" => Operator::NotIn,
-                "Exists" => Operator::Exists,
-                "DoesNotExist" => Operator::DoesNotExist,
-                other => return Err(format!("{other:?} is not a valid label selector operator")),
-            };
+            let name = text("operator");
+            let operator =
+                Operator::from_name(name).ok_or_else(|| format!("{name:?} is not a valid label selector operator"))?;
             let list = expression.get("values").and_then(Value::as_array);
             let values = list.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
             requirements.push(requirement(text("key"), operator, values)?);

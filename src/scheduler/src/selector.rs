@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use barque_api::k8s_openapi::api::core::v1::NodeSelectorRequirement;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use barque_model::selector::Predicate;
 
 /// Labels of an object.
 pub type Labels = BTreeMap<String, String>;
@@ -31,36 +32,36 @@ impl Requirement {
     /// Whether labels fulfil the condition.
     #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
-        let integer = |key: &String| labels.get(key).and_then(|value| value.parse::<i64>().ok());
-        match self {
-            Self::In(key, values) => labels.get(key).is_some_and(|value| values.contains(value)),
-            Self::NotIn(key, values) => labels.get(key).is_none_or(|value| !values.contains(value)),
-            Self::Exists(key) => labels.contains_key(key),
-            Self::Absent(key) => !labels.contains_key(key),
-            Self::Greater(key, than) => integer(key).is_some_and(|value| value > *than),
-            Self::Less(key, than) => integer(key).is_some_and(|value| value < *than),
-            Self::Never => false,
-        }
+        let (key, predicate) = match self {
+            Self::In(key, values) => (key, Predicate::In(values)),
+            Self::NotIn(key, values) => (key, Predicate::NotIn(values)),
+            Self::Exists(key) => (key, Predicate::Exists),
+            Self::Absent(key) => (key, Predicate::DoesNotExist),
+            Self::Greater(key, than) => (key, Predicate::GreaterThan(*than)),
+            Self::Less(key, than) => (key, Predicate::LessThan(*than)),
+            Self::Never => return false,
+        };
+        predicate.accepts(labels.get(key).map(String::as_str))
     }
 
-    fn new(key: &str, operator: &str, values: &[String]) -> Self {
+    fn new(key: &str, predicate: Predicate<'_>) -> Self {
         let key = key.to_owned();
-        let number = || values.first().and_then(|value| value.parse::<i64>().ok());
-        match operator {
-            "In" => Self::In(key, values.to_vec()),
-            "NotIn" => Self::NotIn(key, values.to_vec()),
-            "Exists" => Self::Exists(key),
-            "DoesNotExist" => Self::Absent(key),
-            "Gt" => number().map_or(Self::Never, |than| Self::Greater(key, than)),
-            "Lt" => number().map_or(Self::Never, |than| Self::Less(key, than)),
-            _ => Self::Never,
+        match predicate {
+            Predicate::In(values) => Self::In(key, values.to_vec()),
+            Predicate::NotIn(values) => Self::NotIn(key, values.to_vec()),
+            Predicate::Exists => Self::Exists(key),
+            Predicate::DoesNotExist => Self::Absent(key),
+            Predicate::GreaterThan(than) => Self::Greater(key, than),
+            Predicate::LessThan(than) => Self::Less(key, than),
+            Predicate::Never => Self::Never,
         }
     }
 
     /// From a requirement of a node selector.
     #[must_use]
     pub fn of_node(requirement: &NodeSelectorRequirement) -> Self {
-        Self::new(&requirement.key, &requirement.operator, requirement.values.as_deref().unwrap_or_default())
+        let values = requirement.values.as_deref().unwrap_or_default();
+        Self::new(&requirement.key, Predicate::from_node_requirement(&requirement.operator, values))
     }
 }
 
@@ -76,7 +77,8 @@ impl Selector {
         let labels = selector.match_labels.iter().flatten();
         let mut all: Vec<_> = labels.map(|(k, v)| Requirement::In(k.clone(), vec![v.clone()])).collect();
         for e in selector.match_expressions.iter().flatten() {
-            all.push(Requirement::new(&e.key, &e.operator, e.values.as_deref().unwrap_or_default()));
+            let values = e.values.as_deref().unwrap_or_default();
+            all.push(Requirement::new(&e.key, Predicate::from_label_requirement(&e.operator, values)));
         }
         Self(all)
     }
@@ -99,7 +101,14 @@ impl Selector {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn of_node(key: &str, operator: &str, values: &[&str]) -> Requirement {
+        let requirement = json!({"key": key, "operator": operator, "values": values});
+        Requirement::of_node(&serde_json::from_value(requirement).expect("a requirement"))
+    }
 
     #[test]
     fn absent_selects_nothing_and_empty_everything() {
@@ -121,9 +130,18 @@ mod tests {
             ("Lt", vec!["x"], false),
             ("Near", vec!["5"], false),
         ] {
-            let values: Vec<_> = values.into_iter().map(str::to_owned).collect();
-            assert_eq!(Requirement::new("a", operator, &values).matches(&labels), expected, "{operator} {values:?}");
+            assert_eq!(of_node("a", operator, &values).matches(&labels), expected, "{operator} {values:?}");
         }
-        assert!(Requirement::new("b", "NotIn", &["5".to_owned()]).matches(&labels), "an absent label is not in");
+        assert!(of_node("b", "NotIn", &["5"]).matches(&labels), "an absent label is not in");
+    }
+
+    #[test]
+    fn an_invalid_label_selector_selects_nothing() {
+        let labels = Labels::from([("a".to_owned(), "5".to_owned())]);
+        for (operator, values) in [("Gt", vec!["4"]), ("NotIn", vec![]), ("Exists", vec!["5"]), ("Near", vec!["5"])] {
+            let selector = json!({"matchExpressions": [{"key": "a", "operator": operator, "values": values}]});
+            let selector: LabelSelector = serde_json::from_value(selector).expect("a selector");
+            assert!(!Selector::of(Some(&selector)).matches(&labels), "{operator}");
+        }
     }
 }

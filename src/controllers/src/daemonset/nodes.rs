@@ -4,6 +4,7 @@ use barque_api::k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration,
 };
 use barque_api::tolerations::tolerates;
+use barque_model::selector::Predicate;
 use serde_json::{Value, json};
 
 /// What a node is for a daemon.
@@ -71,19 +72,7 @@ fn selects(spec: &PodSpec, node: &Node) -> bool {
 }
 
 fn holds(rule: &NodeSelectorRequirement, value: Option<&str>) -> bool {
-    let values = rule.values.as_deref().unwrap_or_default();
-    let listed = value.is_some_and(|value| values.iter().any(|other| other == value));
-    let number = |text: &str| text.parse::<i64>().ok();
-    let compared = || Some((number(value?)?, number(values.first()?)?));
-    match rule.operator.as_str() {
-        "In" => listed,
-        "NotIn" => !listed,
-        "Exists" => value.is_some(),
-        "DoesNotExist" => value.is_none(),
-        "Gt" => compared().is_some_and(|(value, bound)| value > bound),
-        "Lt" => compared().is_some_and(|(value, bound)| value < bound),
-        _ => false,
-    }
+    Predicate::from_node_requirement(&rule.operator, rule.values.as_deref().unwrap_or_default()).accepts(value)
 }
 
 /// The node that a Pod runs on, or is made for.
