@@ -5,10 +5,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_config::Source;
 use barque_kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
 use barque_process::files;
+use barque_settings::Source;
 
 use crate::transport::Transport;
 

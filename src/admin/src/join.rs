@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use barque_config::{
+use barque_api::member::MemberRole;
+use barque_settings::{
     ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
 };
-use barque_raft::MemberRole;
 use serde::{Deserialize, Serialize};
 
 /// What a joining machine asks for.

@@ -32,7 +32,7 @@ pub mod tolerations;
 pub mod validation;
 pub mod yaml;
 
-pub use barque_model::{budget, hex, json, names, networks, object, quantity, schema, status, typed, world};
+pub use barque_model::{budget, hex, json, member, names, networks, object, quantity, schema, status, typed, world};
 pub use k8s_openapi;
 pub use object::Object;
 pub use resource::{Registry, Resource};

@@ -9,7 +9,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Service};
 use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
-use barque_config::ServerConfig;
 use barque_network::probe::PROBE_PORT;
 use barque_network::records::Protocol;
 use barque_network::services::{SERVICE_NAME, is_ready};
@@ -17,6 +16,7 @@ use barque_runtime::{
     Batch, Controller, Duty, DutyContext, Event, EventKind, EventNote, EventSource, EventType, Index, Liveness,
     ObjectName, Picture, Planned, Reconcile, ReconcileContext, Record, Write, WriteKind, run_controller,
 };
+use barque_settings::BalancerSettings;
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -39,25 +39,35 @@ pub type Masters = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The controller, as a leader duty. When load balancers are switched off, it only
 /// takes back the addresses that it assigned earlier.
-#[derive(Clone)]
-pub struct LoadBalancers {
+pub struct LoadBalancers<C: ?Sized = dyn BalancerSettings> {
     /// This master's configuration.
-    pub config: Arc<ServerConfig>,
+    pub config: Arc<C>,
     /// Tells which machines have died.
     pub liveness: Arc<dyn Liveness>,
     /// Addresses and ports that no Service may capture.
     pub masters: Masters,
 }
 
+// A derived implementation would require `C: Clone`.
+impl<C: ?Sized> Clone for LoadBalancers<C> {
+    fn clone(&self) -> Self {
+        Self {
+            config: Arc::clone(&self.config),
+            liveness: Arc::clone(&self.liveness),
+            masters: Arc::clone(&self.masters),
+        }
+    }
+}
+
 #[async_trait]
-impl Duty for LoadBalancers {
+impl<C: BalancerSettings + ?Sized> Duty for LoadBalancers<C> {
     fn name(&self) -> &'static str {
         NAME
     }
 
     async fn run(&self, context: DutyContext) {
         // Other masters may have opted in already: a failover must not take their addresses away.
-        if !self.config.serves_load_balancers() && self.config.load_balancers.enabled.is_none() {
+        if !self.config.is_enabled() && self.config.load_balancers().enabled.is_none() {
             return context.token.revoked().await;
         }
         let controller = Balancer {
@@ -73,8 +83,8 @@ impl Duty for LoadBalancers {
     }
 }
 
-struct Balancer {
-    options: LoadBalancers,
+struct Balancer<C: ?Sized> {
+    options: LoadBalancers<C>,
     /// Those with external addresses, under the empty key.
     services: Index,
     /// By Service.
@@ -150,9 +160,9 @@ fn write(context: &ReconcileContext, service: &Record, placement: &Placement) ->
     })
 }
 
-impl Balancer {
+impl<C: BalancerSettings + ?Sized> Balancer<C> {
     fn request(&self, picture: &Picture, record: &Record) -> Option<Request> {
-        if !self.options.config.serves_load_balancers() || !status::is_ours(record.object()) {
+        if !self.options.config.is_enabled() || !status::is_ours(record.object()) {
             return None;
         }
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
@@ -175,19 +185,19 @@ impl Balancer {
     fn configured(&self) -> Cluster {
         let config = &self.options.config;
         let mut cluster = Cluster {
-            pools: config.load_balancers.pools.clone(),
-            node_ports: config.services.node_ports().ok(),
+            pools: config.load_balancers().pools.clone(),
+            node_ports: config.services().node_ports().ok(),
             ..Cluster::default()
         };
         let mut reserve = |protocol, number, user: &str| cluster.used_ports.insert((protocol, number), user.to_owned());
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
-            for number in &config.load_balancers.reserved_ports {
+            for number in &config.load_balancers().reserved_ports {
                 reserve(protocol, *number, "the machines (loadBalancers.reservedPorts)");
             }
         }
         reserve(Protocol::Tcp, PROBE_PORT, "the agents");
-        reserve(Protocol::Udp, config.pod_networks.vxlan_port, "the Pod network");
-        let own = [config.api.listen, config.cluster.listen].map(|it| it.to_string());
+        reserve(Protocol::Udp, config.pod_networks().vxlan_port, "the Pod network");
+        let own = config.listeners().map(|it| it.to_string());
         for (host, port) in (self.options.masters)().iter().chain(&own).filter_map(|it| it.rsplit_once(':')) {
             if let Ok(number) = port.parse() {
                 reserve(Protocol::Tcp, number, "the masters");
@@ -273,7 +283,7 @@ impl Balancer {
     }
 }
 
-impl Controller for Balancer {
+impl<C: BalancerSettings + ?Sized> Controller for Balancer<C> {
     fn name(&self) -> &'static str {
         NAME
     }

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
-use barque_config::PoolConfig;
 use barque_network::balancer::{Holder, granted_ports};
 use barque_network::records::{self, Protocol};
+use barque_settings::PoolConfig;
 
 /// Annotations of a Service: the pool, and the addresses that it requests.
 const POOL: &str = "barque.io/load-balancer-pool";

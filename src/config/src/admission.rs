@@ -10,10 +10,10 @@ use barque_apiserver::admission::{
     LimitType, PodSecurityOptions, TolerationLimits, Version, parse_labels,
 };
 use barque_process::errors;
+use barque_settings::ConfigError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::error::ConfigError;
 use crate::webhook;
 
 /// Which admission plugins are asked, and what they need to know.

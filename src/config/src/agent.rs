@@ -3,10 +3,7 @@
 use std::path::Path;
 
 use barque_input::from_value;
-
-use crate::error::ConfigError;
-use crate::source::Source;
-use crate::telemetry::LogConfig;
+use barque_settings::{ConfigError, LogConfig, Source};
 
 /// An agent's configuration (`barque agent --config FILE`).
 #[derive(Debug, Clone, PartialEq)]

@@ -2,28 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
+use barque_settings::{
+    AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig,
+    LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::admission::AdmissionConfig;
-use crate::audit::AuditConfig;
-use crate::auth::AuthConfig;
 use crate::autoscaling::AutoscalingConfig;
-use crate::backup::BackupConfig;
 use crate::connections::ConnectionsConfig;
-use crate::defaults::Defaults;
-use crate::error::ConfigError;
-use crate::failover::FailoverConfig;
-use crate::file::parse;
-use crate::ingress::IngressConfig;
 use crate::leadership::LeadershipConfig;
-use crate::load_balancers::LoadBalancersConfig;
-use crate::pod_networks::PodNetworksConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::server::ServerConfig;
-use crate::services::ServicesConfig;
-use crate::storage::StorageConfig;
-use crate::telemetry::{LogConfig, TracingConfig};
-use crate::timings::TimingsConfig;
 
 /// Settings that `barque dev --config FILE` lays over each master's own.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -78,7 +68,7 @@ impl Overlay {
     /// # Errors
     /// When it cannot be read or has another shape.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let mut overlay: Self = parse(path)?;
+        let mut overlay: Self = Source::read(path, &[])?.parse()?;
         let mut named: Vec<&mut PathBuf> = Vec::new();
         if let Some(auth) = overlay.auth.as_mut() {
             let accounts = &mut auth.service_accounts;

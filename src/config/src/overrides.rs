@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-use crate::error::ConfigError;
 use crate::server::ServerConfig;
-use crate::source::Source;
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.
@@ -59,7 +58,7 @@ mod tests {
     #[test]
     fn the_sample_overlay_leaves_a_master_valid() {
         let mut master: ServerConfig =
-            serde_json::from_value(crate::file::document(&sample("single-node.yaml")).unwrap()).unwrap();
+            serde_json::from_value(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
         master.settle();
         crate::overlay::Overlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
         master.check().unwrap();

@@ -6,11 +6,9 @@ use std::path::{Path, PathBuf};
 use barque_input::Problem;
 use barque_scheduler::SchedulerOptions;
 use barque_scheduler::config::Configuration;
+use barque_settings::{ConfigError, Source};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-
-use crate::error::ConfigError;
-use crate::source::Source;
 
 /// `scheduler` in a master's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

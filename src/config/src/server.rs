@@ -1,34 +1,24 @@
 //! A master's configuration file, and the checks across its sections.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use barque_raft::{FEATURE_LEVEL, MemberRole};
+use barque_settings::duties::{all_duties, switched_off};
+use barque_settings::{
+    ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
+    ClusterConfig, ConfigError, Defaults, FailoverConfig, FrontProxyConfig, IngressConfig, LoadBalancersConfig,
+    LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig,
+    TlsConfig, TracingConfig,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::admission::AdmissionConfig;
-use crate::api::ApiConfig;
-use crate::audit::AuditConfig;
-use crate::auth::{AuthConfig, AuthorizationConfig};
 use crate::autoscaling::AutoscalingConfig;
-use crate::backup::BackupConfig;
-use crate::cluster::{ClusterConfig, MemberConfig};
 use crate::connections::ConnectionsConfig;
-use crate::defaults::Defaults;
-use crate::duties::{all_duties, switched_off};
-use crate::error::ConfigError;
-use crate::failover::FailoverConfig;
-use crate::ingress::IngressConfig;
 use crate::leadership::LeadershipConfig;
-use crate::load_balancers::LoadBalancersConfig;
-use crate::pod_networks::PodNetworksConfig;
 use crate::scheduler::SchedulerConfig;
-use crate::services::ServicesConfig;
-use crate::storage::StorageConfig;
-use crate::telemetry::{LogConfig, TracingConfig};
-use crate::timings::TimingsConfig;
-use crate::tls::{FrontProxyConfig, TlsConfig};
 
 /// More often than this connections cost more than they are worth; upstream's
 /// limit of `--goaway-chance`.
@@ -341,5 +331,45 @@ impl ServerConfig {
         }
         self.admission.options(false)?;
         Ok(())
+    }
+}
+
+impl CertificateSettings for ServerConfig {
+    fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    fn tls(&self) -> &TlsConfig {
+        &self.tls
+    }
+
+    fn front_proxy(&self) -> Option<&FrontProxyConfig> {
+        self.front_proxy.as_ref()
+    }
+
+    fn request_header(&self) -> Option<&RequestHeaderConfig> {
+        self.auth.request_header.as_ref()
+    }
+}
+
+impl BalancerSettings for ServerConfig {
+    fn is_enabled(&self) -> bool {
+        self.serves_load_balancers()
+    }
+
+    fn load_balancers(&self) -> &LoadBalancersConfig {
+        &self.load_balancers
+    }
+
+    fn services(&self) -> &ServicesConfig {
+        &self.services
+    }
+
+    fn pod_networks(&self) -> &PodNetworksConfig {
+        &self.pod_networks
+    }
+
+    fn listeners(&self) -> [SocketAddr; 2] {
+        [self.api.listen, self.cluster.listen]
     }
 }

@@ -7,8 +7,7 @@ use barque_apiserver::outbound::ClientConfig;
 use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files;
-
-use crate::source::Source;
+use barque_settings::Source;
 
 /// A kubeconfig file names no usable server.
 #[derive(Debug, thiserror::Error)]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
+use barque_api::member::MASTER_ADDRESS;
 use barque_runtime::{
     Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Snapshot, Write, WriteKind,
 };
@@ -21,7 +22,6 @@ const LEASES: &str = "leases.coordination.k8s.io";
 const LEASE_NAMESPACE: &str = "kube-system";
 const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
 const MASTER_NAME: &str = "barque.internal/master";
-const MASTER_ADDRESS: &str = "barque.internal/address";
 const ENDPOINTS: &str = "endpoints";
 const SLICES: &str = "endpointslices.discovery.k8s.io";
 const NAMESPACE: &str = "default";

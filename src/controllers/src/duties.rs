@@ -8,6 +8,7 @@ use barque_api::Registry;
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
+use barque_settings::{IngressAddon, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};
@@ -31,14 +32,14 @@ use crate::expansion::ExpansionController;
 use crate::flow_schemas::FlowSchemaController;
 use crate::garbage::{Dependents, GarbageCollector};
 use crate::indexes::Indexes;
-use crate::ingress::IngressAddon;
+use crate::ingress::IngressController;
 use crate::job::ttl::TtlAfterFinished;
 use crate::job::{JobController, JobPodFinalizers};
 use crate::namespace::NamespaceController;
 use crate::node::{NodeLeaseController, NodeLifecycleController, NodeLifecycleOptions, TaintEvictionController};
 use crate::node_ttl::NodeTtlController;
 use crate::node_volumes::NodeVolumes;
-use crate::nodeipam::{NodeIpamController, NodeIpamOptions};
+use crate::nodeipam::NodeIpamController;
 use crate::podgc::{PodGarbageCollector, PodGcOptions};
 use crate::policy_status::PolicyStatusController;
 use crate::protection::{ClaimProtection, ClassProtection, VolumeProtection};
@@ -312,7 +313,10 @@ pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
 
 /// The duty `ingress`, which installs or removes the Traefik add-on.
 pub fn ingress_duty(addon: IngressAddon) -> Arc<dyn Duty> {
-    Arc::new(ControllerDuty { name: "ingress", controllers: Box::new(move || vec![Arc::new(addon.clone())]) })
+    Arc::new(ControllerDuty {
+        name: "ingress",
+        controllers: Box::new(move || vec![Arc::new(IngressController(addon.clone()))]),
+    })
 }
 
 #[cfg(test)]

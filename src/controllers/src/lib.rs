@@ -65,11 +65,13 @@ mod testing;
 pub use account_tokens::SignToken;
 pub use api_endpoints::LiveMasters;
 pub use autoscaler::{AutoscalerOptions, OutsideMetrics};
+pub use barque_settings::{
+    IndivisibleNetwork, IngressAddon, NodeIpamOptions, PodNetwork, TRAEFIK_IMAGE, TraefikOptions,
+};
 pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, ingress_duty};
-pub use ingress::{IngressAddon, TRAEFIK_IMAGE, TraefikOptions};
+pub use ingress::IngressController;
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::NodeLifecycleOptions;
-pub use nodeipam::{IndivisibleNetwork, NodeIpamOptions, PodNetwork};
 pub use podgc::PodGcOptions;
 pub use root_ca::CaSource;

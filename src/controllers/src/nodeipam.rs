@@ -14,55 +14,17 @@ use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
     Record, Write, WriteKind,
 };
+use barque_settings::{NodeIpamOptions, PodNetwork};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::{node, patch};
 
 const NODES: &str = "nodes";
-/// A network is divided into at most two to the power of this many blocks.
-const MAX_BLOCK_BITS: u8 = 16;
 /// Told about nodes for which there is no block left.
 const EXHAUSTED: &str = "CIDRNotAvailable";
 /// Told about nodes that hold what others hold, or what is not for Pods.
 const CONFLICT: &str = "CIDRAssignmentFailed";
-
-/// A network for Pods, divided into blocks of one size.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PodNetwork {
-    network: Network,
-    node_prefix: u8,
-}
-
-/// A network that cannot be divided as asked.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{network} cannot be divided into blocks of /{node_prefix}: their prefix is at most {MAX_BLOCK_BITS} longer")]
-pub struct IndivisibleNetwork {
-    network: Network,
-    node_prefix: u8,
-}
-
-impl PodNetwork {
-    /// A network whose blocks have a prefix of so many bits.
-    ///
-    /// # Errors
-    /// When the blocks would be larger than the network, or too many.
-    pub fn new(network: Network, node_prefix: u8) -> Result<Self, IndivisibleNetwork> {
-        let longest = (network.prefix() + MAX_BLOCK_BITS).min(if network.is_ipv4() { 32 } else { 128 });
-        let fits = (network.prefix()..=longest).contains(&node_prefix);
-        if fits { Ok(Self { network, node_prefix }) } else { Err(IndivisibleNetwork { network, node_prefix }) }
-    }
-}
-
-/// Which addresses Pods get.
-#[derive(Debug, Clone, Default)]
-pub struct NodeIpamOptions {
-    /// Each node gets a block of each of them, in this order; none switches
-    /// the controller off. At most one of each family.
-    pub networks: Vec<PodNetwork>,
-    /// Blocks with addresses of these networks are given to nobody.
-    pub reserved: Vec<Network>,
-}
 
 /// See the module's documentation.
 pub struct NodeIpamController {
@@ -98,13 +60,13 @@ struct Blocks {
 
 impl Blocks {
     fn new(of: PodNetwork, next: usize) -> Self {
-        Self { of, taken: vec![false; 1 << (of.node_prefix - of.network.prefix())], next, is_full: false }
+        Self { of, taken: vec![false; 1 << (of.node_prefix() - of.network().prefix())], next, is_full: false }
     }
 
     /// Takes all blocks that share addresses with a network. False if there
     /// are none, or if one was taken.
     fn occupy(&mut self, network: &Network) -> bool {
-        let Some(parts) = self.of.network.parts_in(network, self.of.node_prefix) else { return false };
+        let Some(parts) = self.of.network().parts_in(network, self.of.node_prefix()) else { return false };
         let mut were_free = true;
         for part in parts.filter_map(|part| usize::try_from(part).ok()) {
             were_free &= !std::mem::replace(&mut self.taken[part], true);
@@ -123,7 +85,7 @@ impl Blocks {
         let free = free?;
         self.taken[free] = true;
         self.next = (free + 1) % count;
-        Some(self.of.network.part(free as u128, self.of.node_prefix))
+        Some(self.of.network().part(free as u128, self.of.node_prefix()))
     }
 }
 
@@ -184,7 +146,8 @@ impl Controller for NodeIpamController {
         let events = troubles.into_iter().filter(|(node, _)| !told.contains(node.uid())).map(|(node, reason)| {
             let text = format!("Node {} status is now: {reason}", node.key().object.name);
             match networks.iter().find(|blocks| blocks.is_full && reason == EXHAUSTED) {
-                Some(Blocks { of: PodNetwork { network, node_prefix }, .. }) => {
+                Some(Blocks { of, .. }) => {
+                    let (network, node_prefix) = (of.network(), of.node_prefix());
                     let text = format!(
                         "{text}: the Pod range {network} has no free /{node_prefix} block; \
                          delete unused Nodes or widen podNetworks.clusterCidrs"

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use barque_api::k8s_openapi::jiff::tz::TimeZone;
 use barque_api::k8s_openapi::jiff::{Timestamp, ToSpan};
-use barque_config::ServicesConfig;
 use barque_process::files;
+use barque_settings::ServicesConfig;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,

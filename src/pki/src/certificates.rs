@@ -12,10 +12,10 @@ use barque_api::world::World;
 use barque_apiserver::ServerTls;
 use barque_apiserver::auth::front_proxy::FrontProxy;
 use barque_apiserver::outbound::{ClientIdentity, SharedIdentity};
-use barque_config::{ServerConfig, TlsConfig};
 use barque_process::errors;
 use barque_process::files::{self, FileError};
 use barque_raft::PeerTls;
+use barque_settings::{CertificateSettings, TlsConfig};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -131,7 +131,7 @@ pub fn authority_key(certificate: &Path) -> Option<PathBuf> {
 pub async fn keep(
     certificates: Certificates,
     front_proxy: SharedIdentity,
-    config: ServerConfig,
+    config: impl CertificateSettings,
     world: World,
     shutdown: CancellationToken,
 ) {
@@ -200,20 +200,20 @@ impl ReloadFailure {
 ///
 /// # Errors
 /// As [`Certificates::refresh`].
-pub fn take_changes(certificates: &Certificates, config: &ServerConfig) -> Result<bool, TlsError> {
+pub fn take_changes(certificates: &Certificates, config: &impl CertificateSettings) -> Result<bool, TlsError> {
     let changed = certificates.refresh()?;
-    if changed && let Err(error) = trust::cluster_id(&config.data_dir, &certificates.current().authority) {
+    if changed && let Err(error) = trust::cluster_id(config.data_dir(), &certificates.current().authority) {
         warn!(error = errors::chain(&error), "cannot save the trusted CAs");
     }
     Ok(changed)
 }
 
 /// The certificates of this master, each with its authority's certificate.
-fn renewable(config: &ServerConfig) -> Vec<(CertificatePaths, PathBuf)> {
-    let own = &config.tls;
+fn renewable(config: &impl CertificateSettings) -> Vec<(CertificatePaths, PathBuf)> {
+    let own = config.tls();
     let paths = CertificatePaths { certificate: own.certificate.clone(), key: own.key.clone() };
     let mut all = vec![(paths, own.ca.clone())];
-    if let Some(front) = &config.front_proxy {
+    if let Some(front) = config.front_proxy() {
         let paths = CertificatePaths { certificate: front.certificate.clone(), key: front.key.clone() };
         all.push((paths, front.ca.clone()));
     }
@@ -261,10 +261,10 @@ pub struct Shown {
 
 /// All certificates of this master. Files that cannot be read are left out:
 /// what is in use was read before.
-pub fn shown(config: &ServerConfig) -> Vec<Shown> {
-    let mut named =
-        vec![("authority", &config.tls.ca, None), ("master", &config.tls.certificate, Some(&config.tls.ca))];
-    if let Some(front) = &config.front_proxy {
+pub fn shown(config: &impl CertificateSettings) -> Vec<Shown> {
+    let own = config.tls();
+    let mut named = vec![("authority", &own.ca, None), ("master", &own.certificate, Some(&own.ca))];
+    if let Some(front) = config.front_proxy() {
         named.push(("front-proxy-authority", &front.ca, None));
         named.push(("front-proxy", &front.certificate, Some(&front.ca)));
     }
@@ -287,8 +287,8 @@ pub fn shown(config: &ServerConfig) -> Vec<Shown> {
 ///
 /// # Errors
 /// When a file cannot be read.
-pub fn front_proxy_identity(config: &ServerConfig) -> Result<Option<ClientIdentity>, FileError> {
-    let Some(front) = &config.front_proxy else { return Ok(None) };
+pub fn front_proxy_identity(config: &impl CertificateSettings) -> Result<Option<ClientIdentity>, FileError> {
+    let Some(front) = config.front_proxy() else { return Ok(None) };
     let certificate = files::read_text(&front.certificate)?;
     let key = files::read_text(&front.key)?;
     Ok(Some(ClientIdentity { certificate: Arc::from(certificate.as_bytes()), key: Arc::from(key.as_bytes()) }))
@@ -297,9 +297,34 @@ pub fn front_proxy_identity(config: &ServerConfig) -> Result<Option<ClientIdenti
 #[cfg(test)]
 mod tests {
     use barque_api::k8s_openapi::jiff::ToSpan;
+    use barque_settings::{FrontProxyConfig, RequestHeaderConfig};
 
     use super::*;
     use crate::authority::Subject;
+
+    /// A master without a front proxy.
+    struct Master {
+        data_dir: PathBuf,
+        tls: TlsConfig,
+    }
+
+    impl CertificateSettings for Master {
+        fn data_dir(&self) -> &Path {
+            &self.data_dir
+        }
+
+        fn tls(&self) -> &TlsConfig {
+            &self.tls
+        }
+
+        fn front_proxy(&self) -> Option<&FrontProxyConfig> {
+            None
+        }
+
+        fn request_header(&self) -> Option<&RequestHeaderConfig> {
+            None
+        }
+    }
 
     fn set_up() -> (tempfile::TempDir, TlsConfig) {
         tls::install_provider();
@@ -333,11 +358,7 @@ mod tests {
     #[test]
     fn the_authority_is_replaced_while_a_master_runs_and_stays_so_after_a_restart() {
         let (directory, tls) = set_up();
-        let document = serde_json::json!({
-            "id": 1, "name": "m1", "dataDir": directory.path().join("data"), "api": {"listen": "127.0.0.1:1"},
-            "cluster": {"listen": "127.0.0.1:2"}, "members": [{"id": 1, "name": "m1", "address": "a:1"}], "tls": tls,
-        });
-        let config: ServerConfig = serde_json::from_value(document).unwrap();
+        let config = Master { data_dir: directory.path().join("data"), tls: tls.clone() };
         let paths = CertificatePaths { certificate: tls.certificate.clone(), key: tls.key.clone() };
         let start = || trust::cluster_id(&config.data_dir, &std::fs::read_to_string(&tls.ca).unwrap());
         let id = start().unwrap();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+pub use barque_model::member::MemberRole;
 use barque_store::codec::{self, CodecError};
 use barque_store::{Op, Txn, TxnOutcome};
 use bytes::Bytes;
@@ -40,49 +41,6 @@ pub fn is_entry(bytes: &[u8]) -> bool {
 /// The term in which an entry was appended.
 pub(crate) fn term_of(id: &LogId) -> u64 {
     id.leader_id.term
-}
-
-/// What a member of the group shall be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum MemberRole {
-    /// It votes and may lead.
-    #[default]
-    Voter,
-    /// It gets the log and serves reads and watches, without a vote.
-    Learner,
-    /// It votes and keeps the log, without the objects.
-    Witness,
-}
-
-impl MemberRole {
-    /// In lower case.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Voter => "voter",
-            Self::Learner => "learner",
-            Self::Witness => "witness",
-        }
-    }
-
-    /// The role of a name.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        [Self::Voter, Self::Learner, Self::Witness].into_iter().find(|role| role.as_str() == name)
-    }
-
-    /// Whether it is to have a vote.
-    #[must_use]
-    pub fn votes(self) -> bool {
-        self != Self::Learner
-    }
-}
-
-impl fmt::Display for MemberRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
 }
 
 /// What the membership says of a master. It is stored with a map of

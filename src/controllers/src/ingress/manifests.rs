@@ -1,12 +1,10 @@
 //! The objects of the Traefik add-on.
 
 use barque_api::Object;
+use barque_settings::TraefikOptions;
 use serde_json::{Value, json};
 
 use super::placement::Placement;
-
-/// The pinned version. `tests/tools/traefik-image.sh` builds the newest of its series that conda-forge has.
-pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.20";
 
 /// The name of every object.
 pub const NAME: &str = "traefik";
@@ -54,17 +52,6 @@ const GATEWAY_ARGUMENTS: &[&str] = &[
     "--providers.kubernetesgateway.statusaddress.service.namespace=kube-system",
     "--providers.kubernetesgateway.statusaddress.service.name=traefik",
 ];
-
-/// How Traefik is run.
-#[derive(Debug, Clone, Default)]
-pub struct TraefikOptions {
-    /// Its image, whose entry point takes Traefik's flags.
-    pub image: String,
-    /// Whether it serves the Gateway API too.
-    pub gateway_api: bool,
-    /// Further flags. Each replaces a built-in flag of the same name.
-    pub extra_args: Vec<String>,
-}
 
 /// The fields that the controller keeps in one object.
 pub struct Manifest {

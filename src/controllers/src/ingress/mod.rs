@@ -12,6 +12,7 @@ use std::sync::Arc;
 use barque_runtime::{
     Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Write, WriteKind,
 };
+use barque_settings::{IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
 use serde_json::{Map, Value, json};
 
@@ -19,23 +20,17 @@ use self::manifests::{
     BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest, NAME,
     NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES,
 };
-pub use self::manifests::{TRAEFIK_IMAGE, TraefikOptions};
 use self::placement::{Placement, eligible_zone};
 use crate::patch;
 
 const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// The desired state of the add-on, and the controller that brings it about.
+/// The controller that brings the add-on into its desired state.
 #[derive(Debug, Clone)]
-pub enum IngressAddon {
-    /// Traefik runs, once the cluster has a node.
-    Installed(TraefikOptions),
-    /// Its objects are deleted.
-    Removed,
-}
+pub struct IngressController(pub IngressAddon);
 
-impl Controller for IngressAddon {
+impl Controller for IngressController {
     fn name(&self) -> &'static str {
         "ingress"
     }
@@ -45,8 +40,8 @@ impl Controller for IngressAddon {
     }
 
     fn watches(&self) -> &'static [&'static str] {
-        match self {
-            Self::Installed(_) => &[
+        match &self.0 {
+            IngressAddon::Installed(_) => &[
                 "nodes",
                 BINDINGS,
                 BUDGETS,
@@ -59,13 +54,13 @@ impl Controller for IngressAddon {
                 SERVICE_ACCOUNTS,
                 SERVICES,
             ],
-            Self::Removed => &[INGRESS_CLASSES],
+            IngressAddon::Removed => &[INGRESS_CLASSES],
         }
     }
 
     fn woken_by(&self) -> &'static [&'static str] {
-        match self {
-            Self::Installed(_) => &[
+        match &self.0 {
+            IngressAddon::Installed(_) => &[
                 "nodes",
                 BINDINGS,
                 BUDGETS,
@@ -78,7 +73,7 @@ impl Controller for IngressAddon {
                 "serviceaccounts/traefik",
                 "services/traefik",
             ],
-            Self::Removed => self.watches(),
+            IngressAddon::Removed => self.watches(),
         }
     }
 
@@ -104,10 +99,10 @@ impl Controller for IngressAddon {
 
     fn reconcile(&self, context: &ReconcileContext, _key: &ObjectName) -> Reconcile {
         let snapshot = &*context.snapshot;
-        match self {
-            Self::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
-            Self::Installed(options) => install(snapshot, options),
-            Self::Removed => {
+        match &self.0 {
+            IngressAddon::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
+            IngressAddon::Installed(options) => install(snapshot, options),
+            IngressAddon::Removed => {
                 let mut all = manifests::all(&TraefikOptions::default(), &Placement::default());
                 all.push(manifests::gateway_class());
                 let writes = all.iter().rev().filter_map(|manifest| remove(snapshot, manifest)).collect();

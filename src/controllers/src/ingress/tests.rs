@@ -1,11 +1,12 @@
 use barque_runtime::DeleteOptions;
+use barque_settings::TRAEFIK_IMAGE;
 
 use super::*;
 use crate::testing::Cluster;
 
 fn cluster() -> Cluster {
     let options = TraefikOptions { image: TRAEFIK_IMAGE.to_owned(), ..TraefikOptions::default() };
-    Cluster::with(move |_| vec![Arc::new(IngressAddon::Installed(options.clone())) as _])
+    Cluster::with(move |_| vec![Arc::new(IngressController(IngressAddon::Installed(options.clone()))) as _])
 }
 
 fn add_node(cluster: &mut Cluster, name: &str, zone: &str, taint: Option<&str>) {
@@ -20,7 +21,10 @@ fn replicas(cluster: &Cluster) -> Option<i64> {
 }
 
 fn removals(cluster: &Cluster) -> usize {
-    IngressAddon::Removed.reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME)).writes.len()
+    IngressController(IngressAddon::Removed)
+        .reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME))
+        .writes
+        .len()
 }
 
 #[test]

@@ -10,6 +10,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use barque_api::member::MASTER_ADDRESS;
 use barque_api::world::format_micro_time;
 use barque_api::{Object, StatusError};
 use serde_json::json;
@@ -25,8 +26,6 @@ pub const IDENTITY_NAMESPACE: &str = "kube-system";
 pub const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
 /// Annotation with the master's name.
 pub const MASTER_NAME: &str = "barque.internal/master";
-/// Annotation with the address and port at which clients reach it.
-pub const MASTER_ADDRESS: &str = "barque.internal/address";
 /// How long a Lease holds, in seconds.
 const LEASE_SECONDS: i64 = 3_600;
 /// Characters of the digest in a Lease's name.

@@ -8,9 +8,5 @@ use crate::source::Source;
 /// Reads a YAML file as a JSON document: the shapes of configurations are
 /// described in JSON's terms.
 pub fn document(path: &Path) -> Result<serde_json::Value, ConfigError> {
-    parse(path)
-}
-
-pub(crate) fn parse<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
     Source::read(path, &[])?.parse()
 }

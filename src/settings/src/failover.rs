@@ -49,11 +49,13 @@ impl FailoverConfig {
         enabled.then(|| Duration::from_secs(self.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS)))
     }
 
-    pub(crate) fn is_unset(&self) -> bool {
+    /// Whether no option is set.
+    pub fn is_unset(&self) -> bool {
         *self == Self::default()
     }
 
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    /// Checks what the types do not.
+    pub fn check(&self) -> Result<(), ConfigError> {
         let fail = |option, problem: &str| Err(ConfigError::Option { option, problem: problem.to_owned() });
         if self.replace_after_seconds.is_some_and(|seconds| !(5..=300).contains(&seconds)) {
             return fail("failover.replaceAfterSeconds", "must be between 5 and 300");

@@ -1,8 +1,9 @@
-use barque_process::errors::chain;
-use serde_json::json;
+//! Tests of the file reader on whole configurations.
 
-use super::*;
-use crate::{AgentConfig, Overlay};
+use barque_process::errors::chain;
+use serde_json::{Value, json};
+
+use crate::{AgentConfig, ConfigError, Overlay, Source};
 
 fn source(text: &str, sets: &str) -> Result<Source, ConfigError> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -61,12 +62,6 @@ fn errors_name_line_option_and_form() {
 }
 
 #[test]
-fn scalars_mean_what_they_meant_to_serde_yaml() {
-    let text = "a: [no, 010, 0x1F, 1e3, ~, '', 1_0, ---, -, .inf, !!str 1, !!int '2', True, a:1]\n0x1: |\n  end";
-    assert_eq!(syntax::documents(text).unwrap()[0].value(), serde_yaml::from_str::<Value>(text).unwrap());
-}
-
-#[test]
 fn conflicts_start_as_before_and_fail_a_check() {
     for (text, message) in [
         ("log:\n  level: a\nlog:\n  level: b", "option log.level has different values on line 2 and line 4"),
@@ -77,27 +72,6 @@ fn conflicts_start_as_before_and_fail_a_check() {
         let error = chain(&source.strict(true).parse::<Overlay>().unwrap_err());
         assert!(error.contains(message), "{error}");
     }
-}
-
-#[test]
-fn pasted_lookalikes_are_located() {
-    let text = "```yaml\na:\u{a0}b\n\u{a0} c: d\ne: [“f”]\ng: say “h” # i:\u{a0}\n";
-    assert_eq!(syntax::paste_damage(text).map(|(line, _)| line).collect::<Vec<_>>(), [1, 2, 3, 4]);
-}
-
-#[test]
-fn aliases_are_bounded() {
-    let text = (1..40).fold("- &a0 x\n".to_owned(), |text, n| format!("{text}- &a{n} [*a{0}, *a{0}]\n", n - 1));
-    assert_eq!(syntax::documents(&text).unwrap_err().message, "aliases expand to too much");
-}
-
-/// Keeps out an upgrade that changes the cluster's id, which is a hash of this text.
-#[test]
-fn certificates_keep_their_line_ends() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let pem = "-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n";
-    std::fs::write(file.path(), pem).unwrap();
-    assert_eq!(files::read_text(file.path()).unwrap(), pem);
 }
 
 #[test]

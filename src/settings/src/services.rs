@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use barque_api::service_addresses::Block;
+use barque_model::service_range::Block;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;

@@ -1,10 +1,32 @@
 //! `ingress`: the Traefik add-on.
 
-use barque_controllers::{IngressAddon, TRAEFIK_IMAGE, TraefikOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::defaults::Defaults;
 use crate::error::ConfigError;
+
+/// The pinned version. `tests/tools/traefik-image.sh` builds the newest of its series that conda-forge has.
+pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.20";
+
+/// How Traefik is run.
+#[derive(Debug, Clone, Default)]
+pub struct TraefikOptions {
+    /// Its image, whose entry point takes Traefik's flags.
+    pub image: String,
+    /// Whether it serves the Gateway API too.
+    pub gateway_api: bool,
+    /// Further flags. Each replaces a built-in flag of the same name.
+    pub extra_args: Vec<String>,
+}
+
+/// The desired state of the add-on.
+#[derive(Debug, Clone)]
+pub enum IngressAddon {
+    /// Traefik runs, once the cluster has a node.
+    Installed(TraefikOptions),
+    /// Its objects are deleted.
+    Removed,
+}
 
 /// The ingress controller that the leader installs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,11 @@
 //! Networks out of which nodes get addresses for their Pods.
 
-use barque_api::networks::Network;
-use barque_controllers::{NodeIpamOptions, PodNetwork};
+use barque_model::networks::Network;
 use barque_network::records::Backend;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;
+use crate::nodeipam::{NodeIpamOptions, PodNetwork};
 use crate::services::ServicesConfig;
 
 /// Linux's default UDP port for VXLAN.

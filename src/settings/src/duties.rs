@@ -65,7 +65,8 @@ pub const NAMES: &[&str] = &[
     "leader-events",
 ];
 
-pub(crate) fn all_duties() -> Vec<String> {
+/// The default list, which switches nothing off.
+pub fn all_duties() -> Vec<String> {
     vec!["*".to_owned()]
 }
 

@@ -18,7 +18,8 @@ impl Defaults {
     /// What new clusters get.
     pub const LATEST: Self = Self::V2;
 
-    pub(crate) fn is_implied(&self) -> bool {
+    /// Whether a file may leave it out.
+    pub fn is_implied(&self) -> bool {
         *self == Self::default()
     }
 }

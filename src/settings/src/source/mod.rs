@@ -84,7 +84,7 @@ impl Source {
     }
 
     /// Lets overrides of these sections leave out the parent section.
-    pub(crate) fn abbreviating(mut self, parent: &str, sections: &[&str]) -> Self {
+    pub fn abbreviating(mut self, parent: &str, sections: &[&str]) -> Self {
         for (option, _) in &mut self.sets {
             if sections.iter().any(|section| option.split('.').next() == Some(*section)) {
                 *option = format!("{parent}.{option}");

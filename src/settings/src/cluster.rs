@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use barque_raft::MemberRole;
+use barque_model::member::MemberRole;
 use serde::{Deserialize, Serialize};
 
 /// Towards other masters and agents.

@@ -6,6 +6,8 @@ use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
 
+use crate::agent_error::AgentError;
+
 /// Why a configuration is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -32,7 +34,7 @@ pub enum ConfigError {
     },
     /// The agent's options contradict each other.
     #[error(transparent)]
-    Agent(#[from] barque_agent::AgentError),
+    Agent(#[from] AgentError),
     /// An option has a value that makes no sense.
     #[error("option {option}: {problem}")]
     Option {
@@ -53,8 +55,9 @@ impl ConfigError {
 impl From<ConfigError> for Problem {
     fn from(error: ConfigError) -> Self {
         match error {
-            ConfigError::Option { option, problem }
-            | ConfigError::Agent(barque_agent::AgentError::Options { option, problem }) => Self::new(option, problem),
+            ConfigError::Option { option, problem } | ConfigError::Agent(AgentError::Options { option, problem }) => {
+                Self::new(option, problem)
+            }
             other => Self::new("", chain(&other)),
         }
     }

@@ -252,7 +252,8 @@ impl Default for ServiceAccountsConfig {
 }
 
 impl RequestHeaderConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    /// Checks the header names.
+    pub fn check(&self) -> Result<(), String> {
         if self.username_headers.is_empty() {
             return Err("usernameHeaders must name at least one header".to_owned());
         }

@@ -1,0 +1,55 @@
+//! The configuration as plain data: the file reader, and the sections that crates
+//! other than the server read, each with its defaults and validation.
+//!
+//! `barque-config` assembles the sections into whole files. It also holds the
+//! sections that only a component can validate, such as `admission` and `scheduler`.
+
+mod agent_error;
+mod api;
+mod audit;
+mod auth;
+mod backup;
+mod cluster;
+mod defaults;
+pub mod duties;
+mod error;
+mod failover;
+mod file;
+mod ingress;
+mod load_balancers;
+mod master;
+mod nodeipam;
+mod pod_backend;
+mod pod_networks;
+mod services;
+pub mod source;
+mod storage;
+mod telemetry;
+mod timings;
+mod tls;
+
+pub use agent_error::AgentError;
+pub use api::ApiConfig;
+pub use audit::AuditConfig;
+pub use auth::{
+    AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig, OidcConfig, RequestHeaderConfig, ReviewVersion,
+    ServiceAccountsConfig, TokenWebhookConfig,
+};
+pub use backup::BackupConfig;
+pub use barque_network::records::Backend as PodNetworkBackend;
+pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
+pub use defaults::Defaults;
+pub use error::ConfigError;
+pub use failover::FailoverConfig;
+pub use file::document;
+pub use ingress::{IngressAddon, IngressConfig, TRAEFIK_IMAGE, TraefikOptions};
+pub use load_balancers::{AddressRange, InvalidAddressRange, LoadBalancersConfig, PoolConfig, check_vip_segment};
+pub use master::{BalancerSettings, CertificateSettings};
+pub use nodeipam::{IndivisibleNetwork, NodeIpamOptions, PodNetwork};
+pub use pod_networks::PodNetworksConfig;
+pub use services::ServicesConfig;
+pub use source::Source;
+pub use storage::StorageConfig;
+pub use telemetry::{LogConfig, TracingConfig};
+pub use timings::TimingsConfig;
+pub use tls::{FrontProxyConfig, TlsConfig};
