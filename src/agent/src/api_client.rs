@@ -106,7 +106,7 @@ impl ApiClient {
     }
 
     fn master(&self, address: SocketAddr) -> Result<Master, Failure> {
-        let credentials = [crate::tls::pem(&self.tls.ca)?, crate::tls::pem(&self.tls.cert)?];
+        let credentials = [barque_node::tls::pem(&self.tls.ca)?, barque_node::tls::pem(&self.tls.cert)?];
         let current = self.current.lock().clone();
         if let Some(master) = current.filter(|master| master.address == address && master.credentials == credentials) {
             return Ok(master);
@@ -115,7 +115,7 @@ impl ApiClient {
         let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>()?;
         let config = barque_tls::Verifier::control_plane(barque_tls::roots(ca)?)
             .client()?
-            .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&crate::tls::pem(&self.tls.key)?)?)?;
+            .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&barque_node::tls::pem(&self.tls.key)?)?)?;
         let client = Client::builder()
             .tls_backend_preconfigured(config)
             .resolve(&self.tls.server_name, address)

@@ -35,7 +35,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// # Errors
 /// When the files cannot be used.
 pub(crate) fn config(tls: &Tls) -> Result<ServerConfig, AgentError> {
-    let read = crate::tls::read;
+    let read = barque_node::tls::read;
     let wrong = |what: &'static str| move |error: String| AgentError::Certificates { what, problem: error };
     let parse = |pem: Vec<u8>, what: &'static str| {
         let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&pem).collect();

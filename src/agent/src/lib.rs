@@ -9,7 +9,6 @@
 
 mod address;
 mod agent;
-mod allowed_masters;
 mod api_client;
 pub mod assignments;
 pub mod containers;
@@ -21,13 +20,11 @@ mod logs;
 pub mod member;
 mod network;
 pub mod node;
-pub mod options;
 pub mod outbox;
 pub mod pods;
 mod quantity;
 #[cfg(test)]
 mod release_tests;
-pub mod renewal;
 pub mod runtime;
 pub mod services;
 pub mod session;
@@ -37,12 +34,12 @@ pub mod state;
 mod state_key;
 #[cfg(test)]
 mod test_certificates;
-mod tls;
 pub mod tokens;
 
 pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,
 };
+pub use barque_node::{options, renewal};
 pub use error::AgentError;
 pub use network::stored_topology;
 pub use options::Options;

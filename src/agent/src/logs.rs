@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::agent_streams_server::{AgentStreams, AgentStreamsServer};
 use barque_proto::v1::{ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, exec_input, port_input};
 use futures::{Stream, StreamExt as _};
@@ -13,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::allowed_masters::AllowedMasters;
 use crate::endpoints::Endpoints;
 use crate::endpoints::access::Access;
 use crate::endpoints::server::Server;

@@ -9,7 +9,7 @@ use barque_settings::{ConfigError, LogConfig, Source};
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentConfig {
     /// Everything but the log; its fields stand at the top of the file.
-    pub options: barque_agent::Options,
+    pub options: barque_node::Options,
     /// Log output, `log` in the file.
     pub log: LogConfig,
 }

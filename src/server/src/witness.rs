@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use barque_agent::options::Tls;
-use barque_agent::renewal;
-use barque_agent::session::masters::Masters;
 use barque_config::ServerConfig;
+use barque_node::masters::Masters;
+use barque_node::options::Tls;
+use barque_node::renewal;
 use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
 use barque_raft::RaftStore;

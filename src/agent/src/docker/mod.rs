@@ -506,7 +506,10 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), crate:
     let world = barque_api::world::World::system();
     // No directory is needed to remove containers and volumes.
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
-    let failed = |source| crate::AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
+    let failed = |source: bollard::errors::Error| crate::AgentError::Engine {
+        socket: socket.to_owned(),
+        source: Box::new(source),
+    };
     let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(failed)?;
     let uids: BTreeSet<String> = found.into_iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
     let removals = uids.iter().map(|uid| engine.clean_up(uid));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use barque_node::allowed_masters::master_id;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use http::{Request, Response};
@@ -25,7 +26,6 @@ use tonic::transport::server::Connected as _;
 use tower::ServiceExt as _;
 
 use super::Endpoints;
-use crate::allowed_masters::master_id;
 
 const MAX_MASTER_STREAMS: u32 = 1000;
 const MAX_CLIENT_STREAMS: u32 = 8;

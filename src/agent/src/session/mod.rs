@@ -3,13 +3,13 @@
 //! statuses.
 
 mod echo;
-pub mod masters;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
 use barque_model::backoff::Backoff;
+pub use barque_node::masters;
 use barque_proto::v1::agent_message::Body as Say;
 use barque_proto::v1::master_message::Body as Heard;
 use barque_proto::v1::sessions_client::SessionsClient;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use barque_api::quantity::Quantity;
 use barque_api::sysctls::namespace;
 pub use barque_eviction::images::ImageGcOptions;
 pub use barque_eviction::shutdown::ShutdownOptions;
 pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
+use barque_settings::AgentError;
 use serde::{Deserialize, Serialize};
-
-use crate::error::AgentError;
 
 /// The default of [`Options::sessions_per_connection`].
 pub const SESSIONS_PER_CONNECTION: u16 = 100;
@@ -308,7 +308,7 @@ impl Options {
             return bad("sessionsPerConnection", "must be at least 1");
         }
         for (option, value) in [("reservedCpu", &self.reserved_cpu), ("reservedMemory", &self.reserved_memory)] {
-            if value.as_deref().is_some_and(|text| crate::quantity::parse(text).is_none()) {
+            if value.as_deref().is_some_and(|text| Quantity::parse(text).is_err()) {
                 return bad(option, "must be a quantity");
             }
         }
@@ -347,7 +347,7 @@ impl Options {
                 return bad("runtime.simulated", "rates must be between 0 and 1");
             }
             let amounts = [&simulated.cpu, &simulated.memory, &simulated.ephemeral_storage];
-            if amounts.iter().any(|text| crate::quantity::parse(text).is_none()) {
+            if amounts.iter().any(|text| Quantity::parse(text).is_err()) {
                 return bad("runtime.simulated", "cpu, memory and ephemeralStorage must be quantities");
             }
         }

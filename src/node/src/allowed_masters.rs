@@ -4,11 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use barque_process::files;
 use tokio::sync::{Mutex, watch};
 use tonic::{Request, Status};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
-
-use crate::renewal;
 
 /// In the agent's data directory.
 const FILE: &str = "master-ids.json";
@@ -33,7 +32,7 @@ impl Allowed {
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct AllowedMasters {
+pub struct AllowedMasters {
     allowed: watch::Sender<Allowed>,
     /// Locked during a write, so that writes keep their order.
     file: Mutex<Option<PathBuf>>,
@@ -57,7 +56,7 @@ impl AllowedMasters {
 
     /// Takes the ids that the leader sent. An old leader sends none, and would not
     /// announce new masters either, so the previous list cannot be kept.
-    pub(crate) async fn set(&self, ids: Vec<u64>) {
+    pub async fn set(&self, ids: Vec<u64>) {
         let new = if ids.is_empty() { Allowed::Any } else { Allowed::Only(ids) };
         if !self.allowed.send_if_modified(|held| std::mem::replace(held, new.clone()) != new) {
             return;
@@ -65,21 +64,21 @@ impl AllowedMasters {
         let file = self.file.lock().await;
         let Some(path) = file.clone() else { return };
         let text = serde_json::to_vec(&*self.allowed.borrow()).expect("numbers encode");
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || renewal::replace(&path, &text, 0o644)).await {
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || files::write(&path, &text)).await {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "cannot save the master ids");
         }
     }
 
     /// The caller's id, if it is a current master.
-    pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+    pub fn admit<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let id = request.peer_certs().and_then(|chain| master_id(chain.first()?));
         id.filter(|id| self.allowed.borrow().contains(*id))
             .ok_or_else(|| Status::permission_denied("only current masters may open streams"))
     }
 
     /// Completes when a master is no longer admitted.
-    pub(crate) fn removed(&self, id: u64) -> impl Future<Output = ()> + Send + use<> {
+    pub fn removed(&self, id: u64) -> impl Future<Output = ()> + Send + use<> {
         let mut allowed = self.allowed.subscribe();
         async move {
             // An error means that the agent is stopping.
@@ -89,7 +88,7 @@ impl AllowedMasters {
 }
 
 /// The id in a certificate with a master's subject.
-pub(crate) fn master_id(der: &[u8]) -> Option<u64> {
+pub fn master_id(der: &[u8]) -> Option<u64> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let subject = certificate.subject();
     let id = subject.iter_common_name().next()?.as_str().ok()?.strip_prefix("barque:master:")?.parse().ok()?;

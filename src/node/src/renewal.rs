@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::masters::Masters;
 use crate::options::Tls;
-use crate::session::masters::Masters;
 
 /// How long a master may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -124,7 +124,7 @@ fn trust(file: &Path, held: &str, authorities: &str) -> Result<bool, RenewalErro
 }
 
 /// Replaces a file atomically.
-pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), RenewalError> {
+fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), RenewalError> {
     let failed = |source| RenewalError::File { path: path.display().to_string(), source };
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".tmp");
@@ -166,18 +166,30 @@ async fn ask(masters: &Masters, trusted: &str, request_pem: String) -> Result<Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_certificates::certificates;
+
+    /// A new self-signed certificate.
+    fn certificate() -> String {
+        let key = KeyPair::generate().expect("a key");
+        CertificateParams::default().self_signed(&key).expect("signs").pem()
+    }
+
+    /// A CA bundle with one certificate, and the directory that holds it.
+    fn bundle() -> (tempfile::TempDir, std::path::PathBuf) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("ca.crt");
+        std::fs::write(&file, certificate()).expect("written");
+        (directory, file)
+    }
 
     #[test]
     fn only_certificates_are_taken_over() {
-        let all = certificates();
-        let file = all.tls().ca;
+        let (_directory, file) = bundle();
         let before = std::fs::read_to_string(&file).expect("a file");
         for bad in ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
             assert!(trust(&file, &before, bad).is_err(), "{bad:?}");
             assert_eq!(std::fs::read_to_string(&file).expect("a file"), before);
         }
-        let other = certificates().ca;
+        let other = certificate();
         let both = format!("{before}{other}");
         trust(&file, &before, &both).expect("taken");
         assert_eq!(std::fs::read_to_string(&file).expect("a file"), both);
@@ -187,10 +199,9 @@ mod tests {
     /// Keeps out an agent that undoes a step of the replacement of the authority.
     #[test]
     fn what_was_written_since_the_master_was_asked_stays() {
-        let all = certificates();
-        let file = all.tls().ca;
+        let (_directory, file) = bundle();
         let old = read(&file);
-        let (next, after) = (certificates().ca, certificates().ca);
+        let (next, after) = (certificate(), certificate());
         let (prepared, switched) = (format!("{old}{next}"), format!("{next}{old}"));
         std::fs::write(&file, &switched).expect("written");
         trust(&file, &old, &prepared).expect("nothing is wrong");

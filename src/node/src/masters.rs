@@ -7,20 +7,21 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use barque_network::dead_peers::DeadPeers;
+use barque_process::files;
+use barque_settings::AgentError;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::transport::Channel;
 
 use crate::allowed_masters::AllowedMasters;
-use crate::error::AgentError;
 use crate::options::Tls;
-use crate::{renewal, tls};
+use crate::tls;
 
 /// Addresses remembered; clusters have three or five masters.
 const MAX_KNOWN: usize = 32;
 /// Sessions of one process that are being opened at once. Thousands of simulated
 /// nodes would keep each other from finishing their handshakes in time, for ever.
-pub(super) const MAX_OPENING: usize = 256;
+pub const MAX_OPENING: usize = 256;
 /// File with the learned addresses, in the agent's data directory.
 const FILE: &str = "masters.json";
 
@@ -36,7 +37,8 @@ pub struct Masters {
     memory: Option<Memory>,
     opening: Semaphore,
     dead_peers: OnceLock<watch::Receiver<Arc<DeadPeers>>>,
-    pub(crate) allowed: Arc<AllowedMasters>,
+    /// Which masters may use the agent's port.
+    pub allowed: Arc<AllowedMasters>,
 }
 
 /// Where the learned addresses outlive a restart.
@@ -106,12 +108,12 @@ impl Masters {
     }
 
     /// Lets sessions notice that a master's machine has died, if it is also a node.
-    pub(crate) fn follow_peers(&self, dead: watch::Receiver<Arc<DeadPeers>>) {
+    pub fn follow_peers(&self, dead: watch::Receiver<Arc<DeadPeers>>) {
         let _ = self.dead_peers.set(dead);
     }
 
     /// Completes when the machine at an address stops answering probes.
-    pub(super) async fn machine_lost(&self, address: &str) {
+    pub async fn machine_lost(&self, address: &str) {
         if let (Some(mut dead), Ok(address)) = (self.dead_peers.get().cloned(), address.parse::<SocketAddr>()) {
             // Only a change counts: a master may be reachable while its tunnel is not.
             let _ = dead.wait_for(|dead| !dead.has_address(address.ip())).await;
@@ -123,7 +125,7 @@ impl Masters {
     }
 
     /// Waits for leave to open a session; it is to be given back when that is done.
-    pub(super) async fn leave_to_open(&self) -> SemaphorePermit<'_> {
+    pub async fn leave_to_open(&self) -> SemaphorePermit<'_> {
         self.opening.acquire().await.expect("it is never closed")
     }
 
@@ -239,7 +241,7 @@ impl Memory {
             return;
         }
         let text = serde_json::to_vec(&fresh).expect("texts encode");
-        match renewal::replace(&self.path, &text, 0o644) {
+        match files::write(&self.path, &text) {
             Ok(()) => *kept = fresh,
             Err(error) => {
                 let error = &error as &dyn std::error::Error;

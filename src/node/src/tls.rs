@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use barque_settings::AgentError;
 use barque_tls::Verifier;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
-use crate::error::AgentError;
 use crate::options::Tls;
 
 /// Time to reach a master that is alive.
@@ -14,12 +14,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 window of one stream, in bytes: an assignment must not stall.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, AgentError> {
+/// As [`pem`], with the file named in the error.
+pub fn read(path: &Path) -> Result<Vec<u8>, AgentError> {
     pem(path).map_err(AgentError::file("read", path))
 }
 
 /// A PEM file as UTF-8. Text around its blocks may be in any encoding.
-pub(crate) fn pem(path: &Path) -> std::io::Result<Vec<u8>> {
+pub fn pem(path: &Path) -> std::io::Result<Vec<u8>> {
     let bytes = std::fs::read(path)?;
     Ok(barque_input::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
