@@ -23,7 +23,8 @@ fn with_moved_targets(filter: &str) -> String {
 
 /// A later directive for the same module wins, so a user can still name them.
 fn with_quiet_targets(filter: &str) -> String {
-    format!("{QUIET},{filter}")
+    // tungstenite traces every payload, which includes the input of `kubectl exec`.
+    format!("{QUIET},tungstenite=off,{filter}")
 }
 
 /// Installs the process's log output.
@@ -59,6 +60,13 @@ mod tests {
         let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
         assert!(logs("barque_server::server") && logs("barque_server::replica") && logs("barque_pki::certificates"));
         assert!(!logs("barque_server::backup"));
+    }
+
+    #[test]
+    fn websocket_payloads_are_not_traced() {
+        let filter: Targets = with_quiet_targets("trace").parse().unwrap();
+        let traces = |target| filter.would_enable(target, &LevelFilter::TRACE.into_level().unwrap());
+        assert!(traces("barque_apiserver::http") && !traces("tungstenite::protocol::frame"));
     }
 
     #[test]

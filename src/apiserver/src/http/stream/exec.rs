@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::container::{ExecRequest, FromContainer, FromProcess, ToContainer, final_status, final_text};
 use super::spdy::{self, Event};
-use super::websocket::{self, Message, Opcode};
+use super::websocket::{self, Message};
 use super::wire::{Channels, Gone, Io, Lane, Out, close, resize};
 use crate::http::NodeProxy;
 
@@ -64,7 +64,7 @@ where
 pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Job) {
     let (reader, writer) = tokio::io::split(socket);
     let (out, writing) = Out::start(writer);
-    let mut reader = websocket::Reader::new(reader);
+    let mut reader = websocket::Reader::new(reader).await;
     let (input, received) = mpsc::channel(MAX_INPUT);
     // Tells the client that the connection stands.
     let first = if job.request.stdout {
@@ -94,7 +94,7 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Jo
                         }
                     }
                     Ok(Message::Ping(bytes)) => {
-                        if out.send(websocket::encode(Opcode::Pong, &bytes)).await.is_err() {
+                        if out.send(websocket::pong(&bytes)).await.is_err() {
                             return;
                         }
                     }
@@ -110,7 +110,7 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Jo
             let before = sent.fetch_add(frame.len(), Ordering::Relaxed);
             async move {
                 if before % PONG_BYTES + frame.len() >= PONG_BYTES {
-                    out.send(websocket::encode(Opcode::Pong, &[])).await?;
+                    out.send(websocket::pong(&[])).await?;
                 }
                 out.send(frame).await
             }
@@ -125,7 +125,7 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Jo
     if !last.is_empty() && out.send(channels.frame(Lane::Error as u8, last.as_bytes())).await.is_err() {
         return;
     }
-    if out.send(websocket::encode(Opcode::Close, &1000_u16.to_be_bytes())).await.is_ok() {
+    if out.send(websocket::normal_closure()).await.is_ok() {
         close(out, writing, reader.into_inner()).await;
     }
 }

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tracing::debug;
 
 use super::forward::Upgradable;
-use super::websocket::{self, Message, Opcode};
+use super::websocket::{self, Message};
 use super::wire::{Gone, Io, Out, close};
 use crate::auth::{Attributes, WEBSOCKET_TOKEN};
 use crate::http::negotiate::Format;
@@ -106,10 +106,10 @@ fn choose(log: bool, offered: &[String]) -> Option<(String, Framing)> {
 
 fn message(framing: Framing, protobuf: bool, piece: &[u8]) -> Bytes {
     match framing {
-        Framing::Binary => websocket::encode(Opcode::Binary, piece),
-        Framing::Base64 => websocket::encode(Opcode::Text, STANDARD.encode(piece).as_bytes()),
-        Framing::Event if protobuf => websocket::encode(Opcode::Binary, piece.get(LENGTH_PREFIX..).unwrap_or_default()),
-        Framing::Event => websocket::encode(Opcode::Text, piece),
+        Framing::Binary => websocket::binary(piece),
+        Framing::Base64 => websocket::text(STANDARD.encode(piece).as_bytes()),
+        Framing::Event if protobuf => websocket::binary(piece.get(LENGTH_PREFIX..).unwrap_or_default()),
+        Framing::Event => websocket::text(piece),
     }
 }
 
@@ -117,7 +117,7 @@ fn message(framing: Framing, protobuf: bool, piece: &[u8]) -> Bytes {
 async fn talk<S: Io>(socket: S, mut body: Body, framing: Framing, protobuf: bool) {
     let (reader, writer) = tokio::io::split(socket);
     let (out, writing) = Out::start(writer);
-    let mut reader = websocket::Reader::new(reader);
+    let mut reader = websocket::Reader::new(reader).await;
     let whole = {
         let telling = async {
             if framing != Framing::Event {
@@ -137,7 +137,7 @@ async fn talk<S: Io>(socket: S, mut body: Body, framing: Framing, protobuf: bool
             loop {
                 match reader.next().await {
                     Ok(Message::Ping(bytes)) => {
-                        if out.send(websocket::encode(Opcode::Pong, &bytes)).await.is_err() {
+                        if out.send(websocket::pong(&bytes)).await.is_err() {
                             return;
                         }
                     }
@@ -154,7 +154,7 @@ async fn talk<S: Io>(socket: S, mut body: Body, framing: Framing, protobuf: bool
     };
     // What is waiting to be sent no longer needs its source.
     drop(body);
-    if whole && out.send(websocket::encode(Opcode::Close, &1000_u16.to_be_bytes())).await.is_ok() {
+    if whole && out.send(websocket::normal_closure()).await.is_ok() {
         close(out, writing, reader.into_inner()).await;
     }
 }

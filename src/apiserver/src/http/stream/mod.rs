@@ -60,7 +60,7 @@ pub(super) async fn read_spdy(bytes: &[u8]) -> usize {
 /// Reads all WebSocket messages in some bytes, and what they mean as channels
 /// of a container; how many there are.
 pub(super) async fn read_websocket(bytes: &[u8]) -> usize {
-    let mut reader = websocket::Reader::new(bytes);
+    let mut reader = websocket::Reader::new(bytes).await;
     let mut count = 0;
     while let Ok(message) = reader.next().await {
         match message {

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::container::PortRequest;
 use super::spdy::{self, Event};
-use super::websocket::{self, Message, Opcode};
+use super::websocket::{self, Message};
 use super::wire::{Channels, Io, Out, close};
 use crate::http::NodeProxy;
 
@@ -175,7 +175,7 @@ async fn forward(job: Job, port: u16, data: u32, error: u32, input: mpsc::Receiv
 pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, ports: Vec<u16>, job: Job) {
     let (reader, writer) = tokio::io::split(socket);
     let (out, writing) = Out::start(writer);
-    let mut reader = websocket::Reader::new(reader);
+    let mut reader = websocket::Reader::new(reader).await;
     let mut running = JoinSet::new();
     let mut inputs = Vec::new();
     for (index, port) in ports.into_iter().take(MAX_PORTS).enumerate() {
@@ -221,7 +221,7 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, ports: 
                 }
             }
             Ok(Message::Ping(bytes)) => {
-                if out.send(websocket::encode(Opcode::Pong, &bytes)).await.is_err() {
+                if out.send(websocket::pong(&bytes)).await.is_err() {
                     return;
                 }
             }
@@ -230,7 +230,7 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, ports: 
         }
     }
     drop((running, inputs));
-    if out.send(websocket::encode(Opcode::Close, &1000_u16.to_be_bytes())).await.is_ok() {
+    if out.send(websocket::normal_closure()).await.is_ok() {
         close(out, writing, reader.into_inner()).await;
     }
 }

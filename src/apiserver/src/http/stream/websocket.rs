@@ -1,28 +1,31 @@
-//! The server's side of WebSocket (RFC 6455): the handshake, and messages over
-//! an upgraded connection. No extensions are offered.
+//! The server's side of WebSocket (RFC 6455), over tungstenite. No extensions are offered.
+//!
+//! tungstenite decodes and encodes frames, but does not write to the connection.
+//! Every frame, pongs included, goes through the bounded queue that SPDY uses too, so a
+//! client that pings without reading meets backpressure instead of growing a buffer.
 
-use std::io;
-
-use aws_lc_rs::digest;
 use axum::body::Body;
 use barque_api::StatusError;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
-use http::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
+use bytes::Bytes;
+use futures::StreamExt;
+use http::header::{
+    CONNECTION, HeaderMap, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    SEC_WEBSOCKET_VERSION, UPGRADE,
+};
 use http::{Response, StatusCode};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, Join, Sink};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message as Decoded};
 
-/// What every key is joined with.
-const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Longest message, in bytes.
-const MAX_MESSAGE: usize = 8 << 20;
-/// Longest control frame.
-const MAX_CONTROL: usize = 125;
-
-const KEY: &str = "sec-websocket-key";
-const ACCEPT: &str = "sec-websocket-accept";
-const PROTOCOL: &str = "sec-websocket-protocol";
+/// Longest incoming message or frame.
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
+/// Allocated for every connection, even an idle watch. The default is 128 KiB.
+const READ_BUFFER_BYTES: usize = 8 << 10;
 
 /// The subprotocols that a client offers, in its order; `None` if it does not
 /// ask for a WebSocket.
@@ -30,7 +33,7 @@ pub(super) fn offered(headers: &HeaderMap, upgrade: &HeaderValue) -> Option<Vec<
     if !upgrade.to_str().is_ok_and(|value| value.eq_ignore_ascii_case("websocket")) {
         return None;
     }
-    let values = headers.get_all(PROTOCOL).iter().filter_map(|value| value.to_str().ok());
+    let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let list = values.flat_map(|value| value.split(',')).map(|item| item.trim().to_owned());
     Some(list.filter(|item| !item.is_empty()).collect())
 }
@@ -38,22 +41,20 @@ pub(super) fn offered(headers: &HeaderMap, upgrade: &HeaderValue) -> Option<Vec<
 /// The answer that turns the connection into a WebSocket.
 pub(super) fn accept(headers: &HeaderMap, protocol: &str) -> Result<Response<Body>, StatusError> {
     let bad = |why: &str| StatusError::bad_request(format!("the WebSocket handshake cannot be answered: {why}"));
-    if headers.get("sec-websocket-version").is_none_or(|version| version != "13") {
+    if headers.get(SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
         return Err(bad("only version 13 is spoken"));
     }
-    let key = headers.get(KEY).ok_or_else(|| bad("there is no key"))?;
-    let mut text = key.as_bytes().to_vec();
-    text.extend_from_slice(KEY_SUFFIX.as_bytes());
-    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &text);
+    let key = headers.get(SEC_WEBSOCKET_KEY).ok_or_else(|| bad("there is no key"))?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let out = response.headers_mut();
     out.insert(UPGRADE, HeaderValue::from_static("websocket"));
     out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    let accept = HeaderValue::from_str(&STANDARD.encode(digest)).map_err(|_| bad("the key is not valid"))?;
-    out.insert(ACCEPT, accept);
+    let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes())).map_err(|_| bad("the key is not valid"))?;
+    out.insert(SEC_WEBSOCKET_ACCEPT, accept);
     if !protocol.is_empty() {
-        out.insert(PROTOCOL, HeaderValue::from_str(protocol).map_err(|_| bad("the protocol is not valid"))?);
+        let protocol = HeaderValue::from_str(protocol).map_err(|_| bad("the protocol is not valid"))?;
+        out.insert(SEC_WEBSOCKET_PROTOCOL, protocol);
     }
     Ok(response)
 }
@@ -69,142 +70,95 @@ pub(super) enum Message {
     Close,
 }
 
-/// Kinds of frames.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Opcode {
-    Text = 1,
-    Binary = 2,
-    Close = 8,
-    Pong = 10,
+/// A text message. `payload` must be UTF-8.
+pub(super) fn text(payload: &[u8]) -> Bytes {
+    encode(OpCode::Data(Data::Text), payload)
 }
 
-/// A whole message of the server as bytes.
-pub(super) fn encode(opcode: Opcode, payload: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(payload.len() + 10);
-    out.extend_from_slice(&[0x80 | opcode as u8]);
-    match payload.len() {
-        length @ 0..=125 => out.extend_from_slice(&[length as u8]),
-        length @ 126..=0xffff => {
-            out.extend_from_slice(&[126]);
-            out.extend_from_slice(&(length as u16).to_be_bytes());
-        }
-        length => {
-            out.extend_from_slice(&[127]);
-            out.extend_from_slice(&(length as u64).to_be_bytes());
-        }
-    }
-    out.extend_from_slice(payload);
-    out.freeze()
+/// A binary message.
+pub(super) fn binary(payload: &[u8]) -> Bytes {
+    encode(OpCode::Data(Data::Binary), payload)
 }
 
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("WebSocket: {why}"))
+/// A pong frame.
+pub(super) fn pong(payload: &[u8]) -> Bytes {
+    encode(OpCode::Control(Control::Pong), payload)
 }
 
-/// Reads messages.
-pub(super) struct Reader<R> {
-    inner: R,
-    /// The beginning of a message in several frames.
-    partial: Option<BytesMut>,
+/// A close frame with status code 1000.
+pub(super) fn normal_closure() -> Bytes {
+    encode(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())
 }
+
+fn encode(opcode: OpCode, payload: &[u8]) -> Bytes {
+    let header = FrameHeader { opcode, ..FrameHeader::default() };
+    let length = payload.len() as u64;
+    let mut frame = Vec::with_capacity(header.len(length) + payload.len());
+    header.format(length, &mut frame).expect("writing to a Vec cannot fail");
+    frame.extend_from_slice(payload);
+    Bytes::from(frame)
+}
+
+/// Reads messages. tungstenite's automatic replies are discarded: the caller
+/// queues its own pongs and close frame.
+pub(super) struct Reader<R>(WebSocketStream<Join<R, Sink>>);
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) fn new(inner: R) -> Self {
-        Self { inner, partial: None }
+    pub(super) async fn new(inner: R) -> Self {
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BUFFER_BYTES)
+            .max_message_size(Some(MAX_MESSAGE_BYTES))
+            .max_frame_size(Some(MAX_MESSAGE_BYTES));
+        let read_only = tokio::io::join(inner, tokio::io::sink());
+        Self(WebSocketStream::from_raw_socket(read_only, Role::Server, Some(config)).await)
     }
 
-    /// The connection below.
+    /// The underlying connection. Buffered input is dropped.
     pub(super) fn into_inner(self) -> R {
-        self.inner
+        self.0.into_inner().into_inner().0
     }
 
-    /// The next message; `Close` at the end of the connection.
-    pub(super) async fn next(&mut self) -> io::Result<Message> {
-        loop {
-            let mut head = [0; 2];
-            match self.inner.read_exact(&mut head).await {
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Message::Close),
-                Err(error) => return Err(error),
+    /// The next message; `Close` at the end of the connection. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Message, Error> {
+        match self.0.next().await {
+            Some(Ok(Decoded::Ping(payload))) => Ok(Message::Ping(payload)),
+            Some(Ok(Decoded::Pong(_))) => Ok(Message::Pong),
+            Some(Ok(Decoded::Close(_)) | Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => {
+                Ok(Message::Close)
             }
-            let (last, opcode) = (head[0] & 0x80 != 0, head[0] & 0x0f);
-            if head[0] & 0x70 != 0 {
-                return Err(invalid("an extension is used that was not agreed on"));
-            }
-            if head[1] & 0x80 == 0 {
-                return Err(invalid("a client's frame must be masked"));
-            }
-            let length = match head[1] & 0x7f {
-                126 => usize::from(self.inner.read_u16().await?),
-                127 => usize::try_from(self.inner.read_u64().await?).unwrap_or(usize::MAX),
-                short => usize::from(short),
-            };
-            let before = self.partial.as_ref().map_or(0, BytesMut::len);
-            if length.saturating_add(before) > MAX_MESSAGE || (opcode >= 8 && (length > MAX_CONTROL || !last)) {
-                return Err(invalid("a frame is too large"));
-            }
-            let mut mask = [0; 4];
-            self.inner.read_exact(&mut mask).await?;
-            let mut payload = BytesMut::zeroed(length);
-            self.inner.read_exact(&mut payload).await?;
-            for (index, byte) in payload.iter_mut().enumerate() {
-                *byte ^= mask[index % 4];
-            }
-            match (opcode, self.partial.take()) {
-                (8, _) => return Ok(Message::Close),
-                (9, partial) => {
-                    self.partial = partial;
-                    return Ok(Message::Ping(payload.freeze()));
-                }
-                (10, partial) => {
-                    self.partial = partial;
-                    return Ok(Message::Pong);
-                }
-                (1 | 2, None) if last => return Ok(Message::Data(payload.freeze())),
-                (1 | 2, None) => self.partial = Some(payload),
-                (0, Some(mut begun)) => {
-                    begun.extend_from_slice(&payload);
-                    if last {
-                        return Ok(Message::Data(begun.freeze()));
-                    }
-                    self.partial = Some(begun);
-                }
-                _ => return Err(invalid("frames are out of order")),
-            }
+            Some(Ok(data)) => Ok(Message::Data(data.into_data())),
+            Some(Err(error)) => Err(error),
         }
     }
 }
 
 /// A client's frame, for tests.
 #[cfg(test)]
-pub(super) fn masked(last: bool, opcode: u8, payload: &[u8]) -> Vec<u8> {
-    let mask = [1, 2, 3, 4];
-    let mut out = vec![if last { 0x80 } else { 0 } | opcode];
-    match payload.len() {
-        length @ 0..=125 => out.push(0x80 | length as u8),
-        length => {
-            out.push(0x80 | 0x7e);
-            out.extend_from_slice(&(length as u16).to_be_bytes());
-        }
-    }
-    out.extend_from_slice(&mask);
-    out.extend(payload.iter().enumerate().map(|(index, byte)| byte ^ mask[index % 4]));
-    out
+pub(super) fn masked(is_final: bool, opcode: u8, payload: &[u8]) -> Vec<u8> {
+    use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+
+    let header = FrameHeader { is_final, opcode: opcode.into(), mask: Some([1, 2, 3, 4]), ..FrameHeader::default() };
+    let mut frame = Vec::new();
+    Frame::from_payload(header, Bytes::copy_from_slice(payload)).format(&mut frame).expect("written");
+    frame
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     #[test]
     fn the_handshake_is_the_one_of_the_standard() {
         let mut headers = HeaderMap::new();
-        headers.insert(KEY, HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ=="));
+        headers.insert(SEC_WEBSOCKET_KEY, HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ=="));
         assert!(accept(&headers, "").is_err());
-        headers.insert("sec-websocket-version", HeaderValue::from_static("13"));
+        headers.insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
         let response = accept(&headers, "v5.channel.k8s.io").expect("accepted");
-        assert_eq!(response.headers()[ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(response.headers()[PROTOCOL], "v5.channel.k8s.io");
+        assert_eq!(response.headers()[SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+        assert_eq!(response.headers()[SEC_WEBSOCKET_PROTOCOL], "v5.channel.k8s.io");
     }
 
     #[tokio::test]
@@ -219,7 +173,7 @@ mod tests {
             masked(true, 8, b""),
         ]
         .concat();
-        let mut reader = Reader::new(&wire[..]);
+        let mut reader = Reader::new(&wire[..]).await;
         for expected in [
             Message::Data(Bytes::from_static(b"a")),
             Message::Ping(Bytes::from_static(b"ping")),
@@ -235,9 +189,40 @@ mod tests {
             masked(true, 0, b"a"),
             masked(false, 9, b""),
             vec![0xc2, 0x80, 0, 0, 0, 0],
-            vec![0x82, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+            vec![0x82, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0],
+            masked(true, 9, &[0; 126]),
+            masked(true, 1, b"\xff"),
         ] {
-            assert!(Reader::new(&bad[..]).next().await.is_err(), "{bad:?}");
+            assert!(Reader::new(&bad[..]).await.next().await.is_err(), "{bad:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_size_limit_applies_to_frames_and_to_fragmented_messages() {
+        let half = vec![0; MAX_MESSAGE_BYTES / 2];
+        let longest = [masked(false, 2, &half), masked(true, 0, &half)].concat();
+        let message = Reader::new(&longest[..]).await.next().await.expect("a message");
+        assert!(matches!(message, Message::Data(data) if data.len() == MAX_MESSAGE_BYTES));
+
+        let fragmented = [masked(false, 2, &half), masked(false, 0, &half), masked(true, 0, b"x")].concat();
+        // An oversized frame is refused before its payload arrives.
+        let header = [&[0x82_u8, 0xff][..], &(MAX_MESSAGE_BYTES as u64 + 1).to_be_bytes()[..], &[0; 4][..]].concat();
+        for wire in [fragmented, header] {
+            assert!(matches!(Reader::new(&wire[..]).await.next().await, Err(Error::Capacity(_))));
+        }
+    }
+
+    /// Port forwarding cancels a read whenever one of its connections ends.
+    #[tokio::test]
+    async fn a_cancelled_read_loses_no_input() {
+        let (mut client, server) = tokio::io::duplex(64);
+        let mut reader = Reader::new(server).await;
+        let frame = masked(true, 2, b"hello");
+        client.write_all(&frame[..8]).await.expect("written");
+        assert!(reader.next().now_or_never().is_none());
+        client.write_all(&frame[8..]).await.expect("written");
+        drop(client);
+        assert_eq!(reader.next().await.expect("a message"), Message::Data(Bytes::from_static(b"hello")));
+        assert_eq!(reader.next().await.expect("the end"), Message::Close);
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::container::ToContainer;
-use super::websocket::{self, Message, Opcode};
+use super::websocket::{self, Message};
 
 /// Frames that wait to be written, at most.
 const MAX_WAITING: usize = 64;
@@ -129,12 +129,12 @@ impl Channels {
     pub(super) fn frame(self, channel: u8, bytes: &[u8]) -> Bytes {
         if self.base64 {
             let text = format!("{}{}", char::from(b'0' + channel), STANDARD.encode(bytes));
-            return websocket::encode(Opcode::Text, text.as_bytes());
+            return websocket::text(text.as_bytes());
         }
         let mut message = Vec::with_capacity(bytes.len() + 1);
         message.push(channel);
         message.extend_from_slice(bytes);
-        websocket::encode(Opcode::Binary, &message)
+        websocket::binary(&message)
     }
 
     /// Channel and content of a message; `None` for one without a channel.
@@ -191,7 +191,7 @@ pub(super) fn tunnel<S: Io>(socket: S) -> DuplexStream {
 }
 
 async fn unwrap<S: Io>(reader: ReadHalf<S>, mut to: WriteHalf<DuplexStream>, out: Arc<Out>) {
-    let mut reader = websocket::Reader::new(reader);
+    let mut reader = websocket::Reader::new(reader).await;
     loop {
         match reader.next().await {
             Ok(Message::Data(bytes)) => {
@@ -200,7 +200,7 @@ async fn unwrap<S: Io>(reader: ReadHalf<S>, mut to: WriteHalf<DuplexStream>, out
                 }
             }
             Ok(Message::Ping(bytes)) => {
-                if out.send(websocket::encode(Opcode::Pong, &bytes)).await.is_err() {
+                if out.send(websocket::pong(&bytes)).await.is_err() {
                     return;
                 }
             }
@@ -218,14 +218,13 @@ async fn wrap(mut from: ReadHalf<DuplexStream>, out: &Out) {
         match from.read(&mut chunk).await {
             Ok(0) | Err(_) => break,
             Ok(read) => {
-                if out.send(websocket::encode(Opcode::Binary, &chunk[..read])).await.is_err() {
+                if out.send(websocket::binary(&chunk[..read])).await.is_err() {
                     return;
                 }
             }
         }
     }
-    // Normal closure.
-    let _ = out.send(websocket::encode(Opcode::Close, &1000_u16.to_be_bytes())).await;
+    let _ = out.send(websocket::normal_closure()).await;
 }
 
 #[cfg(test)]
