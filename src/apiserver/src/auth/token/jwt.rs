@@ -1,5 +1,10 @@
 //! Signed tokens (RFC 7515, 7517, 7519): keys, signatures, and nothing about
 //! what the claims mean.
+//!
+//! Tokens are not encoded or decoded by the `jsonwebtoken` crate. Its header type
+//! cannot express ES512, it parses JSON without the limits that untrusted input needs
+//! here, and it parses the private key for every signature, which makes RS256 at least
+//! 1.5 times slower.
 
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
@@ -394,6 +399,43 @@ pub(crate) mod tests {
         let lines: Vec<&str> = body.as_bytes().chunks(64).map(|c| std::str::from_utf8(c).expect("ASCII")).collect();
         let rsa = format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", lines.join("\n"));
         vec![rcgen::KeyPair::generate().expect("a key").serialize_pem(), rsa]
+    }
+
+    /// Fixed keys and tokens in the format of released versions, made with Python's `cryptography`.
+    pub(crate) fn vectors() -> Value {
+        serde_json::from_str(include_str!("jwt_vectors.json")).expect("JSON")
+    }
+
+    #[test]
+    fn fixed_tokens_verify_only_under_an_algorithm_that_fits_the_key() {
+        let vectors = vectors();
+        let mut covered = Vec::new();
+        for vector in vectors["keys"].as_array().expect("a list") {
+            let keys = PublicKey::from_pem(vector["pem"].as_str().expect("PEM")).expect("keys");
+            assert_eq!(keys[0].to_jwk(), vector["jwk"]);
+            assert_eq!(PublicKey::from_jwk(&vector["jwk"]).as_ref(), keys.first());
+            let verifies = |token: &Value| {
+                let parsed = Unverified::parse(token.as_str().expect("a string"));
+                parsed.is_some_and(|parsed| parsed.is_signed_by(keys.iter()))
+            };
+            for (algorithm, token) in vector["valid"].as_object().expect("a map") {
+                assert!(verifies(token), "{algorithm}");
+                covered.push(Algorithm::parse(algorithm).expect("known"));
+            }
+            for (case, token) in vector["refused"].as_object().expect("a map") {
+                assert!(!verifies(token), "{case}");
+            }
+        }
+        assert!(Algorithm::all().iter().all(|algorithm| covered.contains(algorithm)), "{covered:?}");
+    }
+
+    /// RS256 is deterministic, so this pins the format that older masters verify.
+    #[test]
+    fn signing_reproduces_the_fixed_token() {
+        let vectors = vectors();
+        let key = SigningKey::from_pem(vectors["signingKey"].as_str().expect("PEM")).expect("a key");
+        let token = key.sign(&vectors["claims"]).expect("signed");
+        assert_eq!(Some(token.as_str()), vectors["keys"][0]["valid"]["RS256"].as_str());
     }
 
     #[test]

@@ -110,6 +110,19 @@ async fn a_token_tells_who_it_is_until_it_expires() {
 }
 
 #[tokio::test]
+async fn a_token_in_the_released_format_authenticates() {
+    let vectors = jwt::tests::vectors();
+    let fixture = Fixture::with(ServiceAccountOptions::default(), vectors["signingKey"].as_str().expect("PEM")).await;
+    let vector = &vectors["keys"][0];
+    assert_eq!(fixture.tokens.key_set(), json!({"keys": [vector["jwk"]]}));
+    let token = vector["valid"]["RS256"].as_str().expect("a token");
+    let bearer = fixture.ask(token, &[]).await.expect("valid").expect("known");
+    assert_eq!(bearer.user.name, "system:serviceaccount:a:robot");
+    fixture.pass(DEFAULT_EXPIRATION_SECONDS + LEEWAY_SECONDS + 1);
+    assert_eq!(fixture.refused(token).await, "service account token has expired");
+}
+
+#[tokio::test]
 async fn a_token_ends_with_what_it_is_bound_to() {
     let fixture = Fixture::new().await;
     let token = fixture.issue(bound_to_pod()).expect("issued").token;
