@@ -30,7 +30,8 @@ PARTS = {
     "apply": r"barque_raft::state::|barque_store::replica::",
     "decode": r"serde_json::(de|read)::|barque_model::schema::(decode|strict)::|barque_api::yaml::read::|protobuf::decode::|Record::(object|typed)",
     "encode": r"serde_json::ser::|barque_model::json::|barque_api::yaml::emit::|protobuf::encode::|Draft::encode|http::(present|list)::",
-    "admission": r"barque_apiserver::(admission|auth|fairness|pipeline|http::access)::|barque_cel::"
+    "admission": r"barque_pipeline::(admission|auth|pipeline|request|shape)::|barque_cel::"
+    r"|barque_apiserver::(fairness|http::access)::"
     r"|barque_api::(kinds|managed|patch|validation)::|barque_model::schema::",
     "HTTP": r"barque_apiserver::http::|\b(hyper|hyper_util|h2|httparse|axum)::|^<?http::",
 }

@@ -1,35 +1,25 @@
-//! The API server: one generic write pipeline for every kind and every verb,
-//! and HTTP on top of it.
+//! The API server: HTTP on top of the write pipeline of [`barque_pipeline`], whose
+//! modules it re-exports.
 //!
-//! - [`pipeline`]: authorize → admit → default → validate → transaction. Leader
-//!   duties enter here as well, through the in-process door.
-//! - [`admission`]: the built-in plugins, webhooks among them.
-//! - [`aggregate`]: groups that extension API servers serve.
-//! - [`auth`]: who asks, and what they may do.
 //! - [`http`]: paths, content types, lists, watches, discovery, health.
-//! - [`outbound`]: calls to webhooks and extension API servers.
-//!
-//! Deciding is synchronous and works on an immutable snapshot; only the shell
-//! around it awaits the store.
+//! - [`aggregate`]: groups that extension API servers serve.
+//! - [`fairness`]: API Priority and Fairness.
 
-pub mod admission;
 pub mod aggregate;
-pub mod audit;
-pub mod auth;
 pub mod fairness;
-mod gather;
 pub mod http;
 pub mod options;
-pub mod outbound;
-pub mod pipeline;
 
 #[cfg(test)]
 mod testing;
+
+use barque_pipeline::gather;
 
 pub use aggregate::{Authentication, Keeper};
 pub use auth::rbac::defaults::reconcile as reconcile_rbac;
 pub use auth::{Authenticator, Authorizer, User};
 pub use barque_api::patch::PatchType as PatchKind;
+pub use barque_pipeline::{admission, audit, auth, outbound, pipeline};
 pub use http::{
     Api, ApiBuilder, ExecRequest, FromContainer, FromPort, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer,
     OwnPaths, OwnRequest, PortRequest, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders, encode_protobuf,

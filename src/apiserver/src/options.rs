@@ -1,54 +1,9 @@
 //! Every limit and time-out of the API server, by name and with its default.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use barque_api::service_addresses::Block;
-
-use crate::admission::AdmissionOptions;
-
-/// Options of the write pipeline.
-#[derive(Debug, Clone)]
-pub struct PipelineOptions {
-    /// Longest time a write may take, all retries included.
-    pub write_timeout: Duration,
-    /// Longest time a read waits for its quorum confirmation.
-    pub read_timeout: Duration,
-    /// Addresses for Services; their family is that of Services which do not
-    /// name one.
-    pub service_cidr: Block,
-    /// Addresses of the other family, if the cluster has both.
-    pub second_service_cidr: Option<Block>,
-    /// Ports for Services of type NodePort and LoadBalancer.
-    pub node_ports: RangeInclusive<u16>,
-    /// Largest stored object, in bytes of its JSON. Upstream takes one and a half
-    /// mebibytes of protobuf, which can be twice as much in JSON.
-    pub max_object_bytes: usize,
-    /// Which admission plugins are asked.
-    pub admission: AdmissionOptions,
-}
-
-impl Default for PipelineOptions {
-    fn default() -> Self {
-        Self {
-            write_timeout: Duration::from_secs(30),
-            read_timeout: Duration::from_secs(10),
-            service_cidr: "10.96.0.0/16".parse().expect("a block, as it stands here"),
-            second_service_cidr: None,
-            node_ports: 30_000..=32_767,
-            max_object_bytes: 3 << 20,
-            admission: AdmissionOptions::default(),
-        }
-    }
-}
-
-impl PipelineOptions {
-    /// The blocks of addresses for Services, that of the default family first.
-    pub fn service_blocks(&self) -> impl Iterator<Item = Block> {
-        [Some(self.service_cidr), self.second_service_cidr].into_iter().flatten()
-    }
-}
+pub use barque_pipeline::options::PipelineOptions;
 
 /// Options of the HTTP side.
 #[derive(Debug, Clone)]

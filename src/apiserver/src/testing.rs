@@ -1,22 +1,28 @@
 //! A small cluster in memory for the tests of this crate.
 
-use std::io::Write;
+// Test code is not exported across crates, so both crates compile these files.
+#[path = "../../pipeline/src/testing/server.rs"]
+pub(crate) mod server;
+#[path = "../../pipeline/src/testing/shared.rs"]
+mod shared;
+
 use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::world::World;
-use barque_api::{Object, StatusError};
 use barque_store::{Limits, MemoryStore, Store};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::BodyExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::auth::token::service_account::{ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens};
-use crate::auth::{Authenticator, MASTERS, TokenFile, User};
+use crate::auth::{Authenticator, TokenFile};
 use crate::http::{Api, PeerUser};
 use crate::options::{PipelineOptions, ServerOptions};
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written};
+use crate::pipeline::{Pipeline, RequestContext};
+
+pub(crate) use shared::{Kept, Recorder, add_node, add_pod, config_map, deployment, gzip, parse, pod};
 
 pub(crate) struct Cluster {
     pub store: Arc<MemoryStore>,
@@ -56,11 +62,7 @@ impl Cluster {
     }
 
     pub async fn with(pipeline: PipelineOptions, server: ServerOptions, limits: Limits) -> Self {
-        let store = Arc::new(MemoryStore::new(limits));
-        let shared: Arc<dyn Store> = Arc::clone(&store) as _;
-        let registry = Arc::new(barque_api::kinds::builtin());
-        let pipeline = Arc::new(Pipeline::new(shared, registry, World::system(), pipeline));
-        pipeline.bootstrap(&RequestContext::internal("test", None), None).await.expect("bootstrap");
+        let (store, pipeline) = shared::bootstrapped(pipeline, limits).await;
         let tokens = TokenFile::parse("guest-token,guest,7").expect("valid");
         let api =
             Api::builder(Arc::clone(&pipeline)).identity(Arc::new(Authenticator::new(tokens))).options(server).build();
@@ -83,65 +85,6 @@ impl Cluster {
         let api =
             Api::builder(Arc::clone(&self.pipeline)).identity(Arc::new(identity)).service_accounts(tokens).build();
         Self { api, ..self }
-    }
-
-    pub fn admin() -> Arc<User> {
-        Arc::new(User {
-            name: "admin".to_owned(),
-            groups: vec![MASTERS.to_owned(), "system:authenticated".to_owned()],
-            ..User::default()
-        })
-    }
-
-    pub fn context() -> RequestContext {
-        RequestContext { field_manager: Arc::from("test"), ..RequestContext::for_user(Self::admin()) }
-    }
-
-    pub fn target(&self, storage: &str, namespace: &str, name: &str) -> Target {
-        self.pipeline.target(storage, namespace, name).expect("served")
-    }
-
-    /// Creates an object in `default` (or cluster-wide).
-    pub async fn create(&self, storage: &str, object: Value) -> Result<Written, StatusError> {
-        let row = self.target(storage, "", "").resource;
-        let namespace = if row.namespaced { "default" } else { "" };
-        self.pipeline.create(&Self::context(), &Target::new(&row, namespace, ""), parse(object)).await
-    }
-
-    pub async fn update(&self, storage: &str, door: Door, object: Value) -> Result<Written, StatusError> {
-        let object = parse(object);
-        let target = self.target(storage, object.namespace(), object.name());
-        self.pipeline.update(&Self::context(), &target, door, object).await
-    }
-
-    pub async fn merge(&self, storage: &str, name: &str, door: Door, body: Value) -> Result<Written, StatusError> {
-        let row = self.target(storage, "", "").resource;
-        let target = Target::new(&row, if row.namespaced { "default" } else { "" }, name);
-        self.pipeline.patch(&Self::context(), &target, door, &Patch { kind: PatchType::Merge, body }).await
-    }
-
-    pub async fn delete(&self, storage: &str, name: &str, options: DeleteOptions) -> Result<Written, StatusError> {
-        let row = self.target(storage, "", "").resource;
-        let target = Target::new(&row, if row.namespaced { "default" } else { "" }, name);
-        self.pipeline.delete(&Self::context(), &target, &options).await
-    }
-
-    /// Puts an object into the store as it is, past all rules.
-    pub async fn put(&self, storage: &str, namespace: &str, object: Value) {
-        let object = parse(object);
-        let key = barque_store::Key::new(Arc::from(storage), namespace, object.name());
-        let txn = barque_store::Txn {
-            request_id: barque_store::RequestId(World::system().new_request_id()),
-            actor_term: None,
-            preconditions: Vec::new(),
-            ops: vec![barque_store::Op::Put(key, barque_store::Draft::encode(&object))],
-        };
-        self.store.propose(txn, std::time::Duration::from_secs(5)).await.expect("stored");
-    }
-
-    pub fn find(&self, storage: &str, namespace: &str, name: &str) -> Option<Value> {
-        let snapshot = self.store.view().snapshot();
-        snapshot.find(storage, namespace, name).map(|r| Value::Object(r.object().0.clone()))
     }
 
     /// Sends a request as the admin and gives the response with its body
@@ -177,46 +120,4 @@ pub(crate) fn request(method: Method, path: &str, headers: &[(&str, &str)], body
         request = request.header(*name, *value);
     }
     request.body(body).expect("a request")
-}
-
-pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    encoder.write_all(bytes).expect("in memory");
-    encoder.finish().expect("in memory")
-}
-
-pub(crate) fn parse(value: Value) -> Object {
-    Object::from_value(value).expect("an object")
-}
-
-pub(crate) fn config_map(name: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"key": "value"}})
-}
-
-pub(crate) fn pod(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": "web"}},
-        "spec": {"containers": [{"name": "main", "image": "nginx"}]},
-    })
-}
-
-pub(crate) fn deployment(name: &str) -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
-        "spec": {
-            "replicas": 3,
-            "selector": {"matchLabels": {"app": name}},
-            "template": {
-                "metadata": {"labels": {"app": name}},
-                "spec": {"containers": [{"name": "main", "image": "nginx"}]},
-            },
-        },
-    })
-}
-
-pub(crate) fn service(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
-        "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]},
-    })
 }

@@ -9,12 +9,15 @@ const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "ba
 /// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
 const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
 
-/// Repeats each `barque::MODULE` directive for the crates that may hold that module.
+/// Repeats each `barque::MODULE` and `barque_apiserver` directive for the crates that may hold that module.
 fn with_moved_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque::")) {
         directives.extend(MOVED_TO.iter().map(|name| format!("{name}::{rest}")));
         directives.extend(rest.strip_prefix("server").map(|level| format!("barque_server::replica{level}")));
+    }
+    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque_apiserver")) {
+        directives.push(format!("barque_pipeline{rest}"));
     }
     // Last, so that a directive with the current name wins.
     directives.push(filter.to_owned());
@@ -67,6 +70,18 @@ mod tests {
         let filter: Targets = with_quiet_targets("trace").parse().unwrap();
         let traces = |target| filter.would_enable(target, &LevelFilter::TRACE.into_level().unwrap());
         assert!(traces("barque_apiserver::http") && !traces("tungstenite::protocol::frame"));
+    }
+
+    #[test]
+    fn filters_for_the_api_server_also_select_the_pipeline() {
+        let logs = |filter: &str, target| {
+            let filter: Targets = with_moved_targets(filter).parse().unwrap();
+            filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap())
+        };
+        assert!(logs("warn,barque_apiserver=info", "barque_pipeline::pipeline::execute"));
+        assert!(logs("warn,barque_apiserver::auth=info", "barque_pipeline::auth::webhook"));
+        assert!(!logs("warn,barque_apiserver::auth=info", "barque_pipeline::audit"));
+        assert!(!logs("barque_pipeline=warn,barque_apiserver=info", "barque_pipeline::audit"));
     }
 
     #[test]

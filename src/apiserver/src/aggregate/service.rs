@@ -10,11 +10,12 @@ use http::Request;
 use serde_json::Value;
 
 use crate::outbound::{
-    CallLimits, Location, Outbound, OutboundError, Peer, ServicePort, Trust, decode_bundle, resolve,
+    API_SERVICES, CallLimits, Location, Outbound, OutboundError, Peer, ServicePort, Trust, aggregated_by,
+    decode_bundle, resolve,
 };
 
 /// Storage name.
-pub const STORAGE: &str = "apiservices.apiregistration.k8s.io";
+pub const STORAGE: &str = API_SERVICES;
 /// How long an extension may take to answer the discovery check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of its answer.
@@ -92,10 +93,7 @@ impl Remote {
 /// The extension that serves a group and version, if one does.
 #[must_use]
 pub fn find(snapshot: &Snapshot, group: &str, version: &str) -> Option<Remote> {
-    if group.is_empty() || snapshot.count(STORAGE) == 0 {
-        return None;
-    }
-    Remote::of(snapshot.find(STORAGE, "", &format!("{version}.{group}"))?.object())
+    Remote::of(aggregated_by(snapshot, group, version)?)
 }
 
 /// All extensions, by name.

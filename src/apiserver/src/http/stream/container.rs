@@ -7,6 +7,8 @@ use futures::stream::BoxStream;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+pub use crate::outbound::FromPort;
+
 /// A process to start in a container, or the container's own to attach to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExecRequest {
@@ -74,8 +76,6 @@ pub enum FromContainer {
 pub type ToProcess = mpsc::Receiver<ToContainer>;
 /// Output of a process. It ends after [`FromContainer::Exited`] or an error.
 pub type FromProcess = BoxStream<'static, Result<FromContainer, StatusError>>;
-/// Bytes of a connection.
-pub type FromPort = BoxStream<'static, Result<Bytes, StatusError>>;
 
 /// The last word about a process, as the error channel of version 4 and later
 /// carries it.

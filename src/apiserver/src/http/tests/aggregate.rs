@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::Method;
 use serde_json::json;
 
-use crate::outbound::tests::server;
+use crate::testing::server::server;
 use crate::testing::{Cluster, request};
 
 #[tokio::test]

@@ -2,7 +2,10 @@
 //! the loopback interface.
 
 mod access;
+mod admission;
+mod agents;
 mod aggregate;
+mod audit;
 mod bodies;
 mod custom;
 mod errors;

@@ -1,0 +1,33 @@
+//! One generic write pipeline for every kind and every verb, with admission,
+//! authentication, authorization and audit. It serves no HTTP: `barque-apiserver`
+//! does that on top of it, and controllers call it in process.
+//!
+//! - [`pipeline`]: authorize → admit → default → validate → transaction.
+//! - [`admission`]: the built-in plugins, webhooks among them.
+//! - [`auth`]: authentication and authorization.
+//! - [`audit`]: the audit log.
+//! - [`outbound`]: calls to webhooks and extension API servers.
+//!
+//! Deciding is synchronous and works on an immutable snapshot; only the shell
+//! around it awaits the store.
+
+pub mod admission;
+pub mod audit;
+pub mod auth;
+pub mod gather;
+pub mod options;
+pub mod outbound;
+pub mod pipeline;
+
+#[cfg(test)]
+mod testing;
+
+pub use auth::rbac::defaults::reconcile as reconcile_rbac;
+pub use auth::{Authenticator, Authorizer, User};
+pub use barque_api::patch::PatchType as PatchKind;
+pub use options::PipelineOptions;
+pub use pipeline::history;
+pub use pipeline::{
+    ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
+    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term,
+};
