@@ -143,7 +143,8 @@ const ONLY: &[(&str, &[&str])] = &[
 ];
 
 /// Crates in which sibling modules must not import each other in a cycle.
-const LAYERED: &[&str] = &["process", "config", "pki", "admin", "server", "devtools", "install", "barque"];
+const LAYERED: &[&str] =
+    &["model", "settings", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install", "barque"];
 
 /// What may lie at the top of the repository.
 const TOP_LEVEL: &[&str] = &[
@@ -265,7 +266,8 @@ fn sibling_modules_form_no_cycles() {
     for path in files() {
         let Some(name) = path.to_str().unwrap().strip_suffix(".rs") else { continue };
         let module: Vec<_> = name.split('/').filter(|step| !["src", "mod"].contains(step)).collect();
-        if !LAYERED.contains(&module[0]) || name.ends_with("tests") {
+        // Tests and their helpers import whatever they test.
+        if !LAYERED.contains(&module[0]) || name.ends_with("tests") || module.get(1) == Some(&"testing") {
             continue;
         }
         let text = std::fs::read_to_string(workspace_root().join(&path)).unwrap();

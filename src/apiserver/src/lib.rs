@@ -6,6 +6,7 @@
 //! - [`fairness`]: API Priority and Fairness.
 
 pub mod aggregate;
+pub mod auth;
 pub mod fairness;
 pub mod http;
 pub mod options;
@@ -16,10 +17,9 @@ mod testing;
 use barque_pipeline::gather;
 
 pub use aggregate::{Authentication, Keeper};
-pub use auth::rbac::defaults::reconcile as reconcile_rbac;
 pub use auth::{Authenticator, Authorizer, User};
 pub use barque_api::patch::PatchType as PatchKind;
-pub use barque_pipeline::{admission, audit, auth, outbound, pipeline};
+pub use barque_pipeline::{admission, audit, outbound, pipeline};
 pub use http::{
     Api, ApiBuilder, ExecRequest, FromContainer, FromPort, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer,
     OwnPaths, OwnRequest, PortRequest, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders, encode_protobuf,
@@ -29,5 +29,5 @@ pub use options::{PipelineOptions, ServerOptions};
 pub use pipeline::history;
 pub use pipeline::{
     ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
-    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term,
+    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term, reconcile_rbac,
 };

@@ -18,16 +18,17 @@ pub mod gather;
 pub mod options;
 pub mod outbound;
 pub mod pipeline;
+mod request;
+mod shape;
 
 #[cfg(test)]
 mod testing;
 
-pub use auth::rbac::defaults::reconcile as reconcile_rbac;
 pub use auth::{Authenticator, Authorizer, User};
 pub use barque_api::patch::PatchType as PatchKind;
 pub use options::PipelineOptions;
 pub use pipeline::history;
 pub use pipeline::{
     ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
-    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term,
+    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term, reconcile_rbac,
 };

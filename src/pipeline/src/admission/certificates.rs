@@ -12,7 +12,7 @@ use x509_parser::prelude::{FromDer, X509Name};
 
 use super::{is_new, is_written};
 use crate::auth::{Attributes, Authorizer, Decision, MASTERS};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// Storage name of requests for certificates.
 pub(super) const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";

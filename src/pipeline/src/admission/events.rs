@@ -11,7 +11,7 @@ use barque_api::{Object, Reason, StatusError};
 use parking_lot::Mutex;
 
 use super::is_written;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 /// Name of the plugin.
 pub(super) const NAME: &str = "EventRateLimit";

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::brings_images;
 use crate::outbound::ClientConfig;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, NoAnswer, Question, QuestionId, Retry};
+use crate::request::{Admission, AdmissionRequest, Admitted, NoAnswer, Question, QuestionId, Retry};
 
 /// Name of the plugin.
 pub(super) const NAME: &str = "ImagePolicyWebhook";

@@ -6,7 +6,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use super::brings_images;
-use crate::pipeline::{Admission, AdmissionRequest};
+use crate::request::{Admission, AdmissionRequest};
 
 const CONTAINERS: &[&str] = &["initContainers", "containers", "ephemeralContainers"];
 

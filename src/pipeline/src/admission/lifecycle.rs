@@ -6,7 +6,7 @@ use barque_api::{Object, StatusError};
 use barque_store::{Precondition, Record};
 
 use super::NAMESPACES;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// Questions about a namespace, whose answers must not tell whether it exists.
 const ACCESS_REVIEWS: &str = "localsubjectaccessreviews.authorization.k8s.io";

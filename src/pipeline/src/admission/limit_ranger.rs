@@ -12,7 +12,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Map, Value, json};
 
 use super::{PODS, is_new_pod};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 const RANGES: &str = "limitranges";
 const CLAIMS: &str = "persistentvolumeclaims";

@@ -10,16 +10,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use crate::pipeline::Operation;
-
-/// Which half of admission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Changes.
-    Admit,
-    /// Looks at the final object.
-    Validate,
-}
+use crate::request::Operation;
+pub(crate) use crate::request::Step;
 
 impl Step {
     fn as_str(self) -> &'static str {

@@ -41,7 +41,7 @@ use barque_api::world::World;
 use barque_api::{Object, Registry};
 
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, Operation};
+use crate::request::{Admission, AdmissionRequest, Operation};
 
 pub use events::{DEFAULT_BUCKETS, EventLimit, LimitType};
 pub use image_policy::ImagePolicyOptions;

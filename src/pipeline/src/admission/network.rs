@@ -5,7 +5,7 @@ use barque_api::{Object, StatusError};
 use serde_json::json;
 
 use super::{is_new, is_written, storage};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 const INGRESS_CLASSES: &str = "ingressclasses.networking.k8s.io";
 const DEFAULT_CLASS: &[&str] = &["ingressclass.kubernetes.io/is-default-class"];

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::{MIRROR, PODS, certificates, is_mirror, service_account, tokens};
 use crate::auth::{Attributes, Authorizer, Decision, NODE_USER_PREFIX, NODES};
-use crate::pipeline::{Admission, AdmissionRequest, Operation};
+use crate::request::{Admission, AdmissionRequest, Operation};
 
 /// Namespace of the leases of nodes.
 const NODE_LEASES: &str = "kube-node-lease";

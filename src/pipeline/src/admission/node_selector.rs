@@ -8,7 +8,7 @@ use barque_api::{Object, StatusError, names};
 use serde_json::{Map, Value, json};
 
 use super::is_new_pod;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 /// Annotation of namespaces with the labels of their nodes.
 const ANNOTATION: &str = "scheduler.alpha.kubernetes.io/node-selector";

@@ -9,7 +9,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use super::{PODS, is_new};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// Declared by nodes that change the resources of a Pod as a whole while it runs.

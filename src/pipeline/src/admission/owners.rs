@@ -9,7 +9,7 @@ use barque_api::resource::split_api_version;
 use barque_api::{Object, Registry, StatusError};
 
 use crate::auth::{Attributes, Authorizer, Decision};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// See the module's documentation.
 pub(super) struct PermissionEnforcement {

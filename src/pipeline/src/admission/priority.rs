@@ -7,7 +7,7 @@ use barque_store::Snapshot;
 use serde_json::json;
 
 use super::{PODS, is_main, is_written};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// Storage name of priority classes.
 const PRIORITY_CLASSES: &str = "priorityclasses.scheduling.k8s.io";

@@ -17,7 +17,7 @@ use barque_store::{Draft, Op, Precondition};
 use serde_json::{Value, json};
 
 use super::PODS;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 const CLAIMS: &str = "persistentvolumeclaims";
 

@@ -8,7 +8,7 @@ use barque_store::Record;
 use serde_json::{Map, Value};
 
 use super::{is_new_pod, toleration_limits};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 const CLASSES: &str = "runtimeclasses.node.k8s.io";
 

@@ -5,7 +5,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use super::{PODS, is_written};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// Labels that a Pod gets from its node.
 const TOPOLOGY: &[&str] = &["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];

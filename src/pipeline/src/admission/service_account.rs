@@ -10,7 +10,7 @@ use barque_store::Record;
 use serde_json::{Value, json};
 
 use super::{AdmissionOptions, PODS, is_mirror, is_new_pod};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Memo, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Memo, Operation};
 
 /// Storage name of accounts.
 pub(crate) const ACCOUNTS: &str = "serviceaccounts";

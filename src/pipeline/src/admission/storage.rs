@@ -7,7 +7,7 @@ use barque_store::Snapshot;
 use serde_json::{Value, json};
 
 use super::{is_main, is_new};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const VOLUMES: &str = "persistentvolumes";

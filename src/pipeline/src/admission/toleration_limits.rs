@@ -10,7 +10,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use super::{PODS, is_written, tolerations};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 /// Annotation of namespaces: tolerations that Pods get.
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";

@@ -7,7 +7,7 @@ use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use super::{AdmissionOptions, PODS, is_written};
-use crate::pipeline::{Admission, AdmissionRequest};
+use crate::request::{Admission, AdmissionRequest};
 
 /// The Pod's tolerations; `None` if they are of a wrong type, which validation
 /// will say.

@@ -31,7 +31,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use async_trait::async_trait;
 use barque_api::networks::Network;
 use barque_store::Store;
 use bytes::Bytes;
@@ -45,7 +44,6 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio_rustls::TlsConnector;
 
 pub use api_service::{API_SERVICES, aggregated_by};
@@ -56,7 +54,6 @@ pub use tls::{ClientIdentity, SharedIdentity, Trust};
 pub use tunnel::{FromPort, PodDialer, PodPort};
 
 use crate::gather::{GatherError, gather};
-use crate::pipeline::Converter;
 use connect::{Connector, PodAccess};
 
 /// Peers whose connections are kept, at most; the one unused for longest goes.
@@ -67,8 +64,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_IDLE: usize = 25;
 /// Bytes of an answer to [`JsonCaller::post`], at most.
 pub const MAX_ANSWER_BYTES: usize = 8 << 20;
-/// How long a conversion webhook may take.
-const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of an error's body that are shown.
 const SHOWN_ERROR_BYTES: usize = 1024;
 
@@ -329,22 +324,6 @@ impl JsonCaller for Outbound {
             let body = String::from_utf8_lossy(shown).trim().to_owned();
             Err(OutboundError::Status { code: answer.status().as_u16(), body })
         })
-    }
-}
-
-#[async_trait]
-impl Converter for Outbound {
-    async fn post(&self, client_config: &Value, body: &Value) -> Result<Value, String> {
-        let seconds = CONVERSION_TIMEOUT.as_secs();
-        let client = ClientConfig::parse(client_config)
-            .map_err(|error| error.to_string())?
-            .with_query(&format!("timeout={seconds}s"));
-        let posted = JsonCaller::post(self, &client, Bytes::from(body.to_string()), CONVERSION_TIMEOUT).await;
-        let answer = posted.map_err(|error| match error {
-            OutboundError::Status { .. } => error.to_string(),
-            other => format!("Post {:?}: {other}", client.url()),
-        })?;
-        barque_api::json::read_converted(&answer, body).map_err(|error| error.to_string())
     }
 }
 

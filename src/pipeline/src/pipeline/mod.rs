@@ -11,16 +11,15 @@ mod admission;
 pub mod atomic;
 mod bootstrap;
 mod client;
-mod context;
 mod create;
 mod custom;
 mod delete;
 mod devices;
+mod escalation;
 mod execute;
 mod families;
 mod gate;
 pub mod history;
-mod idempotency;
 mod measured;
 mod memo;
 mod meta;
@@ -34,6 +33,7 @@ mod requester;
 mod scale;
 mod services;
 mod template;
+mod token_use;
 mod unstored;
 mod update;
 
@@ -44,33 +44,34 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_api::{Object, Registry, Resource, StatusError};
+use barque_api::{Object, Registry, StatusError};
 use barque_store::Store;
 
-pub use admission::{Admission, AdmissionRequest, Admitted, Notes, Operation};
 pub use barque_api::patch::PatchType;
-pub use bootstrap::{ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity};
-pub use client::PipelineClient;
-pub use context::{
-    DeleteOptions, Door, FieldValidation, Patch, Permission, Propagation, RequestContext, Target, dry_run,
+pub use bootstrap::{
+    ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity, reconcile_rbac,
 };
+pub use client::PipelineClient;
 pub use custom::{Converter, NoConverter, has_conversion_webhook, shown_locally};
+pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};
-pub use idempotency::Fingerprint;
 pub use measured::Measurements;
-pub use memo::{Answer, Memo, NoAnswer, Question, QuestionId, Retry};
 pub use model::{Decoded, encode_yaml, too_large};
-pub(crate) use model::{shape_of, tidy, why_unreadable};
 pub use quorum::QuorumMonitor;
 pub use read::{Consistency, too_large_revision};
 pub use scale::scale_of;
-pub(crate) use scale::{replicas_path, scale_at};
 pub use unstored::{Heard, Settle, name_kind};
+
+pub use crate::request::{
+    Admission, AdmissionRequest, Admitted, Answer, DeleteOptions, Door, FieldValidation, Fingerprint, Memo, NoAnswer,
+    Notes, Operation, Patch, Permission, Propagation, Question, QuestionId, RequestContext, Retry, Target, dry_run,
+};
+pub use crate::shape::{shown, stored};
 
 use crate::admission::metrics::PluginMeter;
 use crate::admission::{self as plugins, Parts};
 use crate::audit;
-use crate::auth::{Attributes, Authorizer, Authorizers, Decision, RbacAuthorizer, UserRules, authz, rbac};
+use crate::auth::{Attributes, Authorizer, Authorizers, Decision, RbacAuthorizer, UserRules, authz};
 use crate::options::PipelineOptions;
 use crate::outbound::{JsonCaller, Outbound};
 
@@ -288,7 +289,7 @@ impl Pipeline {
         let ask = |user: &crate::auth::User, asked: &Attributes, snapshot: &barque_store::Snapshot| {
             self.authorizers.authorize(user, asked, snapshot)
         };
-        rbac::check_escalation(&self.rbac, &ask, request, object)
+        check_escalation(&self.rbac, &ask, request, object)
     }
 
     /// Refuses what the user may not do.
@@ -350,22 +351,4 @@ fn texts<'a>(verb: &'a str, target: &'a Target, subresource: &'a str) -> authz::
     // A Namespace lies in itself.
     let namespace = if &*row.storage == "namespaces" { name } else { target.namespace.as_str() };
     [verb, &*row.group, &*row.version, &*row.plural, subresource, namespace, name, "", "", ""]
-}
-
-/// An object in the shape in which its row shows it.
-#[must_use]
-pub fn shown(resource: &Resource, stored: Object) -> Object {
-    match &resource.conversion {
-        Some(conversion) => (conversion.from_storage)(stored),
-        None => stored,
-    }
-}
-
-/// An object of a row in the shape in which it is stored.
-#[must_use]
-pub fn stored(resource: &Resource, object: Object) -> Object {
-    match &resource.conversion {
-        Some(conversion) => (conversion.to_storage)(object),
-        None => object,
-    }
 }

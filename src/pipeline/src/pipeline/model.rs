@@ -3,24 +3,18 @@
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::resource::split_api_version;
-use barque_api::schema::{self, Findings, Limits, TypeDef};
+use barque_api::schema::{self, Findings, Limits};
 use barque_api::selector::LabelSelector;
 use barque_api::{Object, Reason, Resource, StatusError, managed};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::{Door, FieldValidation, RequestContext, meta, shown};
+use crate::shape::{builtin_shape, normalize};
 
 pub use barque_api::schema::Decoded;
 
-/// The shape of a kind's objects.
-pub(super) fn shape(row: &Resource) -> Option<&TypeDef> {
-    match row.custom() {
-        Some(custom) => Some(&custom.version().typedef),
-        None => schema::builtin().kind(&row.group, &row.version, &row.kind),
-    }
-}
+pub(super) use crate::shape::{shape, tidy};
 
 /// Fills in defaults, also in what was left out.
 pub(super) fn default(row: &Resource, object: &mut Object, now: Timestamp) {
@@ -77,50 +71,6 @@ pub(super) fn check(context: &RequestContext, row: &Resource, object: &mut Objec
         Some(findings) => judge(context, row, &findings),
         None => Ok(Vec::new()),
     }
-}
-
-fn normalize(row: &Resource, object: &mut Object) -> Option<Findings> {
-    match row.custom() {
-        Some(custom) => Some(custom.normalize(object)),
-        None => shape(row).map(|shape| schema::normalize_whole(object, shape)),
-    }
-}
-
-/// The shape of what admission looks at: an object of the kind, or the body of a
-/// subresource.
-pub(crate) fn shape_of<'a>(row: &'a Resource, object: &Object) -> Option<&'a TypeDef> {
-    if object.kind() == row.kind {
-        return shape(row);
-    }
-    builtin_shape(object)
-}
-
-/// The shape of the built-in kind that an object says it is.
-fn builtin_shape(object: &Object) -> Option<&'static TypeDef> {
-    let (group, version) = split_api_version(object.api_version());
-    schema::builtin().kind(group, version, object.kind())
-}
-
-/// Drops fields that the kind does not have from what admission has made of an
-/// object, or of the body of a subresource.
-///
-/// # Errors
-/// What has a wrong type.
-pub(crate) fn tidy(row: &Resource, object: &mut Object) -> Result<(), String> {
-    let findings = if object.kind() == row.kind {
-        normalize(row, object)
-    } else {
-        shape_of(row, object).map(|shape| schema::normalize(object, shape))
-    };
-    findings.and_then(|findings| findings.type_errors.into_iter().next()).map_or(Ok(()), Err)
-}
-
-/// The first thing that a strict reader has against an object of a built-in kind.
-pub(crate) fn why_unreadable(object: &Object) -> Option<String> {
-    let findings = schema::check(object, builtin_shape(object)?);
-    let unknown =
-        findings.unknown_fields.first().map(|field| format!("strict decoding error: unknown field {field:?}"));
-    findings.type_errors.into_iter().next().or(unknown)
 }
 
 fn judge(context: &RequestContext, row: &Resource, findings: &Findings) -> Result<Vec<String>, StatusError> {
@@ -203,16 +153,6 @@ pub(super) fn apply(
 /// read selects nothing; validation keeps those out.
 pub(super) fn selects(selector: &Value, labels: &Map<String, Value>) -> bool {
     LabelSelector::from_json(selector).is_ok_and(|selector| selector.matches(labels))
-}
-
-/// A `metav1.LabelSelector` (or plain map) as text: `app=web,tier in (a,b)`.
-pub(super) fn selector_text(selector: &Value) -> String {
-    let is_selector = selector.get("matchLabels").is_some() || selector.get("matchExpressions").is_some();
-    let read = match selector {
-        Value::Object(labels) if !is_selector => Ok(LabelSelector::from_map(labels)),
-        other => LabelSelector::from_json(other),
-    };
-    read.map(|selector| selector.to_string()).unwrap_or_default()
 }
 
 /// Gives the object of a write to one plan after the other. Most writes are

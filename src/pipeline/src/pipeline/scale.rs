@@ -12,55 +12,12 @@ use serde_json::{Value, json};
 use super::patch::{patch_error, read_intent};
 use super::update::Ownership;
 use super::{Consistency, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model};
+use crate::shape::{replicas_path, scale_at};
 
 /// The Scale of an object.
 #[must_use]
 pub fn scale_of(row: &Resource, record: &Record) -> Object {
     scale_at(row, &record.object_cached(), &record.revision().to_string())
-}
-
-/// The Scale of an object of some version, "" if it has none yet.
-pub(crate) fn scale_at(row: &Resource, object: &Object, version: &str) -> Object {
-    let custom = row.custom().and_then(|custom| custom.version().scale.as_ref());
-    let mut metadata = json!({"name": object.name(), "uid": object.uid()});
-    if let Some(created) = object.get(&["metadata", "creationTimestamp"]) {
-        metadata["creationTimestamp"] = created.clone();
-    }
-    if !version.is_empty() {
-        metadata["resourceVersion"] = json!(version);
-    }
-    if !object.namespace().is_empty() {
-        metadata["namespace"] = json!(object.namespace());
-    }
-    let replicas = |part: &str| match (custom, part) {
-        (Some(scale), "spec") => scale.replicas(object).unwrap_or(0),
-        (Some(scale), _) => scale.status_replicas(object),
-        (None, part) => object.integer(&[part, "replicas"]).unwrap_or(0),
-    };
-    let mut status = json!({"replicas": replicas("status")});
-    let selector = match custom {
-        Some(scale) => scale.selector(object).to_owned(),
-        None => object.get(&["spec", "selector"]).map(model::selector_text).unwrap_or_default(),
-    };
-    if !selector.is_empty() {
-        status["selector"] = json!(selector);
-    }
-    let mut spec = json!({});
-    if replicas("spec") != 0 {
-        spec["replicas"] = json!(replicas("spec"));
-    }
-    let scale = json!({
-        "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status,
-    });
-    Object::from_value(scale).unwrap_or_default()
-}
-
-/// Where an object says how many replicas it wants.
-pub(crate) fn replicas_path(row: &Resource) -> Vec<&str> {
-    match row.custom().and_then(|custom| custom.version().scale.as_ref()) {
-        Some(scale) => scale.spec_replicas.iter().map(|part| &**part).collect(),
-        None => vec!["spec", "replicas"],
-    }
 }
 
 /// An object that does not say how many replicas it wants has no Scale.

@@ -17,7 +17,7 @@ use barque_api::{Object, StatusError};
 use serde_json::Value;
 
 use super::{NAMESPACES, PODS, PodSecurityOptions, is_written};
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 
 use policy::Policy;
 pub use policy::{InvalidPolicy, Level, LevelVersion, Version};

@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json};
 
 use super::super::webhook::Review;
 use crate::auth::{Attributes, Authorizer, Decision, User, service_account_groups, service_account_user};
-use crate::pipeline::AdmissionRequest;
+use crate::request::AdmissionRequest;
 
 /// A variable of a policy.
 #[derive(Debug)]

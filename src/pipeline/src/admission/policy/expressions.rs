@@ -9,7 +9,7 @@ use barque_api::{FieldError, Object, StatusError};
 use barque_cel::Type;
 use serde_json::json;
 
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 /// The groups of the kinds that hold expressions.
 const GROUPS: [&str; 2] = ["admissionregistration.k8s.io", "resource.k8s.io"];

@@ -17,5 +17,4 @@ mod tests;
 
 pub(super) use expressions::Expressions;
 pub(super) use mutating::MutatingPolicies;
-pub(crate) use mutating::Reinvocation;
 pub(super) use validating::ValidatingPolicies;

@@ -1,6 +1,5 @@
 //! `MutatingAdmissionPolicy`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -15,14 +14,8 @@ use super::evaluate::{Asker, Budget, Documents, Scope, all_hold};
 use super::model::{Binding, Definition, Mutation, Policies, Policy, PolicyKind};
 use super::select;
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, shape_of, why_unreadable};
-
-/// Which policies are to be asked again in a write: as upstream, all that were
-/// asked and say `IfNeeded`, whoever has changed the object.
-#[derive(Debug, Default)]
-pub(crate) struct Reinvocation {
-    again: BTreeSet<String>,
-}
+use crate::request::{Admission, AdmissionRequest};
+use crate::shape::{shape_of, why_unreadable};
 
 /// The binding that has failed, unless it is the policy itself, and why.
 type Fault = (Option<String>, String);

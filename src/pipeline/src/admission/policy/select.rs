@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use super::super::webhook::{Asked, Rule, namespace_of};
 use super::model::{Binding, Constraints, Definition};
-use crate::pipeline::{AdmissionRequest, Operation, shown};
+use crate::request::{AdmissionRequest, Operation};
+use crate::shape::shown;
 
 /// Resources that no policy is asked about, so that a broken one can be
 /// repaired.

@@ -14,7 +14,7 @@ use super::evaluate::{Asker, Budget, Documents, Failure, Scope, all_hold};
 use super::model::{Binding, Definition, Policies, Policy, PolicyKind, Validation};
 use super::select;
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted};
+use crate::request::{Admission, AdmissionRequest, Admitted};
 
 /// Bytes that the value of an audit annotation may have.
 const MAX_ANNOTATION_BYTES: usize = 10 * 1024;

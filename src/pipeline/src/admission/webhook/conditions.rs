@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::review::Review;
 use crate::admission::policy::evaluate::{Asker, Condition, Documents, Scope, all_hold};
 use crate::auth::Authorizer;
-use crate::pipeline::AdmissionRequest;
+use crate::request::AdmissionRequest;
 
 /// The conditions of one webhook.
 #[derive(Debug)]

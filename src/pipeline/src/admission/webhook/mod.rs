@@ -17,7 +17,6 @@ mod verdict;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -28,7 +27,8 @@ use serde_json::json;
 use crate::admission::metrics;
 use crate::audit::PATCHES;
 use crate::auth::Authorizer;
-use crate::pipeline::{Admission, AdmissionRequest, Admitted, NoAnswer, Operation, Question, Retry};
+pub use crate::request::Reinvocation;
+use crate::request::{Admission, AdmissionRequest, Admitted, NoAnswer, Operation, Question, Retry};
 use hooks::{Hook, HookKind, Hooks};
 pub(super) use review::{Review, namespace_of, take_back};
 pub(super) use rules::{Asked, Rule};
@@ -46,21 +46,6 @@ const EXEMPT: &[&str] = &[
 ];
 /// Their group.
 const EXEMPT_GROUP: &str = "admissionregistration.k8s.io";
-
-/// Which mutating webhooks have been asked in a write, and which are to be
-/// asked again because the object has changed since.
-#[derive(Debug, Default)]
-pub struct Reinvocation {
-    last: Option<Object>,
-    asked: BTreeSet<String>,
-    again: BTreeSet<String>,
-}
-
-impl Reinvocation {
-    fn changed(&mut self) {
-        self.again.append(&mut self.asked);
-    }
-}
 
 /// What a webhook's answer comes to.
 enum Reply {

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::rules::operation_name;
-use crate::pipeline::{
-    AdmissionRequest, FieldValidation, Operation, Propagation, QuestionId, replicas_path, scale_at, shown, stored, tidy,
-};
+use crate::request::{AdmissionRequest, FieldValidation, Operation, Propagation, QuestionId};
+use crate::shape::{replicas_path, scale_at, shown, stored, tidy};
 
 /// The subresource whose object stands for another one.
 const SCALE: &str = "scale";

@@ -6,7 +6,7 @@ use barque_api::Resource;
 use barque_api::object::texts;
 use serde_json::Value;
 
-use crate::pipeline::Operation;
+use crate::request::Operation;
 
 /// The name of an operation in reviews and rules.
 pub(super) fn operation_name(operation: Operation) -> &'static str {

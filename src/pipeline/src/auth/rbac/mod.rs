@@ -5,7 +5,6 @@
 //! one of the four resources has changed.
 
 pub mod defaults;
-mod escalation;
 mod explain;
 mod index;
 mod rules;
@@ -16,7 +15,6 @@ use arc_swap::ArcSwap;
 use barque_store::Snapshot;
 use parking_lot::Mutex;
 
-pub use escalation::check as check_escalation;
 pub use index::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, Index, ROLE_BINDINGS, ROLES, RoleRef};
 pub use rules::{Question, Rule, describe, missing, quoted};
 

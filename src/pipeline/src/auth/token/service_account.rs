@@ -25,7 +25,6 @@ use super::jwt::{Algorithm, PublicKey, SigningKey, Unverified, audiences, second
 use super::{Bearer, TokenAuthenticator, TokenResult, common, same_secret};
 use crate::auth::rbac::quoted;
 use crate::auth::{AUTHENTICATED, User, service_account_groups, service_account_user};
-use crate::pipeline::{Door, Patch, PatchType, Pipeline, RequestContext};
 
 /// Issuer of tokens that are kept in Secrets.
 const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
@@ -612,13 +611,24 @@ fn is_long_gone(object: &Object, now: i64) -> bool {
     !since.is_empty() && since.parse::<Timestamp>().map_or(true, |since| since.as_second() < now - LEEWAY_SECONDS)
 }
 
+/// Records when the token in a Secret was last used. The pipeline implements it.
+pub trait LastUseWriter: Send + Sync + 'static {
+    /// Sets the Secret's label [`LAST_USED`] to `day`.
+    fn write_last_use<'a>(
+        &'a self,
+        namespace: &'a str,
+        secret: &'a str,
+        day: &'a str,
+    ) -> BoxFuture<'a, Result<(), StatusError>>;
+}
+
 /// Knows tokens of service accounts by a store's objects.
 pub struct ServiceAccountAuthenticator {
     tokens: Arc<ServiceAccountTokens>,
     store: Arc<dyn Store>,
     world: World,
     /// Through which it is noted when tokens in Secrets are used.
-    pipeline: Option<Arc<Pipeline>>,
+    pipeline: Option<Arc<dyn LastUseWriter>>,
     /// For one note at a time.
     noting: Arc<Semaphore>,
 }
@@ -632,7 +642,7 @@ impl ServiceAccountAuthenticator {
 
     /// Notes in Secrets on which day their tokens were last used.
     #[must_use]
-    pub fn noting_uses(mut self, pipeline: Arc<Pipeline>) -> Self {
+    pub fn noting_uses(mut self, pipeline: Arc<impl LastUseWriter>) -> Self {
         self.pipeline = Some(pipeline);
         self
     }
@@ -650,14 +660,11 @@ impl ServiceAccountAuthenticator {
         if record.is_none_or(|record| record.object().label(LAST_USED) == Some(today.as_str())) {
             return;
         }
-        let Ok(target) = pipeline.target("secrets", &verified.namespace, &secret.name) else { return };
         let Ok(turn) = Arc::clone(&self.noting).try_acquire_owned() else { return };
-        let pipeline = Arc::clone(pipeline);
+        let (pipeline, namespace, secret) = (Arc::clone(pipeline), verified.namespace.clone(), secret.name.clone());
         let writing = tokio::spawn(async move {
-            let context = RequestContext::internal("apiserver", None);
-            let change = Patch { kind: PatchType::Merge, body: json!({"metadata": {"labels": {LAST_USED: today}}}) };
-            if let Err(error) = pipeline.patch(&context, &target, Door::Main, &change).await {
-                debug!(%error, secret = target.name, "the use of a token could not be noted");
+            if let Err(error) = pipeline.write_last_use(&namespace, &secret, &today).await {
+                debug!(%error, secret = secret.as_str(), "the use of a token could not be noted");
             }
             drop(turn);
         });

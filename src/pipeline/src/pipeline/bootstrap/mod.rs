@@ -5,6 +5,7 @@
 mod flow;
 mod identity;
 mod metrics;
+mod roles;
 
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
@@ -15,6 +16,7 @@ use crate::admission::SYSTEM_CLASSES;
 use crate::auth::token::service_account;
 
 pub use identity::{IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity};
+pub use roles::reconcile as reconcile_rbac;
 
 /// Namespaces that a cluster starts with.
 pub const SYSTEM_NAMESPACES: &[&str] = &["default", "kube-system", "kube-public", "kube-node-lease"];

@@ -4,6 +4,7 @@
 //! Source: `k8s.io/apiextensions-apiserver/pkg/apiserver/conversion`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::crd::{Conversion, Definition};
@@ -11,13 +12,18 @@ use barque_api::resource::split_api_version;
 use barque_api::validation::metadata;
 use barque_api::{Object, StatusError};
 use barque_cel::go_name;
-use parking_lot::Mutex;
+use bytes::Bytes;
 use serde_json::{Map, Value, json};
+
+use crate::outbound::{ClientConfig, JsonCaller, Outbound, OutboundError};
+use crate::request::conversions::{Memo, Wanted};
 
 /// Most objects that a webhook is asked about at once.
 const MAX_REVIEW_OBJECTS: usize = 1_000;
 /// Most different conversions of one request.
 const MAX_ANSWERS: usize = 64;
+/// How long a conversion webhook may take.
+const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Metadata that a webhook may change.
 const MUTABLE_METADATA: &[&str] = &["labels", "annotations"];
 /// Metadata that changes from one round of planning to the next.
@@ -44,28 +50,19 @@ impl Converter for NoConverter {
     }
 }
 
-/// A conversion that a plan needs.
-#[derive(Clone)]
-struct Wanted {
-    definition: Arc<Definition>,
-    object: Object,
-    api_version: String,
-}
-
-#[derive(Default)]
-struct State {
-    /// Objects without volatile metadata, wanted version, and the result.
-    answers: Vec<(Object, String, Object)>,
-    wanted: Option<Wanted>,
-}
-
-/// What webhooks have answered for one request.
-#[derive(Clone, Default)]
-pub struct Memo(Arc<Mutex<State>>);
-
-impl std::fmt::Debug for Memo {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Memo")
+#[async_trait]
+impl Converter for Outbound {
+    async fn post(&self, client_config: &Value, body: &Value) -> Result<Value, String> {
+        let seconds = CONVERSION_TIMEOUT.as_secs();
+        let client = ClientConfig::parse(client_config)
+            .map_err(|error| error.to_string())?
+            .with_query(&format!("timeout={seconds}s"));
+        let posted = JsonCaller::post(self, &client, Bytes::from(body.to_string()), CONVERSION_TIMEOUT).await;
+        let answer = posted.map_err(|error| match error {
+            OutboundError::Status { .. } => error.to_string(),
+            other => format!("Post {:?}: {other}", client.url()),
+        })?;
+        barque_api::json::read_converted(&answer, body).map_err(|error| error.to_string())
     }
 }
 

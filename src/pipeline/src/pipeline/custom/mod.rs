@@ -15,7 +15,6 @@ use barque_api::{Object, Reason, Resource, StatusError};
 use barque_store::{Draft, Key, Precondition, Record, Snapshot};
 
 pub(super) use catalog::Catalog;
-pub(crate) use convert::Memo;
 pub use convert::{Converter, NoConverter};
 
 use super::{Pipeline, RequestContext, Target, Written, model};

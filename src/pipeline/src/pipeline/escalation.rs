@@ -6,11 +6,11 @@
 use barque_api::{Object, StatusError};
 use barque_store::Snapshot;
 
-use super::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RbacAuthorizer, RoleRef, Rule};
-use super::{describe, missing, quoted};
+use super::atomic::uncommitted;
+use super::{AdmissionRequest, Operation, Target};
+use crate::auth::rbac::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RbacAuthorizer, RoleRef, Rule};
+use crate::auth::rbac::{describe, missing, quoted};
 use crate::auth::{Attributes, Decision, MASTERS, User};
-use crate::pipeline::atomic::uncommitted;
-use crate::pipeline::{AdmissionRequest, Operation, Target};
 
 /// Asks the authorizer about a request.
 pub type Ask<'a> = &'a dyn Fn(&User, &Attributes, &Snapshot) -> Decision;

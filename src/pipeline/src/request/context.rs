@@ -72,7 +72,7 @@ pub struct RequestContext {
     /// Overrides the pipeline's write time-out.
     pub timeout: Option<Duration>,
     /// What conversion webhooks have answered.
-    pub conversions: super::custom::Memo,
+    pub conversions: super::conversions::Memo,
     /// What the request has asked and made up so far.
     pub memo: Arc<Memo>,
 }
@@ -95,13 +95,13 @@ impl RequestContext {
             faults: Faults::default(),
             force: false,
             timeout: None,
-            conversions: super::custom::Memo::default(),
+            conversions: super::conversions::Memo::default(),
             memo: Arc::default(),
         }
     }
 
     /// Whether the very same question was answered with yes.
-    pub(super) fn is_permitted(&self, asked: &Texts<'_>) -> bool {
+    pub(crate) fn is_permitted(&self, asked: &Texts<'_>) -> bool {
         let given = self.permission.as_ref();
         given.is_some_and(|given| Arc::ptr_eq(&given.user, &self.user) && given.asked.texts() == *asked)
     }
@@ -109,8 +109,8 @@ impl RequestContext {
     /// The same context with a memory of its own: what one operation asks and
     /// makes up must not reach another one of the same caller.
     #[must_use]
-    pub(super) fn for_one_operation(&self) -> Self {
-        Self { memo: Arc::default(), conversions: super::custom::Memo::default(), ..self.clone() }
+    pub(crate) fn for_one_operation(&self) -> Self {
+        Self { memo: Arc::default(), conversions: super::conversions::Memo::default(), ..self.clone() }
     }
 
     /// The context of a part of the server itself; `term` is the one a leader

@@ -37,13 +37,13 @@ impl Fingerprint {
     }
 
     /// The op that makes the store remember this fingerprint.
-    pub(super) fn op(self) -> Op {
+    pub(crate) fn op(self) -> Op {
         Op::Delete(self.key())
     }
 
     /// Fails with 422 if `request` was committed with another fingerprint. Writes
     /// through masters of version 0.1.0 have none, and match any.
-    pub(super) fn verify(self, view: &View, request: RequestId) -> Result<(), StatusError> {
+    pub(crate) fn verify(self, view: &View, request: RequestId) -> Result<(), StatusError> {
         let Some(RememberedOutcome::Committed { results, .. }) = view.remembered_outcome(request) else {
             return Ok(());
         };
