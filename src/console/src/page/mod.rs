@@ -3,16 +3,14 @@
 //! Everybody may load it: it holds nothing but itself. Whatever it shows it
 //! asks the API for, with the token of whoever sits before it; a strict
 //! content security policy keeps everything else out.
+//!
+//! `barque-apiserver` compiles this file too, so it may import only `http`.
 
-use axum::body::Body;
-use barque_api::StatusError;
 use http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     X_FRAME_OPTIONS,
 };
 use http::{HeaderMap, Response};
-
-use super::handle::no_such_resource;
 
 /// Only what comes from here, and nothing that is written into the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -51,14 +49,6 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("style.css", LOOKS, include_str!("style.css")),
     ("icon.svg", IMAGE, include_str!("icon.svg")),
 ];
-
-/// Serves a file of the console.
-///
-/// # Errors
-/// 404 when there is no such file.
-pub(super) fn answer(name: &str) -> Result<Response<Body>, StatusError> {
-    Ok(console_asset(name).ok_or_else(no_such_resource)?.map(Body::from))
-}
 
 /// A file below `/console/`, with its security headers. The page has the empty name.
 pub fn console_asset(name: &str) -> Option<Response<&'static str>> {
@@ -110,8 +100,8 @@ mod tests {
         for forbidden in ["<style", " style=", " onclick=", "<script>"] {
             assert!(!page.contains(forbidden), "{forbidden}");
         }
-        let response = answer("").expect("the page");
+        let response = console_asset("").expect("the page");
         assert_eq!(response.headers()[CONTENT_SECURITY_POLICY], POLICY);
-        assert_eq!(answer("../secret").expect_err("no such file").code(), 404);
+        assert!(console_asset("../secret").is_none());
     }
 }
