@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_agent::session::masters::Masters;
-use barque_apiserver::{DeleteOptions, Door as Way, Patch, PatchKind, RequestContext};
 use barque_history::Violation;
+use barque_pipeline::{DeleteOptions, Door as Way, Patch, PatchKind, RequestContext};
 use barque_store::{EventKind, Revision, Snapshot, Store};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_agent::session::masters::Masters;
 use barque_api::{Object, StatusError};
-use barque_apiserver::{
+use barque_pipeline::{
     DeleteOptions, Door, MasterIdentity, Patch, PatchKind, Pipeline, PipelineClient, Propagation, RequestContext,
     Target,
 };
@@ -105,7 +105,7 @@ impl Stage {
         });
         let context = RequestContext::internal("bootstrap", None);
         office.pipeline.bootstrap(&context, None).await?;
-        barque_apiserver::reconcile_rbac(&office.pipeline, &context).await?;
+        barque_pipeline::reconcile_rbac(&office.pipeline, &context).await?;
 
         let pipeline = Arc::clone(&office.pipeline);
         let masters = office::masters(vec![MASTER.to_owned()], None, move |_| Some(office.clone()));
