@@ -139,7 +139,7 @@ fn addresses(leases: &Value) -> Vec<String> {
     items
         .filter_map(|lease| {
             let annotations = lease["metadata"]["annotations"].as_object()?;
-            let address = annotations.get(barque_api::member::MASTER_ADDRESS)?.as_str()?;
+            let address = annotations.get(barque_model::member::MASTER_ADDRESS)?.as_str()?;
             (!address.is_empty()).then(|| format!("https://{address}"))
         })
         .collect()
@@ -196,8 +196,8 @@ mod tests {
     #[test]
     fn masters_are_found_by_their_leases() {
         let leases = serde_json::json!({"items": [
-            {"metadata": {"annotations": {barque_api::member::MASTER_ADDRESS: "10.0.0.1:6443"}}},
-            {"metadata": {"annotations": {barque_api::member::MASTER_ADDRESS: ""}}},
+            {"metadata": {"annotations": {barque_model::member::MASTER_ADDRESS: "10.0.0.1:6443"}}},
+            {"metadata": {"annotations": {barque_model::member::MASTER_ADDRESS: ""}}},
             {"metadata": {"name": "another's"}},
         ]});
         assert_eq!(addresses(&leases), ["https://10.0.0.1:6443"]);

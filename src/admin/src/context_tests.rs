@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use barque_api::world::World;
+use barque_model::world::World;
 use barque_pki::{Authority, CertificatePaths, Subject, tls};
 use http::Method;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use barque_api::member::MemberRole;
+use barque_model::member::MemberRole;
 use barque_settings::{
     ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
 };

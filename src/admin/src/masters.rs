@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 
-use barque_api::hex;
+use barque_model::hex;
 use barque_process::files;
 use serde_json::Value;
 use sha2::{Digest, Sha256};

@@ -1,7 +1,7 @@
 //! The format of join tokens. Each carries the hash of the CA's key, by which a
 //! new machine recognizes the cluster.
 
-use barque_api::hex;
+use barque_model::hex;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};

@@ -26,7 +26,7 @@ pub fn is_same_origin(headers: &HeaderMap) -> bool {
 
 impl Guard {
     pub fn generate() -> Self {
-        Self { key: barque_api::hex::encode(&rand::random::<[u8; 24]>()) }
+        Self { key: barque_model::hex::encode(&rand::random::<[u8; 24]>()) }
     }
 
     /// The login link. The key is in the fragment, which no request contains.

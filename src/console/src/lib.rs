@@ -1,12 +1,9 @@
 //! `barque console`: a loopback proxy that serves the web console and adds the
 //! kubeconfig's credentials to its API requests. The browser never sees them, and
 //! needs neither the cluster's CA nor the address of a live master.
-//!
-//! The page itself is here too; masters serve it through [`console_asset`].
 
 mod browser;
 mod guard;
-mod page;
 mod proxy;
 mod stream;
 mod upstream;
@@ -20,7 +17,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::guard::Guard;
-pub use crate::page::console_asset;
 use crate::proxy::Proxy;
 use crate::upstream::Upstream;
 

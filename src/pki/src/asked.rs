@@ -4,7 +4,7 @@
 //! organization for each of their groups. So the subject is taken over as it
 //! stands in the request, and the certificate is signed again.
 
-use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{

@@ -10,8 +10,8 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_api::k8s_openapi::jiff::tz::TimeZone;
-use barque_api::k8s_openapi::jiff::{Timestamp, ToSpan};
+use barque_model::k8s_openapi::jiff::tz::TimeZone;
+use barque_model::k8s_openapi::jiff::{Timestamp, ToSpan};
 use barque_process::files;
 use barque_settings::ServicesConfig;
 use rcgen::{
@@ -362,7 +362,7 @@ fn set_validity(params: &mut CertificateParams, now: Timestamp, years: i32, days
     let today = now.to_zoned(TimeZone::UTC).date();
     let from = today.saturating_sub(1.day());
     let until = today.saturating_add(years.years().days(days));
-    let date = |d: barque_api::k8s_openapi::jiff::civil::Date| {
+    let date = |d: barque_model::k8s_openapi::jiff::civil::Date| {
         rcgen::date_time_ymd(i32::from(d.year()), d.month().unsigned_abs(), d.day().unsigned_abs())
     };
     params.not_before = date(from);
@@ -482,7 +482,7 @@ fn first_certificate(pem: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use barque_api::world::World;
+    use barque_model::world::World;
     use x509_parser::prelude::{FromDer, X509Certificate};
 
     #[test]

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::world::World;
-use barque_apiserver::ServerTls;
-use barque_apiserver::auth::front_proxy::FrontProxy;
-use barque_apiserver::outbound::{ClientIdentity, SharedIdentity};
+use barque_model::k8s_openapi::jiff::Timestamp;
+use barque_model::world::World;
+use barque_pipeline::auth::front_proxy::FrontProxy;
+use barque_pipeline::outbound::{ClientIdentity, SharedIdentity};
 use barque_process::errors;
 use barque_process::files::{self, FileError};
 use barque_raft::PeerTls;
 use barque_settings::{CertificateSettings, TlsConfig};
+use barque_tls::ServerTls;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -296,7 +296,7 @@ pub fn front_proxy_identity(config: &impl CertificateSettings) -> Result<Option<
 
 #[cfg(test)]
 mod tests {
-    use barque_api::k8s_openapi::jiff::ToSpan;
+    use barque_model::k8s_openapi::jiff::ToSpan;
     use barque_settings::{FrontProxyConfig, RequestHeaderConfig};
 
     use super::*;

@@ -1,7 +1,7 @@
 //! What certificates say: whose they are, how long they hold, who signed them.
 
-use barque_api::hex;
-use barque_api::k8s_openapi::jiff::{Timestamp, Unit};
+use barque_model::hex;
+use barque_model::k8s_openapi::jiff::{Timestamp, Unit};
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
@@ -143,8 +143,8 @@ fn leads_to(
 
 #[cfg(test)]
 mod tests {
-    use barque_api::k8s_openapi::jiff::ToSpan;
-    use barque_api::world::World;
+    use barque_model::k8s_openapi::jiff::ToSpan;
+    use barque_model::world::World;
 
     use super::*;
     use crate::authority::{Authority, CertificatePaths, Subject};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::auth::front_proxy::{FrontProxy, FrontProxyOptions};
+use barque_pipeline::auth::front_proxy::{FrontProxy, FrontProxyOptions};
 use barque_process::files::{self, FileError};
 use barque_raft::master_of;
 use barque_settings::{CertificateSettings, TlsConfig};

@@ -89,7 +89,7 @@ pub fn cluster_id(data_dir: &Path, authorities_pem: &str) -> Result<String, Trus
 
 #[cfg(test)]
 mod tests {
-    use barque_api::world::World;
+    use barque_model::world::World;
 
     use super::*;
     use crate::authority::Authority;

@@ -215,7 +215,6 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         .identity(identity)
         .service_accounts(tokens)
         .check(readiness.clone())
-        .console(barque_console::console_asset)
         .own_paths(Arc::new(ClusterPaths::new(
             store.clone(),
             joined,

@@ -1,8 +1,10 @@
-//! Server certificate verification for Barque's own clients.
+//! Server certificate verification for Barque's own clients, and the API listener's configuration.
 //!
 //! One CA signs for masters and nodes, and version 0.1.0 let a node choose the
 //! alternative names in its certificate. A matching name therefore does not prove
 //! that a server is a master. The subject, which the CA chooses, is checked too.
+
+mod server;
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,6 +19,8 @@ use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use x509_parser::prelude::{FromDer, X509Certificate};
+
+pub use server::ServerTls;
 
 const NODES_GROUP: &str = "system:nodes";
 

@@ -34,7 +34,7 @@ use super::present::encode;
 use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
 use super::stream::{Listener, is_stream};
-use super::{Api, body, protobuf, record, review};
+use super::{Api, body, console_asset, protobuf, record, review};
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User};
 use crate::fairness::Refused;
@@ -348,7 +348,7 @@ impl Api {
             Route::OpenApiV3(path) => self.openapi_v3(call, path.as_deref()).await,
             Route::Discovery(which) => self.discovery(call, &which).await,
             Route::Issuer(keys) => self.issuer_document(keys),
-            Route::Console(file) => Ok((self.console)(&file).ok_or_else(no_such_resource)?.map(Body::from)),
+            Route::Console(file) => Ok(console_asset(&file).ok_or_else(no_such_resource)?.map(Body::from)),
             Route::Resource(_) | Route::Own(_) | Route::Health(..) | Route::Unknown => Err(no_such_resource()),
         }
     }

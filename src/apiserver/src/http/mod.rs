@@ -4,10 +4,6 @@
 mod access;
 mod apply;
 mod body;
-// Only for `console_asset`, which releases export from here. A re-export would make this crate
-// depend on the admin client through `barque-console`.
-#[path = "../../../console/src/page/mod.rs"]
-mod console;
 pub mod decoders;
 mod discovery;
 mod frames;
@@ -53,7 +49,7 @@ use http::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub use console::console_asset;
+pub use barque_console_page::console_asset;
 pub use health::HealthCheck;
 pub use logs::{LogRequest, LogStream, NodeProxy};
 pub(crate) use metrics::Counted;
@@ -88,9 +84,6 @@ pub struct PeerProxy;
 #[derive(Debug, Clone, Copy)]
 pub struct PeerAddress(pub SocketAddr);
 
-/// Looks up a file below `/console/` by name; the page has the empty name.
-pub type ConsoleAssets = fn(&str) -> Option<Response<&'static str>>;
-
 /// The API as it is served.
 pub struct Api {
     started: Timestamp,
@@ -102,7 +95,6 @@ pub struct Api {
     proxy_identity: SharedIdentity,
     front_proxy: Option<Arc<FrontProxy>>,
     own: Vec<Arc<dyn OwnPaths>>,
-    console: ConsoleAssets,
     extensions: Extensions,
     schemas: Schemas,
     options: ServerOptions,
@@ -131,7 +123,6 @@ pub struct ApiBuilder {
     proxy_identity: SharedIdentity,
     front_proxy: Option<Arc<FrontProxy>>,
     own: Vec<Arc<dyn OwnPaths>>,
-    console: ConsoleAssets,
     options: ServerOptions,
     registry: SharedRegistry,
     audit: Option<Audit>,
@@ -196,13 +187,6 @@ impl ApiBuilder {
         self
     }
 
-    /// The files of the web console; without them `/console/` responds with 404.
-    #[must_use]
-    pub fn console(mut self, assets: ConsoleAssets) -> Self {
-        self.console = assets;
-        self
-    }
-
     /// Limits and time-outs.
     #[must_use]
     pub fn options(mut self, options: ServerOptions) -> Self {
@@ -247,7 +231,6 @@ impl ApiBuilder {
             proxy_identity: self.proxy_identity,
             front_proxy: self.front_proxy,
             own: self.own,
-            console: self.console,
             extensions: Extensions::default(),
             schemas: Schemas::default(),
             registry: self.registry,
@@ -269,7 +252,6 @@ impl Api {
             proxy_identity: SharedIdentity::default(),
             front_proxy: None,
             own: Vec::new(),
-            console: |_| None,
             options: ServerOptions::default(),
             registry: SharedRegistry::default(),
             audit: None,

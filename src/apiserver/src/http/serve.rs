@@ -7,15 +7,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use barque_revocation::{Credential, Monitor};
+pub use barque_tls::ServerTls;
 use futures::FutureExt;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -45,35 +44,6 @@ const MAX_HEADERS: usize = 128;
 /// HTTP/2 pings that find dead peers.
 const PING_PERIOD: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// TLS for clients. It can be replaced while in use: new connections take what
-/// is current, those that are open go on. Cheap to clone.
-#[derive(Clone)]
-pub struct ServerTls(Arc<ArcSwap<ServerConfig>>);
-
-impl ServerTls {
-    /// From a configuration; ALPN is set here if it has none.
-    #[must_use]
-    pub fn new(config: ServerConfig) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(with_alpn(config))))
-    }
-
-    /// Replaces it for new connections.
-    pub fn replace(&self, config: ServerConfig) {
-        self.0.store(Arc::new(with_alpn(config)));
-    }
-
-    fn acceptor(&self) -> TlsAcceptor {
-        TlsAcceptor::from(self.0.load_full())
-    }
-}
-
-fn with_alpn(mut config: ServerConfig) -> ServerConfig {
-    if config.alpn_protocols.is_empty() {
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    }
-    config
-}
 
 /// Serves the API until `shutdown`, then drains: `/readyz` fails first, after
 /// the notice period watches end and connections are told to go, after the

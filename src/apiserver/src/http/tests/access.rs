@@ -424,9 +424,6 @@ async fn a_service_account_is_who_its_token_says() {
 #[tokio::test]
 async fn the_console_is_open_for_reading() {
     let cluster = Cluster::start().await;
-    cluster.get("/console/").await.expect(404);
-    let api = crate::http::Api::builder(Arc::clone(&cluster.pipeline)).console(crate::http::console_asset).build();
-    let cluster = Cluster { api, ..cluster };
     let nobody = [("x-anonymous", "true")];
     let page = cluster.send(request(Method::GET, "/console/", &nobody, Body::empty())).await;
     assert_eq!(page.code, 200);

@@ -4,7 +4,7 @@
 //! asks the API for, with the token of whoever sits before it; a strict
 //! content security policy keeps everything else out.
 //!
-//! `barque-apiserver` compiles this file too, so it may import only `http`.
+//! Masters and `barque console` both serve it, so it is a crate below both.
 
 use http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
