@@ -5,6 +5,7 @@
 mod bugs;
 mod cluster;
 mod containers;
+mod coverage;
 mod disk;
 mod interruption;
 mod lost_majority;
@@ -29,9 +30,12 @@ use clap::{Parser, Subcommand};
 use crate::cluster::Harness;
 use crate::nemesis::{Fault, Tempo};
 use crate::plan::Plan;
+use crate::verdict::Verdict;
 use crate::workload::Workload;
 
 /// Puts a cluster under faults and checks that it kept its promises.
+///
+/// Exit status: 0 no violation, 1 violations, 2 usage or setup error, 3 no verdict.
 #[derive(Debug, Parser)]
 #[command(version, args_conflicts_with_subcommands = true)]
 struct Options {
@@ -90,10 +94,15 @@ struct RunOptions {
     /// Where the verdict goes; a directory for this run is made in it.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
-    /// Fewer answered calls per second than this make the run void (default: 100,
-    /// or 0 with a fault that judges availability itself).
+    /// Fewer answered calls per second than this make the run void (default: 10,
+    /// or 0 with a fault that judges availability itself). With 0, faults never wait
+    /// for the call rate.
     #[arg(long)]
     least_rate: Option<u64>,
+    /// Fewer faults than this make the run void (default: a quarter of those that fit
+    /// into its length).
+    #[arg(long)]
+    least_faults: Option<usize>,
     /// Ends with the first violation.
     #[arg(long)]
     stop_at_once: bool,
@@ -125,6 +134,7 @@ impl RunOptions {
                 ..Tempo::default()
             },
             least_rate: self.least_rate.unwrap_or(least_rate),
+            least_faults: self.least_faults,
             hasty: self.stop_at_once,
             recovery: Duration::from_secs(self.recovery),
             ..Plan::default()
@@ -132,15 +142,16 @@ impl RunOptions {
     }
 }
 
-async fn execute(options: Options) -> Harness<bool> {
+async fn execute(options: Options) -> Harness<Verdict> {
+    let of_all_runs = |passed: bool| if passed { Verdict::Passed } else { Verdict::Failed };
     match options.command {
-        Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await,
-        Some(Command::Record(record)) => return record::keep(&record).await,
+        Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
+        Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
         None => {}
     }
     let (summary, store) = run::recorded(&options.run.plan(), &options.run.store).await?;
     verdict::print(&summary, &store);
-    Ok(summary.is_good())
+    Ok(summary.verdict)
 }
 
 #[tokio::main]
@@ -155,8 +166,7 @@ async fn main() -> ExitCode {
         interrupted = interrupted => interrupted,
     };
     match outcome {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
+        Ok(verdict) => ExitCode::from(verdict.exit_status()),
         Err(error) => {
             eprintln!("barque-jepsen: {error}");
             ExitCode::from(2)

@@ -39,6 +39,8 @@ pub struct Plan {
     pub tempo: Tempo,
     /// Fewer answered calls per second make the run void.
     pub least_rate: u64,
+    /// Fewer faults make the run void; `None` derives the number from its length.
+    pub least_faults: Option<usize>,
     /// Bugs that the masters have.
     pub bugs: Vec<Bug>,
     /// The run ends with the first violation.
@@ -67,7 +69,8 @@ impl Default for Plan {
             faults: None,
             forgetting: Forgetting::ALL,
             tempo: Tempo::default(),
-            least_rate: 100,
+            least_rate: 10,
+            least_faults: None,
             bugs: Vec::new(),
             hasty: false,
             sought: Vec::new(),
@@ -103,6 +106,17 @@ impl Plan {
         all.into_iter().filter(can).collect()
     }
 
+    /// The fewest faults that justify a verdict after this time under faults.
+    pub fn required_faults(&self, elapsed: Duration) -> usize {
+        self.least_faults.unwrap_or_else(|| {
+            // Not `possible`: a run whose faults this machine cannot inject has tested nothing.
+            let mut kinds = self.faults.clone().unwrap_or_else(Fault::defaults);
+            kinds.retain(|fault| !fault.is_disaster());
+            // A slow last fault prolongs the run, but leaves no room for more.
+            self.tempo.least_faults(&kinds, elapsed.min(self.time)).min(self.count.unwrap_or(usize::MAX))
+        })
+    }
+
     /// Whether the run ends with these violations.
     pub fn is_enough(&self, found: &[Violation]) -> bool {
         self.hasty && found.iter().any(|violation| self.sought.is_empty() || self.sought.contains(&violation.kind))
@@ -130,5 +144,15 @@ mod tests {
         };
         assert!(valid(3, 1, Fault::LostMajority) && valid(5, 2, Fault::LostMinority) && valid(1, 0, Fault::Kill));
         assert!(!valid(0, 0, Fault::Kill) && !valid(4, 2, Fault::Kill) && !valid(2, 0, Fault::LostMajority));
+    }
+
+    #[test]
+    fn a_run_needs_no_more_faults_than_its_plan_allows() {
+        let kills = || Plan { faults: Some(vec![Fault::Kill]), ..Plan::default() };
+        let required = |plan: Plan| plan.required_faults(Duration::from_mins(10));
+        assert_eq!(required(kills()), 12, "two minutes were planned");
+        assert_eq!(required(Plan { count: Some(2), ..kills() }), 2);
+        assert_eq!(required(Plan { least_faults: Some(30), ..kills() }), 30);
+        assert_eq!(required(Plan { faults: Some(vec![Fault::Restore]), ..kills() }), 0);
     }
 }

@@ -54,6 +54,9 @@ const TABLE: Table = Table {
 /// For a run that makes up for kinds of faults that never came.
 const MAKING_UP: Duration = Duration::from_mins(2);
 
+/// Calls per second that the batches with nodes or a single kind of fault must reach.
+const LEAST_RATE: u64 = 100;
+
 /// Workloads that need neither nodes nor controllers.
 const STORE_WORKLOADS: &[Workload] =
     &[Workload::Registers, Workload::Lists, Workload::Append, Workload::Once, Workload::Bank];
@@ -119,6 +122,7 @@ impl Batch {
             tempo: tempo(interval, lasting, 1, writes),
             // What has nothing to do with the store is in the first batch.
             docker: 0,
+            least_rate: LEAST_RATE,
             ..Plan::default()
         };
         // These batches are slow by design. Instead of a rate, each fault waits for writes.
@@ -139,7 +143,11 @@ impl Batch {
                 each: 100,
                 runs: 8,
                 time: Duration::from_mins(6),
-                plan: Plan { tempo: tempo(1400, [300, 3000], usize::MAX, 0), ..Plan::default() },
+                plan: Plan {
+                    tempo: tempo(1400, [300, 3000], usize::MAX, 0),
+                    least_rate: LEAST_RATE,
+                    ..Plan::default()
+                },
             },
             Self::PowerOutages => Recipe {
                 total: 100,
@@ -348,7 +356,8 @@ async fn run(batch: Batch, total: &mut Total, wanted: usize, options: &Options) 
     };
     let began = Instant::now();
     let seed = options.seed + total.runs;
-    let plan = Plan { seed, count: Some(count), time, clients: options.clients, ..plan };
+    // A batch counts the faults of all its runs together.
+    let plan = Plan { seed, count: Some(count), least_faults: Some(0), time, clients: options.clients, ..plan };
     let mut more = true;
     match run::recorded(&plan, &options.store).await {
         Ok((summary, store)) => {

@@ -160,7 +160,7 @@ fn timeline(summary: &Summary, operations: &[Operation], faults: &[Event]) -> Re
     let top = faults.len().min(12) * 14 + 20;
     let height = top + keys.len() * 12 + 20;
     let mut page = String::new();
-    let verdict = if summary.violations.is_empty() { "no violation" } else { "VIOLATIONS" };
+    let verdict = summary.verdict.headline();
     write!(
         page,
         "<!doctype html><meta charset=utf-8><title>seed {}</title><style>body{{font:13px sans-serif}}svg{{display:block}}\

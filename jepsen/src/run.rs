@@ -14,12 +14,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::{self, Cluster, Harness, Shape};
 use crate::containers::{self, Witness};
+use crate::coverage::Coverage;
 use crate::lost_majority;
-use crate::nemesis::{Event, Fault, Nemesis};
+use crate::nemesis::{Event, Fault, Nemesis, Pace};
 use crate::part::{Load, Part, Record};
 use crate::plan::Plan;
 use crate::restore;
-use crate::verdict::{self, Summary, violation};
+use crate::verdict::{self, Summary, Verdict, violation};
 use crate::workload::{
     Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, identity, quota, revision, rollout, until,
 };
@@ -30,8 +31,6 @@ const OVERHEAD: Duration = Duration::from_mins(6);
 const SECOND: u64 = 1_000_000_000;
 /// Between two looks for a violation.
 const LOOK: u64 = SECOND;
-/// Faults begin only while so much of the least rate is reached, in percent.
-const ENOUGH: u64 = 110;
 /// Masters remember the digest of their state at each of so many entries of the
 /// log, and compare it with those of the others.
 const DIGEST_INTERVAL: u64 = 64;
@@ -128,6 +127,7 @@ struct Course<'a> {
     cluster: Cluster,
     run: Arc<Run>,
     nemesis: Nemesis,
+    pace: Pace,
     load: Load,
     witness: Option<Witness>,
     /// The faults between two parts of the run.
@@ -183,10 +183,9 @@ impl Course<'_> {
                 break;
             }
             let (now, answers) = (self.run.now(), self.run.counts().0 - answered);
-            // A cluster for which there is hardly any work shows nothing.
-            let rate = answers * SECOND / (now - began).max(1);
-            let busy = rate * 100 >= self.plan.least_rate.saturating_mul(ENOUGH);
-            self.nemesis.step(&mut self.cluster, now, busy && wants_more).await?;
+            let gap = Duration::from_nanos(now - self.nemesis.injected_at.max(began));
+            let is_allowed = self.pace.allows(Duration::from_nanos(now - began), answers, gap);
+            self.nemesis.step(&mut self.cluster, now, is_allowed && wants_more).await?;
             self.crashed()?;
             if self.plan.hasty && self.run.now() - looked > LOOK {
                 // What is seen now is there at the end as well.
@@ -356,20 +355,20 @@ impl Course<'_> {
             *kinds.entry(event.fault.name()).or_default() += 1;
         }
         let rate = self.answered * SECOND / self.time.max(1);
-        let least = self.plan.least_rate;
         let skipped =
             self.plan.faults.iter().flatten().find(|fault| fault.is_opt_in() && !kinds.contains_key(&fault.name()));
-        let void = if rate < least {
-            Some(format!("{rate} calls/s were answered, {least} are asked for"))
-        } else {
-            skipped.map(|fault| format!("{} was never injected", fault.name()))
-        };
+        let (seconds, faults) = (self.time / SECOND, self.nemesis.events.len());
+        let least_faults = self.plan.required_faults(Duration::from_nanos(self.time));
+        let least_rate = self.plan.least_rate;
+        let void = Coverage { seconds, faults, least_faults, rate, least_rate, skipped: skipped.copied() }.shortfall();
         Summary {
+            verdict: Verdict::of(&self.found, void.is_none() && self.broken.is_none()),
             seed: self.plan.seed,
             masters: self.plan.masters,
             witnesses: self.plan.witnesses,
-            seconds: self.time / SECOND,
-            faults: self.nemesis.events.len(),
+            seconds,
+            faults,
+            least_faults,
             kinds,
             damages: self.cluster.damages().len(),
             flips: self.nemesis.flips,
@@ -378,6 +377,7 @@ impl Course<'_> {
             answered: self.answered,
             unknown: self.run.counts().1,
             rate,
+            baseline_rate: self.pace.baseline(),
             recovered_ms: self.recovered / 1_000_000,
             longest_gap_ms: self.nemesis.longest_gap.map(|gap| gap.as_millis() as u64),
             void: void.filter(|_| self.broken.is_none()),
@@ -389,8 +389,7 @@ impl Course<'_> {
 
 /// Founds a cluster and makes what the workloads need.
 async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
-    let (disasters, faults): (Vec<_>, Vec<_>) =
-        plan.possible().into_iter().partition(|fault| matches!(fault, Fault::Restore | Fault::LostMajority));
+    let (disasters, faults): (Vec<_>, Vec<_>) = plan.possible().into_iter().partition(|fault| fault.is_disaster());
     let mut workloads = plan.workloads();
     let wanted = plan.docker > 0 && workloads.contains(&Workload::Identity);
     let docker = if wanted && barque_tests::docker::available().await { plan.docker } else { 0 };
@@ -433,6 +432,7 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
         cluster,
         run,
         nemesis,
+        pace: Pace::new(plan.time, plan.tempo.interval, plan.least_rate),
         load,
         witness,
         disasters,

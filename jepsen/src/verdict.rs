@@ -14,9 +14,52 @@ use crate::cluster::Harness;
 use crate::porcupine;
 use crate::workload::{Answer, CONFIGMAPS, Run, append, configmap, once, register, revision, watcher};
 
+/// The result of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// It tested enough, and found no violation.
+    Passed,
+    /// It found a violation.
+    Failed,
+    /// It found none, but was aborted or tested too little.
+    Inconclusive,
+}
+
+impl Verdict {
+    /// A violation counts however little was tested.
+    pub fn of(violations: &[Violation], is_conclusive: bool) -> Self {
+        match (violations.is_empty(), is_conclusive) {
+            (false, _) => Self::Failed,
+            (true, false) => Self::Inconclusive,
+            (true, true) => Self::Passed,
+        }
+    }
+
+    /// The process's exit status. 2 is taken by usage and setup errors.
+    pub fn exit_status(self) -> u8 {
+        match self {
+            Self::Passed => 0,
+            Self::Failed => 1,
+            Self::Inconclusive => 3,
+        }
+    }
+
+    /// How reports state it.
+    pub fn headline(self) -> &'static str {
+        match self {
+            Self::Passed => "no violation",
+            Self::Failed => "VIOLATIONS",
+            Self::Inconclusive => "no verdict",
+        }
+    }
+}
+
 /// The outcome of a run.
 #[derive(Debug, Serialize)]
 pub struct Summary {
+    /// Follows from `violations`, `void` and `broken`.
+    pub verdict: Verdict,
     /// Its seed.
     pub seed: u64,
     /// Masters.
@@ -27,6 +70,8 @@ pub struct Summary {
     pub seconds: u64,
     /// How many.
     pub faults: usize,
+    /// How many a verdict needs.
+    pub least_faults: usize,
     /// How many of which kind.
     pub kinds: BTreeMap<String, usize>,
     /// Times that a master found its data damaged or old, and said so.
@@ -44,6 +89,8 @@ pub struct Summary {
     pub unknown: u64,
     /// Calls answered per second.
     pub rate: u64,
+    /// The same before the first fault, if the run was paced by it.
+    pub baseline_rate: Option<u64>,
     /// From the end of the last fault until every master took a write, showed
     /// it and removed it again.
     pub recovered_ms: u64,
@@ -56,13 +103,6 @@ pub struct Summary {
     pub broken: Option<String>,
     /// What was broken.
     pub violations: Vec<Violation>,
-}
-
-impl Summary {
-    /// Whether the run proves something, and nothing bad.
-    pub fn is_good(&self) -> bool {
-        self.violations.is_empty() && self.void.is_none() && self.broken.is_none()
-    }
 }
 
 /// A violation that a workload found by itself.
@@ -225,6 +265,9 @@ pub fn print(summary: &Summary, store: &Path) {
     );
     let kinds: Vec<_> = summary.kinds.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     println!("{}; {} times damaged data were reported", kinds.join(", "), summary.damages);
+    if let Some(baseline) = summary.baseline_rate {
+        println!("{baseline} calls/s were answered before the first fault");
+    }
     if !summary.flips.is_empty() {
         println!("flipped bits: {}", fates(&summary.flips));
     }
@@ -244,7 +287,19 @@ pub fn print(summary: &Summary, store: &Path) {
         println!("VIOLATION {}: {}", violation.kind, violation.detail);
     }
     match summary.violations.len() {
-        0 => println!("no violation"),
+        0 => println!("{}", summary.verdict.headline()),
         count => println!("{count} violations: see {}", store.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_violation_fails_even_an_inconclusive_run() {
+        let found = [violation("lost-write", String::new())];
+        let status = |violations: &[Violation], is_conclusive| Verdict::of(violations, is_conclusive).exit_status();
+        assert_eq!([status(&[], true), status(&[], false), status(&found, true), status(&found, false)], [0, 3, 1, 1]);
     }
 }

@@ -34,7 +34,8 @@ fn a_short_run_finds_nothing() {
             "0",
         ])
         // Other tests run at the same time, on slow machines: only promises count.
-        .args(["--least-rate", "3", "--recovery", "60", "--store"])
+        // Two faults are the restore and any other.
+        .args(["--least-rate", "3", "--least-faults", "2", "--recovery", "60", "--store"])
         .arg(store.path())
         .output()
         .unwrap();

@@ -133,6 +133,11 @@ impl Fault {
         matches!(self, Self::SustainedSlowDisks | Self::LongRoundTrips | Self::StorageQuota)
     }
 
+    /// Whether it is injected once, between two parts of a run, instead of by the nemesis.
+    pub fn is_disaster(self) -> bool {
+        matches!(self, Self::Restore | Self::LostMajority)
+    }
+
     /// Whether it needs a disk of our own.
     pub fn needs_disk(self) -> bool {
         use Fault::{BrokenDisk, FullDisk, LeaderBehind, PowerCut, PowerOutage, SlowDisk};

@@ -5,6 +5,7 @@ mod degraded;
 mod fault;
 mod network;
 mod operators;
+mod pace;
 mod storage_quota;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use tokio::task::JoinSet;
 
 pub use self::fault::{Fault, Forgetting};
 use self::network::{Loss, Losses};
+pub use self::pace::Pace;
 use crate::cluster::{Clock, Cluster, Harness};
 use crate::disk::{Disk, REPORTED, Trouble};
 use crate::run::every_master_serves;
@@ -124,6 +126,8 @@ pub struct Nemesis {
     pub found: Vec<Violation>,
     /// The longest time without service under sustained latency.
     pub longest_gap: Option<Duration>,
+    /// When the latest fault started, in nanoseconds since the run began.
+    pub injected_at: u64,
     flipped: Option<Flipped>,
     next: u64,
     next_copy: u64,
@@ -160,6 +164,7 @@ impl Nemesis {
             unnoticed: Vec::new(),
             found: Vec::new(),
             longest_gap: None,
+            injected_at: 0,
             flipped: None,
             next: 0,
             next_copy: 0,
@@ -250,6 +255,7 @@ impl Nemesis {
             self.next = now + ANOTHER;
             return Ok(());
         };
+        self.injected_at = now;
         let pause = self.tempo.interval.as_nanos() as u64;
         self.next = now + self.random.random_range(pause / 2..=pause * 3 / 2);
         self.written = self.run.written();
