@@ -182,14 +182,15 @@ interoperability: build kubernetes ## Run the upstream scheduler and controllers
 	  --config tests/data/interoperability.yaml \
 	  --run 'python3 -B tests/tools/interoperability.py $$BARQUE_DEV_DIR/kubeconfig'
 
-jepsen: packages ## Inject faults into a cluster and check its consistency (ARGS="--seconds 600 --masters 5"), as root
+jepsen: packages ## Inject faults into a cluster and check its consistency (ARGS="--seconds 600 --masters 5"; MIXED=1 with the last release), as root
 	@$(call need,faketime)
 	@($(call need,haproxy)) || echo "not installed: no client goes through a load balancer"
 	$(call compile,--bin barque-jepsen)
 	@# A binary of its own, which can be told to fail. The ordinary one comes back with the next build.
 	cargo build $(WORKSPACE) --bin barque --features barque/faults
 	@mkdir -p $(CARGO_TARGET_DIR)/faults && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
-	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque $(OUT)/barque-jepsen $(ARGS)
+	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque BARQUE_PREVIOUS_BIN=$(BARQUE_PREVIOUS_BIN) $(OUT)/barque-jepsen \
+	  $(if $(MIXED),--previous $(or $(BARQUE_PREVIOUS_BIN),$(PREVIOUS)/barque)) $(ARGS)
 
 drill: HOSTS ?= 5
 # Fewer than three hosts survive neither a partition nor the loss of a zone.

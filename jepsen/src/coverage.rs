@@ -1,6 +1,50 @@
 //! Whether a run tested enough for the absence of violations to mean something.
 
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use crate::cluster::PerVersion;
 use crate::nemesis::Fault;
+
+/// What each version of a mixed cluster did.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Mixed {
+    /// The earlier release's binary.
+    pub previous: PathBuf,
+    /// Terms in which a master of that version led.
+    pub terms_led: PerVersion,
+    /// Confirmed leadership transfers to that version from the other; `None` if the
+    /// run's faults do not include transfers.
+    pub transfers_to: Option<PerVersion>,
+    /// Restarts of a master on that version after it ran the other.
+    pub restarts_on: PerVersion,
+    /// Whether failpoints were in use, which only the current version can have.
+    pub failpoints_in_current: bool,
+}
+
+impl Mixed {
+    /// The lines of the printed report.
+    pub fn report(&self) -> [String; 4] {
+        let Self { terms_led: terms, restarts_on: restarts, .. } = self;
+        let transfers = self.transfers_to.map_or_else(
+            || "not among the faults".to_owned(),
+            |to| format!("{} from previous to current, {} from current to previous", to.current, to.previous),
+        );
+        let place = if self.failpoints_in_current { "hit only masters of the current one" } else { "was left out" };
+        [
+            format!(
+                "mixed cluster with {}: {} upgrades, {} downgrades",
+                self.previous.display(),
+                restarts.current,
+                restarts.previous
+            ),
+            format!("terms led: {} by the previous version, {} by the current one", terms.previous, terms.current),
+            format!("leadership transfers: {transfers}"),
+            format!("the previous version has no failpoints; `place` {place}"),
+        ]
+    }
+}
 
 /// What a run did, and what it had to do.
 #[derive(Debug, Default)]
@@ -17,6 +61,8 @@ pub struct Coverage {
     pub least_rate: u64,
     /// An opt-in fault that was named but never injected.
     pub skipped: Option<Fault>,
+    /// Present for a mixed cluster.
+    pub mixed: Option<Mixed>,
 }
 
 impl Coverage {
@@ -31,6 +77,14 @@ impl Coverage {
             reasons.push(format!("{rate} calls/s were answered, {least_rate} are required"));
         }
         reasons.extend(self.skipped.map(|fault| format!("{} was never injected", fault.name())));
+        if let Some(mixed) = &self.mixed {
+            for version in mixed.terms_led.missing() {
+                reasons.push(format!("the {version} version never led"));
+            }
+            for version in mixed.transfers_to.map(PerVersion::missing).unwrap_or_default() {
+                reasons.push(format!("leadership was never transferred to the {version} version"));
+            }
+        }
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }
@@ -54,6 +108,20 @@ mod tests {
         assert_eq!(default_run(9, 30).shortfall(), None);
         let reason = default_run(9, 240).shortfall().unwrap();
         assert!(reason.starts_with("9 faults were injected in 240 s"), "{reason}");
+    }
+
+    #[test]
+    fn a_mixed_run_needs_leaders_of_both_versions_and_transfers_both_ways() {
+        let counts = |[previous, current]: [usize; 2]| PerVersion { previous, current };
+        let shortfall = |terms: [usize; 2], transfers: Option<[usize; 2]>| {
+            let mixed = Mixed { terms_led: counts(terms), transfers_to: transfers.map(counts), ..Mixed::default() };
+            Coverage { mixed: Some(mixed), ..default_run(52, 180) }.shortfall().unwrap_or_default()
+        };
+        assert_eq!(shortfall([3, 4], Some([1, 2])), "");
+        assert_eq!(shortfall([3, 4], None), "");
+        assert_eq!(shortfall([0, 7], None), "the previous version never led");
+        assert_eq!(shortfall([7, 0], None), "the current version never led");
+        assert_eq!(shortfall([3, 4], Some([2, 0])), "leadership was never transferred to the current version");
     }
 
     #[test]

@@ -76,6 +76,10 @@ struct RunOptions {
     /// Nodes with real containers, if there is Docker.
     #[arg(long, default_value_t = 3)]
     docker_nodes: u32,
+    /// Runs a mixed cluster: every second master and agent starts on this binary of an
+    /// earlier release, which must support the same feature level.
+    #[arg(long, value_name = "PATH", value_parser = binary)]
+    previous: Option<PathBuf>,
     /// Clients of each workload.
     #[arg(long, default_value_t = 4)]
     clients: usize,
@@ -111,6 +115,12 @@ struct RunOptions {
     recovery: u64,
 }
 
+/// The absolute path of an existing file.
+fn binary(path: &str) -> Result<PathBuf, String> {
+    let found = std::fs::canonicalize(path).ok().filter(|path| path.is_file());
+    found.ok_or_else(|| "no such file; `make previous` builds the last release".to_owned())
+}
+
 impl RunOptions {
     fn plan(&self) -> Plan {
         let longest = self.lasting.last().copied().unwrap_or(self.lasting[0]);
@@ -124,6 +134,7 @@ impl RunOptions {
             witnesses: self.witnesses,
             nodes: self.nodes,
             docker: self.docker_nodes,
+            previous: self.previous.clone(),
             clients: self.clients,
             workloads: (!self.workloads.is_empty()).then(|| self.workloads.clone()),
             faults: (!self.faults.is_empty()).then(|| self.faults.clone()),

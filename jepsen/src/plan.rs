@@ -1,5 +1,6 @@
 //! The parameters of a run.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use barque_faults::Bug;
@@ -27,6 +28,8 @@ pub struct Plan {
     pub nodes: u32,
     /// Nodes with real containers, if this machine has Docker.
     pub docker: u32,
+    /// An earlier release's binary, which makes this a mixed cluster.
+    pub previous: Option<PathBuf>,
     /// Clients of each workload.
     pub clients: usize,
     /// What clients do; `None` for all but large objects.
@@ -64,6 +67,7 @@ impl Default for Plan {
             witnesses: 0,
             nodes: 6,
             docker: 3,
+            previous: None,
             clients: 4,
             workloads: None,
             faults: None,
@@ -88,6 +92,9 @@ impl Plan {
     pub fn validate(&self) -> Result<(), &'static str> {
         if self.witnesses >= self.masters.div_ceil(2) {
             return Err("--masters must be more than twice --witnesses");
+        }
+        if self.previous.is_some() && self.masters - self.witnesses < 2 {
+            return Err("--previous needs --masters 2 or more");
         }
         let loses_disks = |fault: &Fault| matches!(fault, Fault::LostMinority | Fault::LostMajority);
         if self.masters < 3 && self.faults.iter().flatten().any(loses_disks) {
@@ -144,6 +151,12 @@ mod tests {
         };
         assert!(valid(3, 1, Fault::LostMajority) && valid(5, 2, Fault::LostMinority) && valid(1, 0, Fault::Kill));
         assert!(!valid(0, 0, Fault::Kill) && !valid(4, 2, Fault::Kill) && !valid(2, 0, Fault::LostMajority));
+    }
+
+    #[test]
+    fn a_mixed_cluster_needs_a_master_of_each_version() {
+        let valid = |masters| Plan { masters, previous: Some("barque".into()), ..Plan::default() }.validate().is_ok();
+        assert!(valid(2) && !valid(1));
     }
 
     #[test]

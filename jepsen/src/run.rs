@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use barque_faults::Place;
 use barque_history::Violation;
-use barque_tests::{Client, unique};
+use barque_tests::{Client, process, unique};
 use http::Method;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::{self, Cluster, Harness, Shape};
 use crate::containers::{self, Witness};
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, Mixed};
 use crate::lost_majority;
 use crate::nemesis::{Event, Fault, Nemesis, Pace};
 use crate::part::{Load, Part, Record};
@@ -349,6 +349,19 @@ impl Course<'_> {
         Ok(lives.map(|life| [life.pod, life.uid, life.node]).collect())
     }
 
+    /// What each version did, if the cluster is mixed.
+    fn mixed(&self) -> Option<Mixed> {
+        let previous = self.plan.previous.clone()?;
+        let faults = self.plan.possible();
+        Some(Mixed {
+            previous,
+            terms_led: self.cluster.terms_led(),
+            transfers_to: faults.contains(&Fault::HandOver).then_some(self.nemesis.transfers),
+            restarts_on: self.cluster.version_changes(),
+            failpoints_in_current: faults.contains(&Fault::Place),
+        })
+    }
+
     fn summary(self) -> Summary {
         let mut kinds = BTreeMap::new();
         for event in &self.nemesis.events {
@@ -360,7 +373,16 @@ impl Course<'_> {
         let (seconds, faults) = (self.time / SECOND, self.nemesis.events.len());
         let least_faults = self.plan.required_faults(Duration::from_nanos(self.time));
         let least_rate = self.plan.least_rate;
-        let void = Coverage { seconds, faults, least_faults, rate, least_rate, skipped: skipped.copied() }.shortfall();
+        let coverage = Coverage {
+            seconds,
+            faults,
+            least_faults,
+            rate,
+            least_rate,
+            skipped: skipped.copied(),
+            mixed: self.mixed(),
+        };
+        let void = coverage.shortfall();
         Summary {
             verdict: Verdict::of(&self.found, void.is_none() && self.broken.is_none()),
             seed: self.plan.seed,
@@ -380,6 +402,7 @@ impl Course<'_> {
             baseline_rate: self.pace.baseline(),
             recovered_ms: self.recovered / 1_000_000,
             longest_gap_ms: self.nemesis.longest_gap.map(|gap| gap.as_millis() as u64),
+            mixed: coverage.mixed,
             void: void.filter(|_| self.broken.is_none()),
             broken: self.broken,
             violations: self.found,
@@ -401,6 +424,8 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
         docker,
         disks: faults.iter().chain(&disasters).any(|fault| fault.needs_disk()),
         old: faults.contains(&Fault::Upgrade),
+        mixed: plan.previous.is_some(),
+        previous: plan.previous.clone().or_else(process::previous_barque),
         encrypted: faults.contains(&Fault::Keys),
         bugs: plan.bugs.clone(),
     };

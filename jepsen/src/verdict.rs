@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cluster::Harness;
+use crate::coverage::Mixed;
 use crate::porcupine;
 use crate::workload::{Answer, CONFIGMAPS, Run, append, configmap, once, register, revision, watcher};
 
@@ -97,6 +98,8 @@ pub struct Summary {
     /// The longest time that a master served no write or no read under sustained
     /// slow disks or long round trips, failover included.
     pub longest_gap_ms: Option<u64>,
+    /// What each version did, if the cluster was mixed.
+    pub mixed: Option<Mixed>,
     /// Why it proves nothing.
     pub void: Option<String>,
     /// Why it did not come to its end; what was seen until then is here.
@@ -276,6 +279,9 @@ pub fn print(summary: &Summary, store: &Path) {
     }
     if summary.containers > 0 {
         println!("{} containers held identities", summary.containers);
+    }
+    if let Some(mixed) = &summary.mixed {
+        println!("{}", mixed.report().join("\n"));
     }
     if let Some(why) = &summary.broken {
         println!("NO VERDICT: {why}");

@@ -6,6 +6,7 @@ mod disaster;
 mod encryption;
 mod setup;
 mod told;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -26,6 +27,8 @@ use serde_json::Value;
 use self::authority::Replacement;
 use self::encryption::Rotation;
 pub use self::setup::RUNS;
+use self::versions::Start;
+pub use self::versions::{PerVersion, version_name};
 use crate::disk::Disk;
 
 /// How a run ends that cannot go on: the harness failed, not the cluster.
@@ -58,6 +61,10 @@ pub struct Shape {
     pub disks: bool,
     /// Masters begin with the earlier version.
     pub old: bool,
+    /// Only every second master and agent does, whatever `old` says.
+    pub mixed: bool,
+    /// The earlier version's binary. Without one, it is this version at the lowest feature level.
+    pub previous: Option<PathBuf>,
     /// Masters encrypt what they store.
     pub encrypted: bool,
     /// Bugs that all masters have.
@@ -110,6 +117,8 @@ struct Member {
     may_end: bool,
     /// It runs the earlier version.
     old: bool,
+    /// Its processes so far, oldest first.
+    starts: Vec<Start>,
     /// Where a master's data are.
     disk: Option<Disk>,
 }
@@ -127,6 +136,8 @@ pub struct Cluster {
     /// The load balancer before the masters, if there is one.
     balancer: Option<Child>,
     faketime: Option<PathBuf>,
+    mixed: bool,
+    previous: Option<PathBuf>,
     bugs: Vec<Bug>,
 }
 
@@ -161,7 +172,9 @@ impl Cluster {
                 .env("DONT_FAKE_MONOTONIC", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
+        let start = Start { offset: self.has_said(&member.name) as usize, role: member.role, old: member.old };
         self.members[index].child = Some(command.spawn()?);
+        self.members[index].starts.push(start);
         self.members[index].paused = false;
         Ok(())
     }
@@ -169,7 +182,7 @@ impl Cluster {
     /// A command of the member's own version, with its configuration and in its
     /// place in the network. It ends with this process.
     fn inside(&self, member: &Member, what: &str) -> Command {
-        let previous = process::previous_barque().filter(|_| member.old);
+        let previous = self.previous.clone().filter(|_| member.old);
         // Linux shares processors among sessions first. In ours, a master that opens
         // its data would be one thread among those of all others, which never rest.
         let mut command = Command::new("setsid");
@@ -444,7 +457,7 @@ impl Cluster {
 
     /// Masters that run the earlier version.
     pub fn old_masters(&self) -> Vec<String> {
-        self.members.iter().filter(|member| member.old).map(|member| member.name.clone()).collect()
+        self.masters().into_iter().filter(|name| self.members[self.index(name)].old).collect()
     }
 
     /// From its next start on a master runs the earlier version, or the newer.
@@ -504,6 +517,7 @@ impl Member {
             clock: Clock::RIGHT,
             may_end: false,
             old: false,
+            starts: Vec::new(),
             disk: None,
         }
     }

@@ -27,9 +27,14 @@ fn members(shape: &Shape) -> Vec<Member> {
         members.push(Member::new("nodes".to_owned(), Role::Simulated));
     }
     members.extend((1..=shape.docker).map(|number| Member::new(format!("d{number}"), Role::Docker)));
-    for member in &mut members {
+    for (index, member) in (0_u64..).zip(&mut members) {
         member.witness = matches!(member.role, Role::Master(id) if id > shape.masters - shape.witnesses);
-        member.old = shape.old && matches!(member.role, Role::Master(_));
+        member.old = match (member.role, shape.mixed) {
+            (Role::Master(_), true) => index.is_multiple_of(2),
+            (Role::Master(_), false) => shape.old,
+            // The first agent is always old: nodes are upgraded after the masters.
+            (_, mixed) => mixed && (index - shape.masters).is_multiple_of(2),
+        };
     }
     members
 }
@@ -58,6 +63,8 @@ impl Cluster {
             rotation: Rotation::default(),
             balancer: None,
             faketime,
+            mixed: shape.mixed,
+            previous: shape.previous.clone(),
             bugs: shape.bugs.clone(),
         };
         cluster.make_encryption_key()?;
@@ -152,5 +159,21 @@ impl Cluster {
             config["runtime"] = json!({"simulated": {"count": shape.nodes, "keepState": true, "cpu": "4"}});
         }
         config
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mixed_cluster_has_masters_and_agents_of_both_versions() {
+        let old_members = |old, mixed| {
+            let shape = Shape { masters: 3, nodes: 6, docker: 3, old, mixed, ..Shape::default() };
+            members(&shape).into_iter().filter(|member| member.old).map(|member| member.name).collect::<Vec<_>>()
+        };
+        assert_eq!(old_members(true, true), ["m1", "m3", "nodes", "d2"]);
+        assert_eq!(old_members(true, false), ["m1", "m2", "m3"]);
+        assert_eq!(old_members(false, false), [""; 0]);
     }
 }

@@ -33,6 +33,17 @@ fn digits(text: &str) -> Option<u64> {
     text.chars().filter(char::is_ascii_digit).collect::<String>().parse().ok()
 }
 
+/// The term and the leader's id, if a log line announces a leader.
+pub(super) fn leadership_in(line: &str) -> Option<(u64, u64)> {
+    if !line.contains("\"leadership\"") {
+        return None;
+    }
+    let line: Value = serde_json::from_str(line).ok()?;
+    let fields = &line["fields"];
+    let number = |value: &Value| value.as_u64().or_else(|| digits(value.as_str()?));
+    Some((number(&fields["term"])?, number(&fields["leader"])?))
+}
+
 impl Cluster {
     /// The master that the members' logs show as leader in the highest term.
     pub fn leader(&self) -> Option<String> {
@@ -50,16 +61,7 @@ impl Cluster {
         let mut best: Option<(u64, u64)> = None;
         for name in self.masters() {
             let Ok(text) = end_of(&self.directory.join(format!("{name}.log"))) else { continue };
-            let last = text.lines().rev().find_map(|line| {
-                if !line.contains("\"leadership\"") {
-                    return None;
-                }
-                let line: Value = serde_json::from_str(line).ok()?;
-                let fields = &line["fields"];
-                let number = |value: &Value| value.as_u64().or_else(|| digits(value.as_str()?));
-                Some((number(&fields["term"])?, number(&fields["leader"])?))
-            });
-            best = best.max(last);
+            best = best.max(text.lines().rev().find_map(leadership_in));
         }
         best
     }

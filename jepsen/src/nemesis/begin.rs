@@ -96,7 +96,7 @@ impl Nemesis {
             Fault::Corrupt | Fault::OldCopy | Fault::LostDisk => self.damage(cluster, fault).await,
             Fault::Amnesia => self.forget(cluster).await,
             Fault::Place => {
-                let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
+                let Some(victim) = self.victim(cluster, &cluster.masters_under_test()) else { return Ok(None) };
                 let place = Place::ALL[self.random.random_range(0..Place::ALL.len())];
                 let (action, one_in) = match self.random.random_range(0..4) {
                     0 => (Action::Crash, self.random.random_range(1..50)),
@@ -112,6 +112,8 @@ impl Nemesis {
             Fault::LostMinority => self.wipe_minority(cluster).await,
             Fault::SustainedSlowDisks | Fault::LongRoundTrips => self.degrade(cluster, fault).await.map(Some),
             Fault::StorageQuota => self.exhaust_quota(cluster).await.map(Some),
+            Fault::HandOver if cluster.is_mixed() => Ok(self.transfer_across_versions(cluster).await),
+            Fault::Upgrade if cluster.is_mixed() => Ok(self.switch_version(cluster)),
             Fault::Rolling
             | Fault::HandOver
             | Fault::Learner

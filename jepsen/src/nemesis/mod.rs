@@ -3,6 +3,7 @@
 mod begin;
 mod degraded;
 mod fault;
+mod mixed;
 mod network;
 mod operators;
 mod pace;
@@ -21,7 +22,7 @@ use tokio::task::JoinSet;
 pub use self::fault::{Fault, Forgetting};
 use self::network::{Loss, Losses};
 pub use self::pace::Pace;
-use crate::cluster::{Clock, Cluster, Harness};
+use crate::cluster::{Clock, Cluster, Harness, PerVersion};
 use crate::disk::{Disk, REPORTED, Trouble};
 use crate::run::every_master_serves;
 use crate::workload::Run;
@@ -126,6 +127,8 @@ pub struct Nemesis {
     pub found: Vec<Violation>,
     /// The longest time without service under sustained latency.
     pub longest_gap: Option<Duration>,
+    /// Confirmed leadership transfers across versions, by the transferee's version.
+    pub transfers: PerVersion,
     /// When the latest fault started, in nanoseconds since the run began.
     pub injected_at: u64,
     flipped: Option<Flipped>,
@@ -164,6 +167,7 @@ impl Nemesis {
             unnoticed: Vec::new(),
             found: Vec::new(),
             longest_gap: None,
+            transfers: PerVersion::default(),
             injected_at: 0,
             flipped: None,
             next: 0,
@@ -245,7 +249,7 @@ impl Nemesis {
         if waits || self.faults.is_empty() {
             return Ok(());
         }
-        let fault = self.choose();
+        let fault = self.choose(cluster.is_mixed());
         let (shortest, longest) = (self.tempo.shortest.as_nanos() as u64, self.tempo.longest.as_nanos() as u64);
         // Short ones are more frequent than long ones.
         let share: f64 = self.random.random();
@@ -268,13 +272,16 @@ impl Nemesis {
     }
 
     /// Half of the time a kind that has not come yet: some are rarely possible.
-    fn choose(&mut self) -> Fault {
+    fn choose(&mut self, is_mixed: bool) -> Fault {
         let over = self.events.iter().map(|event| event.fault);
         let came: Vec<Fault> = over.chain(self.active.iter().map(|active| active.fault)).collect();
         let new: Vec<Fault> = self.faults.iter().copied().filter(|fault| !came.contains(fault)).collect();
         // These take so long that a run has only a few.
         if let Some(fault) = new.iter().find(|fault| fault.runs_alone()) {
             return *fault;
+        }
+        if is_mixed && let Some(fault) = self.choose_mixed() {
+            return fault;
         }
         let among = if new.is_empty() || self.random.random_bool(0.5) { &self.faults } else { &new };
         among[self.random.random_range(0..among.len())]

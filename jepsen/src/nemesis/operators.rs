@@ -95,10 +95,13 @@ impl Nemesis {
                 let Some(name) = self.victim(cluster, &masters) else { return Ok(None) };
                 let path = format!("{MEMBERS}/{name}");
                 let Some(detail) = self.order(Method::DELETE, &path, &json!({})).await else { return Ok(None) };
-                // It ends when it hears of it. Without it the others may have risen
-                // above what the earlier version reads.
+                // It ends when it hears of it.
                 cluster.may_end(&name);
-                cluster.set_old(&name, false);
+                // Without it the others may have risen above what the earlier version
+                // reads. The versions of a mixed cluster have the same feature level.
+                if !cluster.is_mixed() {
+                    cluster.set_old(&name, false);
+                }
                 begun.detail = detail;
                 begun.victims = vec![name];
             }
