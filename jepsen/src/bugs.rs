@@ -50,6 +50,8 @@ const ESCAPED: &str = "**not caught**";
 /// Bugs that show only by a chance of milliseconds: `barque-simulate --bugs`
 /// catches them, or their like. Here they are tried when asked for.
 const SIMULATED: &[Bug] = &[Bug::UnsyncedVote, Bug::Unfenced];
+/// Bugs whose switches do no harm, because openraft rules them out.
+const PREVENTED: &[Bug] = &[Bug::TermGoesOn];
 
 /// What brings a bug out. Many share one, for each costs a run without any bug.
 fn scenario(bug: Bug) -> Plan {
@@ -296,7 +298,7 @@ pub async fn catch(options: &Options) -> Harness<bool> {
         chosen.push(Bug::find(name).ok_or_else(|| format!("there is no bug {name:?}"))?);
     }
     if chosen.is_empty() {
-        chosen.extend(Bug::ALL.iter().filter(|bug| !SIMULATED.contains(bug)));
+        chosen.extend(Bug::ALL.iter().filter(|bug| !SIMULATED.contains(bug) && !PREVENTED.contains(bug)));
     }
     let names: Vec<_> = Bug::ALL.iter().map(|bug| bug.name()).collect();
     if let Some(path) = &options.table {

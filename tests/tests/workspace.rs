@@ -319,14 +319,6 @@ fn members_share_versions_and_lints() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Keeps out 26 MB in every master: cargo passes over a patch that no longer fits
-/// with no more than a warning.
-#[test]
-fn patches_are_in_use() {
-    let lock = std::fs::read_to_string(workspace_root().join("Cargo.lock")).unwrap();
-    assert!(!lock.contains("[[patch.unused]]"), "see [patch] in Cargo.toml");
-}
-
 /// Files as git knows them; everything on disk when this is no checkout.
 fn files() -> Vec<PathBuf> {
     let output = Command::new("git").args(["ls-files"]).current_dir(workspace_root()).output();

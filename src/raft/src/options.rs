@@ -313,27 +313,30 @@ impl Options {
         let keep_entries = if self.witness { bounds.keep_entries.max(WITNESS_KEEPS) } else { bounds.keep_entries };
         let config = openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            // Without ticks the next three are only deadlines; see `crate::election`.
+            // With both timers off, the next three are only deadlines; see `crate::election`.
             enable_tick: false,
+            enable_elect: false,
             heartbeat_interval: millis(timings.heartbeat.max(HEARTBEAT_DEADLINE)),
             election_timeout_min: vote_deadline,
             election_timeout_max: vote_deadline.saturating_add(1),
             install_snapshot_timeout: millis(timings.install_snapshot),
             max_payload_entries: bounds.append_entries,
             replication_lag_threshold: bounds.snapshot_entries.saturating_mul(2),
-            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(staggered(bounds.snapshot_entries, self.id)),
+            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(staggered(
+                bounds.snapshot_entries.max(1),
+                self.id,
+            )),
             max_in_snapshot_log_to_keep: keep_entries,
             purge_batch_size: (bounds.snapshot_entries / 4).max(1),
             enable_pre_vote: Some(true),
-            // Followers may hold entries that a killed leader had sent but not
-            // yet synced itself. Going on in the same term it would give their
-            // ids to other entries.
+            // With this a restarted leader would campaign at once, without a pre-vote,
+            // and disrupt its successor.
             enable_leader_restore: Some(barque_faults::bug(Bug::TermGoesOn)),
             // A follower that finds an older copy of its data must not take the
             // leader with it.
             allow_log_reversion: Some(true),
             broadcast_submitted_on_append: Some(true),
-            backoff: "10ms 20ms 40ms ..100ms".to_owned(),
+            backoff: Some("10ms 20ms 40ms ..100ms".to_owned()),
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| OpenError::Options(error.to_string()))

@@ -32,6 +32,9 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 
+/// The id of no master.
+pub(crate) const NOBODY: u64 = 0;
+
 /// Whether some bytes are an entry, as the log and the peers encode it.
 #[must_use]
 pub fn is_entry(bytes: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 //! openraft's timings are fixed when it starts, and each has two uses: the heartbeat
 //! interval is also the deadline of a heartbeat, the shortest election timeout that of
 //! a vote, and the longest is the lease. No setting suits both a fast failover and a
-//! slow disk. So openraft gets generous deadlines and no ticks, and this module decides
+//! slow disk. So openraft gets generous deadlines and no timers, and this module decides
 //! when to campaign and whom to refuse. Safety depends on none of it: openraft still
 //! compares terms and logs, and no read relies on a lease.
 //!
@@ -30,12 +30,9 @@ use tokio::time::Instant;
 use crate::election::timeouts::{Latency, Timeouts};
 use crate::election::timer::ElectionTimer;
 use crate::store::Core;
-use crate::types::TypeConfig;
+use crate::types::{NOBODY, TypeConfig};
 
 type C = TypeConfig;
-
-/// The id of no master.
-const NOBODY: u64 = 0;
 
 impl Core {
     /// The timeouts for what needs a quorum.
@@ -124,12 +121,17 @@ impl Core {
         Ok(VoteResponse { vote_granted, ..own })
     }
 
-    /// The same for a vote.
+    /// The same for a vote. A leadership transfer overrides the lease of the leader that
+    /// authorized it and of earlier ones. A delayed one never overrides a later leader's.
     pub(crate) async fn handle_vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, RaftError<C>> {
-        if !request.leadership_transfer && self.has_live_leader() {
+        let own = self.log.vote();
+        let term = own.map_or(0, |vote| vote.leader_id.term);
+        let is_authorized = request.leadership_transfer_from.is_some_and(|from| from.leader_id.term >= term);
+        if !is_authorized && self.has_live_leader() {
             return Ok(VoteResponse { vote_granted: false, ..self.raft.pre_vote(request).await? });
         }
-        // To openraft the flag means no more than that its lease does not apply.
-        self.raft.vote(VoteRequest { leadership_transfer: true, ..request }).await
+        // openraft waives its own lease for the vote that is named here, and changes no
+        // other rule. So a leader that was accepted since `own` was read keeps its lease.
+        self.raft.vote(VoteRequest { leadership_transfer_from: own, ..request }).await
     }
 }

@@ -1,14 +1,14 @@
 //! Raft's requests and responses, as `peers.proto` carries them in envelopes.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
 use super::storage::{EntryRepr, LogIdRepr, StoredMembershipRepr, VoteRepr};
 use super::{Format, Invalid};
-use crate::types::{SnapshotMeta, TypeConfig as C};
+use crate::types::{LogId, NOBODY, SnapshotMeta, TypeConfig as C, Vote};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AppendRequestRepr {
@@ -40,6 +40,37 @@ impl Format for AppendEntriesRequest<C> {
     }
 }
 
+/// The response to an append request outside a stream. It names no log id that the
+/// request has.
+#[derive(Debug)]
+pub(crate) enum AppendResponse {
+    Success,
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    /// A follower accepts a request as a whole or not at all.
+    pub fn of(result: AppendResult<C>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    /// `None` for a conflict with a request that has no previous entry to conflict with.
+    pub fn into_result(self, request: &AppendEntriesRequest<C>) -> Option<AppendResult<C>> {
+        Some(match self {
+            Self::Success => Ok(request.last_log_id()),
+            Self::PartialSuccess(matching) => Ok(matching),
+            Self::Conflict => Err(AppendError::Conflict { log_id: request.prev_log_id?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum AppendResponseRepr {
     Success,
@@ -48,7 +79,7 @@ pub(crate) enum AppendResponseRepr {
     HigherVote(VoteRepr),
 }
 
-impl Format for AppendEntriesResponse<C> {
+impl Format for AppendResponse {
     type Repr = AppendResponseRepr;
 
     fn to_repr(&self) -> AppendResponseRepr {
@@ -76,19 +107,20 @@ pub(crate) enum AppendErrorRepr {
     HigherVote(VoteRepr),
 }
 
-impl Format for StreamAppendError<C> {
+/// The conflict hint is not sent.
+impl Format for AppendError<C> {
     type Repr = AppendErrorRepr;
 
     fn to_repr(&self) -> AppendErrorRepr {
         match self {
-            Self::Conflict(id) => AppendErrorRepr::Conflict(id.to_repr()),
+            Self::Conflict { log_id, .. } => AppendErrorRepr::Conflict(log_id.to_repr()),
             Self::HigherVote(vote) => AppendErrorRepr::HigherVote(vote.to_repr()),
         }
     }
 
     fn from_repr(repr: AppendErrorRepr) -> Result<Self, Invalid> {
         Ok(match repr {
-            AppendErrorRepr::Conflict(id) => Self::Conflict(Format::from_repr(id)?),
+            AppendErrorRepr::Conflict(id) => Self::Conflict { log_id: Format::from_repr(id)?, hint: None },
             AppendErrorRepr::HigherVote(vote) => Self::HigherVote(Format::from_repr(vote)?),
         })
     }
@@ -101,6 +133,8 @@ pub(crate) struct VoteRequestRepr {
     leadership_transfer: bool,
 }
 
+/// The vote that authorized a leadership transfer is not sent. A transferee campaigns in
+/// the term after that vote, so its term is known; its leader decodes as [`NOBODY`].
 impl Format for VoteRequest<C> {
     type Repr = VoteRequestRepr;
 
@@ -108,15 +142,17 @@ impl Format for VoteRequest<C> {
         VoteRequestRepr {
             vote: self.vote.to_repr(),
             last_log_id: self.last_log_id.to_repr(),
-            leadership_transfer: self.leadership_transfer,
+            leadership_transfer: self.leadership_transfer_from.is_some(),
         }
     }
 
     fn from_repr(repr: VoteRequestRepr) -> Result<Self, Invalid> {
+        let vote = Vote::from_repr(repr.vote)?;
+        let from = Vote::new_committed(vote.leader_id.term.saturating_sub(1), NOBODY);
         Ok(Self {
-            vote: Format::from_repr(repr.vote)?,
+            vote,
             last_log_id: Format::from_repr(repr.last_log_id)?,
-            leadership_transfer: repr.leadership_transfer,
+            leadership_transfer_from: repr.leadership_transfer.then_some(from),
         })
     }
 }

@@ -16,6 +16,8 @@ use barque_store::codec::{self, CodecError};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub(crate) use self::messages::AppendResponse;
+
 /// A type that is stored or sent as another one.
 pub(crate) trait Format: Sized {
     /// What is serialized in its place.

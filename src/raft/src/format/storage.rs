@@ -63,6 +63,9 @@ impl Format for openraft::Membership<u64, PeerNode> {
     }
 
     fn from_repr(repr: MembershipRepr) -> Result<Self, Invalid> {
+        if repr.voters.iter().any(BTreeSet::is_empty) {
+            return Err(Invalid::Membership);
+        }
         Self::new(repr.voters, repr.nodes).map_err(|_| Invalid::Membership)
     }
 }
@@ -92,7 +95,7 @@ pub(crate) enum PayloadRepr {
     Membership(MembershipRepr),
 }
 
-impl Format for EntryPayload<Batch, u64, PeerNode> {
+impl Format for EntryPayload<Batch, openraft::Membership<u64, PeerNode>> {
     type Repr = PayloadRepr;
 
     fn to_repr(&self) -> PayloadRepr {

@@ -8,15 +8,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::*;
 use crate::store::MembershipError;
 use crate::store::administer::Forwarded;
 use crate::store::propose::{ForwardReply, ForwardRequest};
-use crate::types::{Batch, Entry, LogId, Membership, PeerNode, SnapshotMeta, TypeConfig as C, Vote};
+use crate::types::{Batch, Entry, LogId, Membership, NOBODY, PeerNode, SnapshotMeta, TypeConfig as C, Vote};
 
 const ID: &[u8] = &[7, 251, 44, 1];
 const SOME_ID: &[u8] = &[1, 7, 251, 44, 1];
@@ -38,13 +38,10 @@ fn members() -> openraft::Membership<u64, PeerNode> {
 }
 
 #[track_caller]
-fn check<T: Format + Serialize + Debug>(value: T, parts: &[&[u8]]) {
+fn check<T: Format + Debug>(value: T, parts: &[&[u8]]) {
     let bytes = [vec![codec::FORMAT_VERSION], parts.concat()].concat();
     assert_eq!(encode(&value), bytes);
     assert_eq!(format!("{:?}", decode::<T>(&bytes).unwrap()), format!("{value:?}"));
-    // The first release serialized the types of openraft 0.10.0-alpha.37 directly. When
-    // another openraft fails here, remove this line and keep the bytes.
-    assert_eq!(codec::encode(&value), bytes);
 }
 
 #[test]
@@ -65,15 +62,17 @@ fn messages_keep_their_bytes() {
     let entries = vec![Entry { log_id: id(), payload: EntryPayload::Blank }];
     let append = AppendEntriesRequest::<C> { vote, prev_log_id: None, entries, leader_commit: last_log_id };
     check(append, &[VOTE, &[0, 1], ID, &[0], SOME_ID]);
-    check(AppendEntriesResponse::<C>::Success, &[&[0]]);
-    check(AppendEntriesResponse::<C>::PartialSuccess(last_log_id), &[&[1], SOME_ID]);
-    check(AppendEntriesResponse::<C>::Conflict, &[&[2]]);
-    check(AppendEntriesResponse::<C>::HigherVote(vote), &[&[3], VOTE]);
-    check::<StreamAppendResult<C>>(Ok(last_log_id), &[&[0], SOME_ID]);
-    check::<StreamAppendResult<C>>(Err(StreamAppendError::Conflict(id())), &[&[1, 0], ID]);
-    check::<StreamAppendResult<C>>(Err(StreamAppendError::HigherVote(vote)), &[&[1, 1], VOTE]);
+    check(AppendResponse::Success, &[&[0]]);
+    check(AppendResponse::PartialSuccess(last_log_id), &[&[1], SOME_ID]);
+    check(AppendResponse::Conflict, &[&[2]]);
+    check(AppendResponse::HigherVote(vote), &[&[3], VOTE]);
+    check::<AppendResult<C>>(Ok(last_log_id), &[&[0], SOME_ID]);
+    check::<AppendResult<C>>(Err(AppendError::Conflict { log_id: id(), hint: None }), &[&[1, 0], ID]);
+    check::<AppendResult<C>>(Err(AppendError::HigherVote(vote)), &[&[1, 1], VOTE]);
 
-    check(VoteRequest::<C> { vote, last_log_id, leadership_transfer: true }, &[VOTE, SOME_ID, &[1]]);
+    check(VoteRequest::<C>::new(vote, last_log_id), &[VOTE, SOME_ID, &[0]]);
+    let leadership_transfer_from = Some(Vote::new_committed(7, NOBODY));
+    check(VoteRequest::<C> { vote, last_log_id, leadership_transfer_from }, &[VOTE, SOME_ID, &[1]]);
     check(VoteResponse::<C> { vote, vote_granted: false, last_log_id }, &[VOTE, &[0], SOME_ID]);
 
     let meta = SnapshotMeta { last_log_id, last_membership: Membership::new(None, members()) };
@@ -89,9 +88,30 @@ fn messages_keep_their_bytes() {
 }
 
 #[test]
+fn fields_that_released_versions_lack_are_not_sent() {
+    let leadership_transfer_from = Some(Vote::new_committed(7, 4));
+    let transfer = VoteRequest::<C> { vote: vote(), last_log_id: None, leadership_transfer_from };
+    assert_eq!(encode(&transfer)[1..], [VOTE, &[0, 1]].concat());
+    let conflict = |hint| encode(&AppendError::<C>::Conflict { log_id: id(), hint });
+    assert_eq!(conflict(Some(ConflictHint::new(vec![id()]))), conflict(None));
+}
+
+#[test]
+fn a_unary_append_response_takes_its_log_ids_from_the_request() {
+    let request =
+        |prev_log_id| AppendEntriesRequest::<C> { vote: vote(), prev_log_id, entries: Vec::new(), leader_commit: None };
+    let conflict = AppendError::<C>::Conflict { log_id: id(), hint: None };
+    for result in [Ok(Some(id())), Err(conflict), Err(AppendError::HigherVote(vote()))] {
+        assert_eq!(AppendResponse::of(result.clone()).into_result(&request(Some(id()))), Some(result));
+    }
+    assert_eq!(AppendResponse::Conflict.into_result(&request(None)), None);
+}
+
+#[test]
 fn representations_without_a_value_are_refused() {
     assert!(decode::<Vote>(&[1, 8, 0, 1]).is_err(), "no candidate");
     assert!(decode::<Membership>(&[1, 0, 1, 1, 3, 0]).is_err(), "voter 3 is not a member");
+    assert!(decode::<Membership>(&[1, 0, 1, 0, 0]).is_err(), "an empty voter set");
 }
 
 fn recode_raft<T: Format>(bytes: &[u8]) -> Vec<u8> {
@@ -120,9 +140,9 @@ fn recode_append(bytes: &[u8]) -> Vec<u8> {
 fn payloads_of_released_versions_decode_and_encode_to_the_same_bytes() {
     let codecs: [(&str, fn(&[u8]) -> Vec<u8>); 16] = [
         ("Append request", recode_append),
-        ("Append response", recode_raft::<AppendEntriesResponse<C>>),
+        ("Append response", recode_raft::<AppendResponse>),
         ("StreamAppend request", recode_append),
-        ("StreamAppend response", recode_raft::<StreamAppendResult<C>>),
+        ("StreamAppend response", recode_raft::<AppendResult<C>>),
         ("Vote request", recode_raft::<VoteRequest<C>>),
         ("Vote response", recode_raft::<VoteResponse<C>>),
         ("PreVote request", recode_raft::<VoteRequest<C>>),

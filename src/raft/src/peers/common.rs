@@ -1,33 +1,24 @@
 //! What a new leader knows of the others' logs from their votes.
 //!
-//! It must find out where each log departs from its own before it can commit
-//! anything, and openraft does so by halving: a dozen round trips with some
-//! thousand entries. But whoever gives this master its vote says where its
-//! own log ends. If the last entries of both are of one term, the shorter log
-//! is the beginning of the longer one, and questions about what lies before
-//! its end need not travel.
+//! Its first request to a peer assumes that their logs end alike. After a conflict
+//! openraft bisects, a dozen round trips with some thousand entries, unless the conflict
+//! has a hint. The wire format has none, but a voter reports its last entry. If the last
+//! entries of both are of one term, the shorter log is a prefix of the longer one.
+//!
+//! Only a response of the peer gets a hint. None may be made up here: openraft counts
+//! every response as proof that the peer still follows, which confirms reads.
 
 use std::collections::HashMap;
 
 use barque_store::MasterId;
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::{ConflictHint, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 
 use crate::types::{LogId, TypeConfig, term_of};
 
-/// Where the logs of voters and of this master have been the same.
+/// For each voter, the last entry that its log and this master's had in common.
 #[derive(Default)]
-pub(crate) struct CommonEnds(Mutex<HashMap<MasterId, Common>>);
-
-#[derive(Debug, Clone, Copy)]
-struct Common {
-    /// The term for which the vote was given: its leader alone may use this.
-    term: u64,
-    /// The last entry that both logs have.
-    end: LogId,
-    /// Up to where the leader has been told.
-    told: Option<LogId>,
-}
+pub(crate) struct CommonEnds(Mutex<HashMap<MasterId, LogId>>);
 
 /// The last entry of both logs, as far as it can be said from their ends.
 fn common_end(own: Option<LogId>, voters: Option<LogId>) -> Option<LogId> {
@@ -42,58 +33,26 @@ impl CommonEnds {
         let end = common_end(request.last_log_id, reply.last_log_id).filter(|_| granted);
         let mut ends = self.0.lock();
         match end {
-            Some(end) => ends.insert(peer, Common { term: request.vote.leader_id.term, end, told: None }),
+            Some(end) => ends.insert(peer, end),
             None => ends.remove(&peer),
         };
     }
 
-    /// Whether a question to a peer may be answered here.
-    pub fn knows(&self, peer: MasterId) -> bool {
-        self.0.lock().contains_key(&peer)
-    }
-
-    /// The answer to a leader's question whether a peer has the entry before
-    /// those it sends, if that is known and new to it. Anything else goes to the
-    /// peer itself, and from then on everything does.
-    ///
-    /// The entries themselves are never acknowledged here: that would prove that
-    /// the peer still follows.
-    pub fn answer(&self, peer: MasterId, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let mut ends = self.0.lock();
-        let known = ends.get_mut(&peer)?;
-        let asked = request.prev_log_id.filter(|before| {
-            let is_known = known.term == request.vote.leader_id.term && *before <= known.end;
-            is_known && Some(*before) > known.told && !request.entries.is_empty()
-        });
-        match asked {
-            Some(_) => known.told = asked,
-            None => {
-                ends.remove(&peer);
-            }
-        }
-        asked
+    /// Where the log of a peer ends that lacks the entry `missing`, if its vote tells.
+    /// Given once: after another conflict the peer's log is not what it was.
+    pub fn take_hint(&self, peer: MasterId, missing: LogId) -> Option<ConflictHint<TypeConfig>> {
+        let end = self.0.lock().remove(&peer)?;
+        (term_of(&end) == term_of(&missing) && end.index < missing.index).then(|| ConflictHint::new(vec![end]))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::entry::RaftEntry;
-
     use super::*;
-    use crate::types::{Entry, Vote};
+    use crate::types::Vote;
 
     fn id(term: u64, index: u64) -> LogId {
         LogId::new_term_index(term, index)
-    }
-
-    fn question(term: u64, before: LogId) -> AppendEntriesRequest<TypeConfig> {
-        let entries = vec![Entry::new_blank(id(2, before.index + 1))];
-        AppendEntriesRequest {
-            vote: Vote::new_committed(term, 1),
-            prev_log_id: Some(before),
-            entries,
-            leader_commit: None,
-        }
     }
 
     #[test]
@@ -111,23 +70,21 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_told_once_what_its_voters_said() {
+    fn the_first_conflict_of_a_voter_gets_the_end_of_its_log_as_a_hint() {
         let (ends, peer) = (CommonEnds::default(), MasterId(2));
-        let request = VoteRequest::new(Vote::new(3, 1), Some(id(2, 100)));
-        let refused = VoteResponse::new(Vote::new(3, 1), Some(id(2, 100)), false);
-        ends.voted(peer, &request, &refused);
-        assert!(!ends.knows(peer), "who refuses its vote promises nothing");
-        let granted = VoteResponse::new(Vote::new(3, 1), Some(id(2, 90)), true);
-        ends.voted(peer, &request, &granted);
-        assert_eq!(ends.answer(peer, &question(3, id(2, 50))), Some(id(2, 50)));
-        assert_eq!(ends.answer(peer, &question(3, id(2, 75))), Some(id(2, 75)));
-        // The same question again: it wants the entries acknowledged.
-        assert_eq!(ends.answer(peer, &question(3, id(2, 75))), None);
-        assert_eq!(ends.answer(peer, &question(3, id(2, 80))), None, "the peer itself is asked from then on");
-
-        ends.voted(peer, &request, &granted);
-        assert_eq!(ends.answer(peer, &question(3, id(2, 95))), None, "beyond the voter's end");
-        ends.voted(peer, &request, &granted);
-        assert_eq!(ends.answer(peer, &question(4, id(2, 50))), None, "another term");
+        let voted = |granted| {
+            let request = VoteRequest::new(Vote::new(3, 1), Some(id(2, 100)));
+            ends.voted(peer, &request, &VoteResponse::new(Vote::new(3, 1), Some(id(2, 90)), granted));
+        };
+        let hint = |missing| ends.take_hint(peer, missing).map(|hint| hint.log_ids);
+        voted(false);
+        assert_eq!(hint(id(2, 100)), None, "who refuses its vote promises nothing");
+        voted(true);
+        assert_eq!(hint(id(2, 100)), Some(vec![id(2, 90)]));
+        assert_eq!(hint(id(2, 100)), None, "only once");
+        voted(true);
+        assert_eq!(hint(id(2, 90)), None, "it has lost entries since");
+        voted(true);
+        assert_eq!(hint(id(3, 200)), None, "it may have got entries since");
     }
 }

@@ -11,14 +11,14 @@ use barque_proto::v1::{Envelope, SnapshotChunk};
 use barque_store::{MasterId, codec};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryFutureExt};
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::error::chain;
-use crate::format::{self, Decoded, Format};
+use crate::format::{self, AppendResponse, Decoded, Format};
 use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
 use crate::peers::deadlines::stalled;
@@ -53,9 +53,7 @@ const VOTE_PATIENCE: Duration = Duration::from_millis(50);
 const STALLED: Duration = Duration::from_secs(10);
 /// The same for a leader that takes silence for consent.
 const CONSENT: Duration = Duration::from_millis(100);
-/// Pause after a stream that the peer did not want at all. openraft backs off
-/// only while it makes the messages of a stream, and none was asked for: it
-/// would try again at once, for ever.
+/// Pause after a stream or a vote request that the peer did not want at all.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// What a message with entries takes besides these, at most.
 const APPEND_OVERHEAD: usize = 128;
@@ -145,6 +143,13 @@ fn unreachable(text: &str) -> RPCError<C> {
     RPCError::Unreachable(Unreachable::from_string(text))
 }
 
+/// Enforces a request's deadline. openraft only logs that it has passed, and sends a
+/// peer no further heartbeat while one is in flight.
+async fn within<T>(option: &RPCOption, call: impl Future<Output = Result<T, RPCError<C>>>) -> Result<T, RPCError<C>> {
+    let result = tokio::time::timeout(option.hard_ttl(), call).await;
+    result.unwrap_or_else(|_| Err(RPCError::Network(NetworkError::from_string("the request timed out"))))
+}
+
 impl PeerNetwork {
     async fn client(&self, patience: Duration) -> Result<Client, RPCError<C>> {
         self.link.ready_client(patience).await.ok_or_else(|| unreachable("not connected"))
@@ -158,23 +163,15 @@ impl PeerNetwork {
 
     async fn open_stream<S>(
         &mut self,
-        mut input: S,
-    ) -> Result<BoxStream<'_, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>
+        input: S,
+    ) -> Result<BoxStream<'_, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
-        let mut first = None;
-        if self.ends.knows(self.link.peer()) {
-            first = input.next().await;
-            let answer = first.as_ref().and_then(|request| self.ends.answer(self.link.peer(), request));
-            if answer.is_some() || first.is_none() {
-                return Ok(futures::stream::iter(answer.map(|matching| Ok(Ok(Some(matching))))).boxed());
-            }
-        }
         // HTTP/2 would go on sending when nobody reads the answers any more: requests
         // that Raft means for the next stream, and does not keep the log for.
         let ended = CancellationToken::new();
-        let input = futures::stream::iter(first).chain(input).take_until(ended.clone().cancelled_owned());
+        let input = input.take_until(ended.clone().cancelled_owned());
         let open = ended.drop_guard();
         let mut client = self.client(CONNECT_PATIENCE).await?;
         let sent = Arc::new(AtomicU64::new(0));
@@ -215,7 +212,7 @@ impl PeerNetwork {
                 };
                 let result = match reply {
                     Ok(None) => return None,
-                    Ok(Some(reply)) => raft_content::<StreamAppendResult<C>>(&reply),
+                    Ok(Some(reply)) => raft_content::<AppendResult<C>>(&reply),
                     Err(status) => Err(status),
                 };
                 match result {
@@ -228,6 +225,7 @@ impl PeerNetwork {
             }
         });
         let retention = Arc::clone(&self.retention);
+        let (ends, peer) = (Arc::clone(&self.ends), self.link.peer());
         let stream = stream.enumerate().map(move |(before, answer)| {
             let _open = &open;
             match answer {
@@ -235,6 +233,9 @@ impl PeerNetwork {
                 // first answer always counts: the peer gets on, whatever becomes of the log.
                 Ok(Ok(stored)) if before > 0 && !retention.waits_for(stored) => {
                     Err(unreachable("it is too far behind for a log that must be shortened"))
+                }
+                Ok(Err(AppendError::Conflict { log_id, .. })) => {
+                    Ok(Err(AppendError::Conflict { log_id, hint: ends.take_hint(peer, log_id) }))
                 }
                 answer => answer,
             }
@@ -249,20 +250,22 @@ impl RaftNetworkV2<C> for PeerNetwork {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<C>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+        option: RPCOption,
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         if !self.link.comes_up(CONNECT_PATIENCE).await {
             return Err(unreachable("not connected"));
         }
-        let reply = self.link.heartbeat(&append_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
-        raft_content(&reply).map_err(|status| rpc_error(&status))
+        let request = append_envelope(&rpc);
+        let reply = within(&option, self.link.heartbeat(&request).map_err(|status| rpc_error(&status))).await?;
+        let response: AppendResponse = raft_content(&reply).map_err(|status| rpc_error(&status))?;
+        response.into_result(&rpc).ok_or_else(|| unreachable("it reports a conflict before the first entry"))
     }
 
     fn stream_append<S>(
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
@@ -273,11 +276,11 @@ impl RaftNetworkV2<C> for PeerNetwork {
         }
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+    async fn vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         // Raft asks once. Asking again is harmless, and cheaper than another term.
         let until = Instant::now() + self.link.timeouts().election(0, 0.0);
         let reply = loop {
-            match self.request_vote(&rpc).await {
+            match within(&option, self.request_vote(&rpc)).await {
                 Err(_) if Instant::now() < until => tokio::time::sleep(REFUSED_PAUSE).await,
                 result => break result?,
             }
@@ -286,9 +289,9 @@ impl RaftNetworkV2<C> for PeerNetwork {
         Ok(reply)
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+    async fn pre_vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.pre_vote(raft_envelope(&rpc)).await.map_err(|status| rpc_error(&status))?;
+        let reply = within(&option, client.pre_vote(raft_envelope(&rpc)).map_err(|status| rpc_error(&status))).await?;
         raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -316,10 +319,11 @@ impl RaftNetworkV2<C> for PeerNetwork {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<C>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply = client.transfer_leader(raft_envelope(&req)).await.map_err(|status| rpc_error(&status))?;
+        let reply =
+            within(&option, client.transfer_leader(raft_envelope(&req)).map_err(|status| rpc_error(&status))).await?;
         raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -447,6 +451,18 @@ mod tests {
         assert!((&mut next).now_or_never().is_none(), "more may come");
         drop(answers);
         assert!(matches!(next.now_or_never(), Some(None)));
+    }
+
+    /// Keeps out a heartbeat that never ends, after which the peer would get no other.
+    #[tokio::test]
+    async fn a_heartbeat_without_a_response_ends_at_its_deadline() {
+        let mut peer = peer_behind(Refusing).await;
+        peer.link.pause_heartbeats(true);
+        let vote = Vote::new_committed(1, 1);
+        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let sending = peer.append_entries(heartbeat, RPCOption::new(Duration::from_millis(20)));
+        let result = tokio::time::timeout(Duration::from_mins(1), sending).await.expect("it ends");
+        assert!(matches!(result, Err(RPCError::Network(_))));
     }
 
     /// Keeps out: a peer that wants no entries being asked for ever without a pause.

@@ -15,12 +15,10 @@ use barque_proto::v1::{
 };
 use barque_store::trace::{self, SpanKind};
 use barque_store::{MasterId, Term, codec};
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryFutureExt};
 use openraft::entry::RaftEntry;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -30,7 +28,7 @@ use tracing::{info, warn};
 
 use crate::epoch::Epoch;
 use crate::error::chain;
-use crate::format;
+use crate::format::{self, AppendResponse};
 use crate::peers::candidacy;
 use crate::peers::introduction::{BootstrapId, address_of_sender};
 use crate::peers::line;
@@ -232,11 +230,11 @@ impl PeerService {
         Ok(ReadIndexReply { index, term: leadership.term.0 })
     }
 
-    async fn append_answer(&self, rpc: AppendEntriesRequest<C>) -> Result<AppendEntriesResponse<C>, Status> {
+    async fn append_answer(&self, rpc: AppendEntriesRequest<C>) -> Result<AppendResponse, Status> {
         let is_heartbeat = rpc.entries.is_empty();
         let vote = rpc.vote;
         let raft = &self.core.raft;
-        let pending = raft.append_entries(rpc);
+        let pending = raft.append_entries(rpc).map_ok(AppendResponse::of);
         if !is_heartbeat {
             return pending.await.map_err(|error| fatal(&error));
         }
@@ -260,7 +258,7 @@ impl PeerService {
             answer = &mut pending => return answer.map_err(|error| fatal(&error)),
             follows = seen => follows,
         };
-        if follows { Ok(AppendEntriesResponse::Success) } else { pending.await.map_err(|error| fatal(&error)) }
+        if follows { Ok(AppendResponse::Success) } else { pending.await.map_err(|error| fatal(&error)) }
     }
 
     async fn receive_snapshot(

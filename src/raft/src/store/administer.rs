@@ -310,7 +310,7 @@ impl Core {
                     node.url = url.unwrap_or(node.url);
                     Ok(ChangeMembers::SetNodes(BTreeMap::from([(id.0, node)])))
                 };
-                self.change_then(describe, true).await
+                self.change_then(describe).await
             }
             Order::Promote { id } => self.promote(*id, deadline).await,
             Order::Remove { id, force } => self.remove(*id, *force).await,
@@ -325,14 +325,10 @@ impl Core {
         node.ok_or_else(|| MembershipError::NotFound(format!("there is no member with the id {id}")))
     }
 
-    /// One change of the membership. It has two steps, so it goes on when its
-    /// caller has given up.
-    pub(crate) async fn change(
-        self: &Arc<Self>,
-        change: ChangeMembers<u64, PeerNode>,
-        former_stay: bool,
-    ) -> Result<(), MembershipError> {
-        self.change_then(|_| Ok(change), former_stay).await
+    /// One change of the membership. It may have two steps, so it goes on when
+    /// its caller has given up. A demoted voter stays a member.
+    pub(crate) async fn change(self: &Arc<Self>, change: ChangeMembers<u64, PeerNode>) -> Result<(), MembershipError> {
+        self.change_then(|_| Ok(change)).await
     }
 
     /// The same with a change that is made up when it has its turn: one that
@@ -340,13 +336,12 @@ impl Core {
     async fn change_then(
         self: &Arc<Self>,
         change: impl FnOnce(&Self) -> Result<ChangeMembers<u64, PeerNode>, MembershipError> + Send + 'static,
-        former_stay: bool,
     ) -> Result<(), MembershipError> {
         let core = Arc::clone(self);
         let changing = tokio::spawn(async move {
             let _turn = core.turns.lock().await;
             let change = change(&core)?;
-            Ok(core.raft.change_membership(change, former_stay).await.map(drop)?)
+            Ok(core.raft.change_membership(change, true).await.map(drop)?)
         });
         changing.await.map_err(|error| MembershipError::Stopped(error.to_string()))?
     }
@@ -355,7 +350,7 @@ impl Core {
     /// that stays a member: it has only lost its data. One that is being removed
     /// says so in its entry.
     pub(crate) async fn finish_change(self: &Arc<Self>) -> Result<(), MembershipError> {
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
     async fn add(self: &Arc<Self>, member: &Member) -> Result<(), MembershipError> {
@@ -366,7 +361,7 @@ impl Core {
             // Leaves one alone that is a member already.
             Ok(ChangeMembers::AddNodes(BTreeMap::from([(new.id.0, new.node())])))
         };
-        self.change_then(add, true).await
+        self.change_then(add).await
     }
 
     async fn promote(self: &Arc<Self>, id: MasterId, deadline: Instant) -> Result<(), MembershipError> {
@@ -395,7 +390,7 @@ impl Core {
             let vote = ChangeMembers::AddVoterIds(BTreeSet::from([id.0]));
             Ok(ChangeMembers::Batch(vec![set, vote]))
         };
-        self.change_then(promote, true).await
+        self.change_then(promote).await
     }
 
     /// Waits until nothing stands in the way; what does then is the refusal.
@@ -451,12 +446,15 @@ impl Core {
             let ids = BTreeSet::from([id.0]);
             let voter = core.membership_node(id).filter(|_| core.voters().contains(&id));
             let Some(node) = voter else { return Ok(ChangeMembers::RemoveNodes(ids)) };
-            // A vote is taken in two steps. The first one says what the second one
-            // is for, so that another leader can take it.
+            // A voter is demoted first, so that it learns of it and does not campaign.
+            // The mark lets another leader complete the removal.
             let leaving = BTreeMap::from([(id.0, PeerNode { leaves: true, ..node })]);
             Ok(ChangeMembers::Batch(vec![ChangeMembers::SetNodes(leaving), ChangeMembers::RemoveVoters(ids)]))
         };
-        self.change_then(leave, false).await?;
+        self.change_then(leave).await?;
+        if self.membership_node(id).is_some() {
+            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id.0]))).await?;
+        }
         let term = self.leadership.borrow().term;
         if let Err(error) = self.keep_register(term, REGISTER_WAIT).await {
             // The leader does it again and again.

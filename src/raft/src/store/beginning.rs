@@ -310,7 +310,7 @@ impl Core {
         self.beginning.anew.lock().insert(id, mark);
         if self.voters().contains(&id) {
             warn!(%id, "a voter has lost its data: it has no vote until it has caught up");
-            self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id.0])), true).await?;
+            self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id.0]))).await?;
         }
         // Somebody else may lead by now, and have given that master its vote back
         // before it lost its data. Whoever is confirmed after that knows all that

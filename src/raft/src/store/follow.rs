@@ -7,7 +7,7 @@ use barque_faults::Place;
 use barque_store::{Leadership, MasterId, Term};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
@@ -15,7 +15,7 @@ use crate::log::Growth;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
 use crate::store::{Core, STOPPED_CHECK};
-use crate::types::LogId;
+use crate::types::{LogId, Raft};
 
 /// How often a leader makes sure that it still reaches a quorum.
 const QUORUM_CHECK: Duration = Duration::from_millis(100);
@@ -50,9 +50,32 @@ impl Core {
     }
 }
 
+/// Signals changes of the vote, the role and the membership, and closes when Raft has
+/// ended. openraft's server metrics also change with every message of a leader, which
+/// would wake all their subscribers.
+pub(crate) fn server_changes(raft: &Raft) -> watch::Receiver<()> {
+    let mut server = raft.server_metrics();
+    let (sender, changes) = watch::channel(());
+    tokio::spawn(async move {
+        let mut last = None;
+        loop {
+            let mut now = server.borrow_watched().clone();
+            now.last_leader_contact = None;
+            if last.as_ref() != Some(&now) {
+                last = Some(now);
+                sender.send_replace(());
+            }
+            if server.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+    changes
+}
+
 /// Keeps the published leadership and the links up to date.
 pub(crate) async fn follow_leadership(core: Arc<Core>) {
-    let mut server = core.raft.server_metrics();
+    let (server, mut changes) = (core.raft.server_metrics(), core.server_changes.clone());
     let mut applied = core.state.applied();
     loop {
         let members = server.borrow_watched().membership_config.clone();
@@ -80,7 +103,7 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             (false, _) => STOPPED_CHECK,
         };
         tokio::select! {
-            changed = server.changed() => if changed.is_err() {
+            changed = changes.changed() => if changed.is_err() {
                 break;
             },
             changed = applied.changed(), if awaits_barrier || !caught_up => if changed.is_err() {

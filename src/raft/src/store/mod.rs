@@ -35,7 +35,7 @@ use barque_store::{Leadership, MasterId, Revision, Store, StoreError, Term, Txn,
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -129,6 +129,9 @@ impl From<RaftError<TypeConfig, ClientWriteError<TypeConfig>>> for MembershipErr
                 Self::NotLeader { leader: forward.leader_id.map(MasterId) }
             }
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Self::OutcomeUnknown,
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(_),
+            )) => Self::Hindered("the leader has not committed an entry of its term yet".to_owned()),
             RaftError::APIError(other) => Self::Refused(chain(&other)),
             RaftError::Fatal(fatal) => Self::Stopped(chain(&fatal)),
         }
@@ -144,6 +147,8 @@ pub(crate) struct Core {
     pub epoch: Epoch,
     pub superseded: watch::Sender<Option<Superseded>>,
     pub raft: Raft,
+    /// See [`follow::server_changes`].
+    pub server_changes: watch::Receiver<()>,
     pub view: Arc<View>,
     pub links: Arc<Links>,
     pub state: Arc<StateShared>,
@@ -330,6 +335,7 @@ impl RaftStore {
             data_dir: options.data_dir,
             epoch,
             superseded: watch::Sender::new(None),
+            server_changes: follow::server_changes(&raft),
             raft,
             view,
             links: Arc::clone(&links),
@@ -652,7 +658,7 @@ impl RaftStore {
     async fn raft_stopped(&self) -> Option<String> {
         // The full metrics change with every message, and would wake whoever
         // waits for them each time. These change seldom, and end with Raft.
-        let mut server = self.core.raft.server_metrics();
+        let mut server = self.core.server_changes.clone();
         let metrics = self.core.raft.metrics();
         loop {
             let has_ended = matches!(timeout(STOPPED_CHECK, server.changed()).await, Ok(Err(_)));

@@ -33,7 +33,7 @@ impl Core {
 
 /// Runs until Raft has stopped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut server = core.raft.server_metrics();
+    let (server, mut changes) = (core.raft.server_metrics(), core.server_changes.clone());
     let mut quorum = QuorumCheck::default();
     let mut jitter: f64 = rand::rng().random();
     loop {
@@ -66,7 +66,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         tokio::select! {
             () = sleep_until(next) => {}
-            changed = server.changed() => {
+            changed = changes.changed() => {
                 if changed.is_err() {
                     return;
                 }

@@ -95,8 +95,8 @@ async fn the_next_leader_completes_a_removal() {
         group.store(leader).status().members.iter().all(|member| member.connected).then_some(())
     })
     .await;
-    // There is a majority of the five, but none of the four that stay, and the first
-    // step needs both.
+    // There is a majority of the five, but none of the four that stay, which the first
+    // step needs.
     group.isolate(away, true);
     group.isolate(also_away, true);
     let is_known = || [leaves, stays].iter().all(|id| !voters(&group, *id).contains(&leaves)).then_some(());

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use barque_proto::v1::{DescribeRequest, Envelope, ReadIndexRequest};
 use barque_raft::peers::link::{Link, LinkEvent};
-use barque_raft::{MASTERS_GROUP, Options, PeerTls, Timings};
-use barque_store::{MasterId, Store};
+use barque_raft::{MASTERS_GROUP, Options, PeerTls, Timings, TypeConfig as C};
+use barque_store::{MasterId, Store, codec};
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
+use openraft::type_config::alias::{LogIdOf, VoteOf};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Code;
@@ -161,6 +163,56 @@ fn link(group: &Group, to: u64, tls: PeerTls) -> (std::sync::Arc<Link>, mpsc::Un
     (Link::start(MasterId(to), address, tls, Timings::default(), events), receiver)
 }
 
+/// Asks a voter for its vote in the format of the released versions, with a log that
+/// lacks nothing.
+async fn grants_vote(group: &Group, voter: u64, candidate: u64, term: u64, is_transfer: bool) -> bool {
+    let request = (VoteOf::<C>::new(term, candidate), Some(LogIdOf::<C>::new_term_index(term, 1 << 20)), is_transfer);
+    let (link, _events) = link(group, voter, group.authority().master(candidate));
+    let mut client = link.ready_client(PATIENCE).await.unwrap();
+    let reply = client.vote(Envelope { payload: codec::encode(&request).into() }).await.unwrap();
+    link.stop();
+    codec::decode::<VoteResponse<C>>(&reply.get_ref().payload).unwrap().vote_granted
+}
+
+/// Keeps out a leadership transfer that arrives after another leader was elected, and
+/// overrides that leader's lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delayed_transfer_does_not_depose_a_newer_leader() {
+    let group = Group::start_with(3, patient).await;
+    let term_at = |id| group.store(id).leadership().borrow().term.0;
+    let old = group.leader().await;
+    let old_term = term_at(old);
+    let new = group.other(old);
+    let transferee = (1..=3).find(|id| ![old, new].contains(id)).unwrap();
+    group.hand_over(Some(new)).await;
+    group.agree().await;
+    assert_eq!(group.leader().await, new);
+    let term = term_at(new);
+    eventually("the voters have heard of the transferee", || {
+        [old, new].iter().all(|id| group.store(*id).descriptions().contains_key(&MasterId(transferee))).then_some(())
+    })
+    .await;
+
+    // The old leader's request is delayed: the transferee does not campaign.
+    let request = TransferLeaderRequest::<C>::new(VoteOf::<C>::new_committed(old_term, old), transferee, None);
+    let (from_old, _events) = link(&group, transferee, group.authority().master(old));
+    let mut client = from_old.ready_client(PATIENCE).await.unwrap();
+    let reply = client.transfer_leader(Envelope { payload: codec::encode(&request).into() }).await.unwrap();
+    from_old.stop();
+    let response: TransferLeaderResponse<C> = codec::decode(&reply.get_ref().payload).unwrap();
+    assert!(matches!(response, Err(TransferLeaderError::VoteChanged { .. })), "{response:?}");
+
+    // The transferee's vote requests are delayed, or it tries again in an ordinary election.
+    for voter in [old, new] {
+        assert!(!grants_vote(&group, voter, transferee, old_term + 1, true).await, "delayed, at {voter}");
+        assert!(!grants_vote(&group, voter, transferee, term + 1, false).await, "ordinary, at {voter}");
+    }
+    revision_of(group.write(old, put("a", "x")).await.unwrap());
+    assert_eq!([1, 2, 3].map(term_at), [term; 3]);
+
+    assert!(grants_vote(&group, old, transferee, term + 1, true).await, "a transfer of the current leader");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_masters_are_heard_and_only_for_themselves() {
     let group = Group::start(1).await;
@@ -186,8 +238,8 @@ async fn only_masters_are_heard_and_only_for_themselves() {
     let (two, _events) = link(&group, 1, group.authority().master(2));
     let mut client = two.ready_client(PATIENCE).await.unwrap();
     assert_eq!(client.describe(DescribeRequest {}).await.unwrap().get_ref().cluster_id, "test");
-    let vote = openraft::raft::VoteRequest::<barque_raft::TypeConfig>::new(openraft::Vote::new(99, 3), None);
-    let envelope = Envelope { payload: barque_store::codec::encode(&vote).into() };
+    let vote = openraft::raft::VoteRequest::<C>::new(openraft::Vote::new(99, 3), None);
+    let envelope = Envelope { payload: codec::encode(&vote).into() };
     let refused = client.vote(envelope).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     assert!(group.store(1).status().term.0 < 99);

@@ -16,7 +16,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotOf, VoteOf};
 use openraft::{Config, EntryPayload, Membership, OptionalSend, ServerState, Vote};
@@ -59,11 +59,11 @@ impl RaftNetworkV2<C> for Peer {
 
     async fn append_entries(
         &mut self,
-        _rpc: AppendEntriesRequest<C>,
+        rpc: AppendEntriesRequest<C>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         self.seen.lock().heartbeats += usize::from(self.for_heartbeats);
-        Ok(AppendEntriesResponse::Success)
+        Ok(Ok(rpc.last_log_id()))
     }
 
     async fn vote(&mut self, rpc: VoteRequest<C>, _option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
@@ -89,7 +89,7 @@ struct Node {
 }
 
 impl Node {
-    /// Node 1 as a follower of node 2, with its ticks turned off.
+    /// Node 1 as a follower of node 2, with its timers turned off.
     async fn follower() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(DiskGuard::new(dir.path(), 1, system_probe()));
@@ -102,6 +102,7 @@ impl Node {
             // The lease, which outlasts the test.
             election_timeout_max: 3_600_000,
             enable_tick: false,
+            enable_elect: false,
             ..Config::default()
         };
         let (config, peer) = (Arc::new(config.validate().unwrap()), Peer::default());
@@ -116,7 +117,7 @@ impl Node {
     async fn append(&self, term: u64, entries: Vec<EntryOf<C>>) {
         let vote = Vote::new_committed(term, 2);
         let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: None };
-        assert!(self.raft.append_entries(request).await.unwrap().is_success());
+        self.raft.append_entries(request).await.unwrap().unwrap();
     }
 
     /// Woken only by the server metrics, as the loop in `store/ticks.rs` is.
@@ -143,18 +144,20 @@ async fn a_transfer_to_nobody_ends_the_lease_that_prevents_a_campaign() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_transfer_flag_overrides_the_lease_and_no_other_rule() {
+async fn naming_the_current_vote_overrides_the_lease_and_no_other_rule() {
     let node = Node::follower().await;
     let last = Some(LogIdOf::<C>::new_term_index(1, 0));
-    for (term, candidate, last_log_id, leadership_transfer, granted) in [
-        (2, 3, last, false, false),
-        (2, 3, None, true, false),
-        (1, 3, last, true, false),
-        (2, 3, last, true, true),
-        (2, 3, last, true, true),
-        (2, 4, last, true, false),
+    let (earlier, current) = (Some(Vote::new_committed(0, 2)), Some(Vote::new_committed(1, 2)));
+    for (term, candidate, last_log_id, leadership_transfer_from, granted) in [
+        (2, 3, last, None, false),
+        (2, 3, last, earlier, false),
+        (2, 3, None, current, false),
+        (1, 3, last, current, false),
+        (2, 3, last, current, true),
+        (2, 3, last, current, true),
+        (2, 4, last, Some(Vote::new(2, 3)), false),
     ] {
-        let request = VoteRequest::<C> { vote: Vote::new(term, candidate), last_log_id, leadership_transfer };
+        let request = VoteRequest::<C> { vote: Vote::new(term, candidate), last_log_id, leadership_transfer_from };
         assert_eq!(node.raft.vote(request.clone()).await.unwrap().vote_granted, granted, "{request}");
     }
     node.raft.shutdown().await.unwrap();
