@@ -292,6 +292,8 @@ impl Replica {
 
     /// Makes everything applied so far visible to readers and watchers.
     pub fn publish(&self) {
+        let (published, revision) = (self.view.revision(), self.state.revision);
+        assert!(published <= revision, "the revision goes back from {published} to {revision}");
         self.view.publish(self.state.clone());
     }
 
@@ -361,6 +363,7 @@ impl Replica {
 
     /// Applies an op to the object that is there now, if there is one.
     fn apply_op(&mut self, op: &Op, previous: Option<Arc<Record>>, applied: &mut Applied) -> OpResult {
+        debug_assert_eq!(previous.as_ref().map(Arc::as_ptr), self.state.get(op.key()).map(Arc::as_ptr));
         match op {
             Op::Put(key, draft) => {
                 if let Some(same) = previous.as_ref().filter(|record| !record.differs_from(draft)) {
@@ -409,6 +412,12 @@ impl Replica {
     }
 
     fn record_event(&mut self, event: Event, applied: &mut Applied) {
+        assert_eq!(event.revision(), self.state.revision.next(), "each change has the next revision");
+        assert_eq!(
+            event.kind == EventKind::Added,
+            event.previous.is_none(),
+            "only a new object has no previous version"
+        );
         self.state.revision = event.revision();
         if let Some(previous) = &event.previous {
             self.state.usage.remove(previous);

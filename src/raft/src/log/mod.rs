@@ -413,6 +413,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         barque_faults::check(Place::VoteSave)?;
         let row = {
             let mut memory = self.shared.memory.write();
+            if let Some(VoteRow { vote: saved, .. }) = memory.vote {
+                assert!(vote.leader_id.term >= saved.leader_id.term, "the vote goes back from {saved} to {vote}");
+                // The winner of a term replaces a vote for a loser.
+                let is_new_term = vote.leader_id.term > saved.leader_id.term;
+                assert!(is_new_term || vote.committed || *vote == saved, "a second vote in a term: {saved}, {vote}");
+            }
             let same = memory.vote.filter(|row| row.vote.leader_id == vote.leader_id && vote.committed);
             if let Some(row) = same.filter(|_| !barque_faults::bug(Bug::TermGoesOn)) {
                 // That a candidate has won binds nobody beyond the vote itself, which
@@ -432,7 +438,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         // Goes to disk with the next group: it only speeds up a restart.
-        self.shared.memory.write().committed = committed;
+        let mut memory = self.shared.memory.write();
+        let (before, after) = (memory.committed.map(|id| id.index), committed.map(|id| id.index));
+        assert!(after >= before, "the commit index goes back from {before:?} to {after:?}");
+        assert!(after < Some(memory.next_index()), "the commit index {after:?} is beyond the log");
+        memory.committed = committed;
         Ok(())
     }
 
@@ -451,6 +461,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut memory = self.shared.memory.write();
             for entry in &entries {
                 let id = entry.log_id();
+                // openraft's storage suite starts an empty log at any index.
+                assert!(memory.last.is_none_or(|last| last.index + 1 == id.index), "{id} follows {:?}", memory.last);
                 trace!(index = id.index, term = term_of(&id), content = content_of(entry), "appended");
                 memory.cache.push(entry.clone());
                 memory.milestones.append(id.index, size_of(entry));
@@ -471,6 +483,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if from >= next {
                 return Ok(());
             }
+            let committed = memory.committed;
+            assert!(committed.is_none_or(|id| id.index < from), "truncation from {from} with {committed:?} committed");
+            assert!(from >= memory.first_index(), "truncation from {from} with {:?} purged", memory.purged);
             memory.cache.truncate_from(from);
             memory.milestones.truncate_from(from);
             memory.last = last_log_id;
@@ -527,6 +542,33 @@ mod tests {
         drop(store);
         let vote = open(false).get_log_reader().await.read_vote().await.expect("is known");
         assert_eq!(vote, Some(Vote::new(7, 1)));
+    }
+
+    async fn log_with_five_entries(dir: &Path) -> LogStore {
+        let disk = Arc::new(DiskGuard::new(dir, 0, system_probe()));
+        let mut store = LogStore::open(dir, &Bounds::default(), Vault::default(), disk, true).expect("it opens");
+        let entries = (0..5).map(|index| Entry::new_blank(LogId::new_term_index(1, index)));
+        store.append(entries, IOFlushed::noop()).await.expect("is queued");
+        store
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "truncation from 3")]
+    async fn committed_entries_are_never_truncated() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = log_with_five_entries(dir.path()).await;
+        store.save_committed(Some(LogId::new_term_index(1, 3))).await.expect("is noted");
+        store.truncate_after(Some(LogId::new_term_index(1, 3))).await.expect("the last entry is not committed");
+        store.truncate_after(Some(LogId::new_term_index(1, 2))).await.expect("it panics first");
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "a second vote in a term")]
+    async fn a_term_has_one_vote() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = log_with_five_entries(dir.path()).await;
+        store.save_vote(&Vote::new(2, 1)).await.expect("is written");
+        store.save_vote(&Vote::new(2, 3)).await.expect("it panics first");
     }
 
     /// Keeps out a hole in the log of a follower.

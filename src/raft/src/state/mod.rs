@@ -11,14 +11,15 @@ pub mod snapshot;
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
 use barque_store::{Limits, Replica, Revision, Term, TxnOutcome, View, aside};
-use futures::{Stream, StreamExt, TryFutureExt};
+use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -30,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, trace, warn};
 
 use crate::disk::DiskGuard;
-use crate::error::{OpenError, io_error, is_out_of_space};
+use crate::error::{OpenError, chain, io_error, is_out_of_space};
 use crate::features;
 use crate::preflight::Scan;
 use crate::retention::Retention;
@@ -117,6 +118,7 @@ pub struct StateShared {
     disk: Arc<DiskGuard>,
     stopping: AtomicBool,
     closed: CancellationToken,
+    failure: OnceLock<String>,
     vault: Vault,
     write_buffer_bytes: usize,
     /// Nothing is applied but how far it is, and who is a member.
@@ -165,6 +167,16 @@ impl StateShared {
     /// Completes when the database is closed.
     pub async fn closed(&self) {
         self.closed.cancelled().await;
+    }
+
+    /// Why entries or a snapshot could not be applied. Raft may miss the error and
+    /// report a plain stop, if it finds its worker gone first.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+
+    fn note_failure(&self, error: &io::Error) {
+        self.failure.get_or_init(|| chain(error));
     }
 
     /// Lets a writer that waits for disk space give up.
@@ -387,6 +399,7 @@ impl StateMachine {
             disk,
             stopping: AtomicBool::new(false),
             closed: CancellationToken::new(),
+            failure: OnceLock::new(),
             vault,
             write_buffer_bytes,
             hollow,
@@ -435,6 +448,12 @@ impl StateMachine {
         (self.is_ahead, self.is_torn) = (true, true);
         barque_faults::check(Place::ApplyEntry)?;
         let id = entry.log_id();
+        // Not by one: openraft's storage suite skips indexes.
+        assert!(
+            self.meta.applied.is_none_or(|last| last.index < id.index),
+            "{id} is applied after {:?}",
+            self.meta.applied
+        );
         let reply = match &entry.payload {
             EntryPayload::Blank => Reply::default(),
             EntryPayload::Normal(_) if self.shared.hollow => Reply::default(),
@@ -444,6 +463,7 @@ impl StateMachine {
                     io_error(OpenError::value(log, format!("log entry {}", id.index), source.into()))
                 })?;
                 let mut applied = self.replica.apply(Term(term_of(&id)), &txns);
+                assert_eq!(applied.outcomes.len(), txns.len(), "each transaction has an outcome");
                 if applied.events.iter().any(|event| features::is_level(event.record.key())) {
                     features::check(self.replica.state(), self.shared.reads).map_err(io_error)?;
                 }
@@ -482,6 +502,36 @@ impl StateMachine {
             }
         }
         Ok(reply)
+    }
+
+    async fn apply_all<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let mut answers = Answers::default();
+        let (mut applied, mut before) = (0, self.changes.bytes());
+        while let Some(item) = entries.next().await {
+            let (entry, responder) = item?;
+            if self.turn_bytes >= TURN_BYTES {
+                self.turn_bytes = 0;
+                tokio::task::yield_now().await;
+            }
+            let noted = self.changes.bytes();
+            let reply = self.apply_entry(&entry, &mut answers)?;
+            self.turn_bytes += self.changes.bytes() - noted;
+            applied += 1;
+            if let Some(responder) = responder {
+                answers.responders.push((responder, reply));
+            }
+            if applied >= BATCH_ENTRIES || self.changes.bytes() - before >= BATCH_BYTES {
+                self.commit(std::mem::take(&mut answers)).await?;
+                (applied, before) = (0, self.changes.bytes());
+            }
+        }
+        if applied > 0 {
+            self.commit(answers).await?;
+        }
+        Ok(())
     }
 
     async fn commit(&mut self, answers: Answers) -> io::Result<()> {
@@ -534,34 +584,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((self.meta.applied, self.meta.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut answers = Answers::default();
-        let (mut applied, mut before) = (0, self.changes.bytes());
-        while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
-            if self.turn_bytes >= TURN_BYTES {
-                self.turn_bytes = 0;
-                tokio::task::yield_now().await;
-            }
-            let noted = self.changes.bytes();
-            let reply = self.apply_entry(&entry, &mut answers)?;
-            self.turn_bytes += self.changes.bytes() - noted;
-            applied += 1;
-            if let Some(responder) = responder {
-                answers.responders.push((responder, reply));
-            }
-            if applied >= BATCH_ENTRIES || self.changes.bytes() - before >= BATCH_BYTES {
-                self.commit(std::mem::take(&mut answers)).await?;
-                (applied, before) = (0, self.changes.bytes());
-            }
-        }
-        if applied > 0 {
-            self.commit(answers).await?;
-        }
-        Ok(())
+        // openraft would notice a panic of its worker only with the next entry.
+        let outcome = AssertUnwindSafe(self.apply_all(entries)).catch_unwind().await;
+        let result = outcome.unwrap_or_else(|_| {
+            self.is_torn = true;
+            Err(io::Error::other("the state machine panicked"))
+        });
+        result.inspect_err(|error| self.shared.note_failure(error))
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
@@ -593,8 +626,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(loaded)
         })
         .await;
-        let Loaded { meta: inside, restored, .. } =
-            replaced.map_err(|error| io::Error::other(error.to_string())).flatten()?;
+        let replaced = replaced.map_err(|error| io::Error::other(error.to_string())).flatten();
+        let Loaded { meta: inside, restored, .. } = replaced.inspect_err(|error| self.shared.note_failure(error))?;
         if inside.applied != meta.last_log_id {
             return Err(io::Error::other("the snapshot does not hold what its header says"));
         }

@@ -153,6 +153,9 @@ async fn shorten_log(core: &Core) {
     }
     let (retention, snapshot) = (core.state.retention(), core.state.snapshot());
     let Growth { first_index, excess, is_overgrown } = core.log.growth();
+    // Read after the log's start: both only rise.
+    let applied = core.state.summary().applied;
+    assert!(first_index <= applied.map_or(0, |id| id.index + 1), "the log starts at {first_index}, after {applied:?}");
     retention.press(excess.is_some() || core.disk.is_low());
     retention.give_up_without(snapshot.filter(|_| is_overgrown));
     let covered_by = |id: Option<LogId>| excess.filter(|last| id.is_some_and(|id| id.index >= *last));
@@ -170,7 +173,7 @@ async fn shorten_log(core: &Core) {
     // A Raft that has stopped writes no more.
     if let Some(last) = purge {
         let _ = core.raft.trigger().purge_log(last).await;
-    } else if retention.owes_snapshot() || covered_by(core.state.summary().applied).is_some() {
+    } else if retention.owes_snapshot() || covered_by(applied).is_some() {
         let _ = core.raft.trigger().snapshot().await;
     }
 }

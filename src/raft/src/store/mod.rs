@@ -23,6 +23,7 @@ mod ticks;
 pub(crate) mod witness;
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -203,6 +204,8 @@ pub(crate) struct Core {
     /// Cancelled when this master learns that its data are not what they should
     /// be.
     pub condemned: CancellationToken,
+    /// Cancelled when one of its loops has panicked.
+    pub panicked: CancellationToken,
     pub changes: Changes,
     /// How long writes stalled at those changes.
     pub write_gaps: Mutex<WriteGaps>,
@@ -370,6 +373,7 @@ impl RaftStore {
             followed: Mutex::default(),
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
+            panicked: CancellationToken::new(),
             changes: Changes::default(),
             write_gaps: Mutex::default(),
         });
@@ -388,7 +392,7 @@ impl RaftStore {
             ticks::run(Arc::clone(&core)).boxed(),
             steward::run(Arc::clone(&core)).boxed(),
         ];
-        let handles = tasks.into_iter().map(tokio::spawn).collect();
+        let handles = tasks.into_iter().map(|task| tokio::spawn(supervise(task, core.panicked.clone()))).collect();
         let tasks = Tasks { stop, links, state: shared_state, handles: Mutex::new(handles) };
         let (id, revision) = (core.id, core.view.revision());
         info!(%id, cluster = core.cluster_id, %epoch, %revision, "replica opened");
@@ -645,6 +649,7 @@ impl RaftStore {
         tokio::select! {
             () = self.core.expelled.cancelled() => Some(format!("this master {}", register::REMOVED)),
             () = self.core.condemned.cancelled() => Some("its data cannot be used any more".to_owned()),
+            () = self.core.panicked.cancelled() => Some("a task of the replica panicked".to_owned()),
             reason = self.raft_stopped() => reason,
         }
     }
@@ -664,12 +669,13 @@ impl RaftStore {
             let has_ended = matches!(timeout(STOPPED_CHECK, server.changed()).await, Ok(Err(_)));
             if let Err(failure) = &metrics.borrow_watched().running_state {
                 return match failure {
-                    openraft::errors::Fatal::Stopped => None,
+                    openraft::errors::Fatal::Stopped => self.core.state.failure(),
                     other => Some(chain(other)),
                 };
             }
             if has_ended {
-                return None;
+                // Every other end is in the metrics.
+                return Some("the Raft core panicked".to_owned());
             }
         }
     }
@@ -707,6 +713,13 @@ impl RaftStore {
         if timeout(CLOSE_TIMEOUT, closed).await.is_err() {
             warn!("the databases were not closed in time");
         }
+    }
+}
+
+/// Reports the panic of a loop, so that the master stops instead of going on without it.
+async fn supervise(task: BoxFuture<'static, ()>, panicked: CancellationToken) {
+    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+        panicked.cancel();
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod ring;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use barque_faults::Bug;
 use serde_json::Value;
 
 use self::cache::Cache;
@@ -119,6 +120,8 @@ impl History {
         self.cache.push(event, &entry, budget);
         self.view.note(event);
         self.edit(resource, |ring| {
+            let (newest, revision) = (ring.newest(), event.revision());
+            assert!(newest < revision || barque_faults::bug(Bug::RevisionBack), "change {revision} follows {newest}");
             ring.push(entry);
             while ring.exceeds(limits) {
                 ring.evict(share, applied);

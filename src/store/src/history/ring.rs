@@ -125,6 +125,11 @@ impl Ring {
         self.floor
     }
 
+    /// The revision of the newest change, or the floor.
+    pub(super) fn newest(&self) -> Revision {
+        self.entries.back().map_or(self.floor, |(revision, _)| *revision)
+    }
+
     /// The counted bytes of the ring and of its archive.
     pub(crate) fn sizes(&self) -> (usize, usize) {
         (self.bytes, self.archive.as_ref().map_or(0, Archive::bytes))
@@ -149,6 +154,7 @@ impl Ring {
         }
         self.record_bytes -= oldest.record.bare.bytes().len();
         self.bytes -= oldest.size();
+        assert!(!self.entries.is_empty() || (self.bytes, self.record_bytes) == (0, 0), "an empty ring counts bytes");
         let floor = std::mem::replace(&mut self.floor, revision);
         applied.dropped_events.push(oldest.event());
         if let Some(share) = share {
