@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// Who may depend on which other members; see `docs/ARCHITECTURE.md`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
-    ("api", &["cel", "input"]),
+    ("api", &["cel", "input", "model"]),
     ("cel", &[]),
     ("compose", &["api", "cel", "input"]),
     ("faults", &[]),
@@ -20,40 +20,39 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("mounts", &[]),
     ("netns", &[]),
     ("proto", &[]),
-    ("store", &["api", "faults"]),
-    ("raft", &["api", "faults", "store", "proto"]),
-    ("revocation", &["api", "store"]),
-    ("runtime", &["api", "faults", "store"]),
-    ("apiserver", &["api", "cel", "faults", "input", "kubeconfig", "revocation", "runtime", "store"]),
-    ("scheduler", &["api", "faults", "input", "runtime", "store"]),
-    ("controllers", &["api", "faults", "runtime", "store"]),
+    ("store", &["faults", "model"]),
+    ("raft", &["faults", "model", "proto", "store"]),
+    ("revocation", &["model", "store"]),
+    ("runtime", &["api", "faults", "model", "store"]),
+    ("apiserver", &["api", "cel", "console-page", "faults", "pipeline", "revocation", "runtime", "store", "tls"]),
+    ("scheduler", &["api", "faults", "input", "model", "runtime", "store"]),
+    ("controllers", &["api", "faults", "model", "runtime", "settings", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
     ("cgroups", &["mounts"]),
-    ("dns", &[]),
+    ("dns", &["model"]),
     ("images", &["input", "process"]),
-    ("csi", &["api", "mounts", "process"]),
+    ("csi", &["api", "model", "mounts", "process"]),
     (
         "agent",
         &[
-            "api", "cgroups", "csi", "dns", "eviction", "images", "input", "kubelet", "mounts", "network", "process",
-            "proto", "tls",
+            "api", "cgroups", "csi", "dns", "eviction", "images", "input", "kubelet", "model", "mounts", "network",
+            "node", "process", "proto", "settings", "tls",
         ],
     ),
-    ("network", &["api", "input"]),
+    ("network", &["input", "model"]),
     ("kubeconfig", &["input"]),
     ("kubelet", &[]),
     ("process", &["input"]),
     ("tls", &[]),
-    ("config", &["agent", "api", "apiserver", "controllers", "input", "network", "process", "raft", "scheduler"]),
-    ("balancer", &["api", "config", "network", "runtime"]),
-    ("pki", &["api", "apiserver", "config", "process", "raft", "tls"]),
-    ("admin", &["api", "apiserver", "config", "kubeconfig", "network", "pki", "process", "raft", "tls"]),
-    ("console", &["admin", "api", "apiserver", "process"]),
+    ("config", &["apiserver", "controllers", "input", "node", "process", "raft", "scheduler", "settings"]),
+    ("balancer", &["api", "network", "runtime", "settings"]),
+    ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
+    ("admin", &["kubeconfig", "model", "pki", "process", "settings", "tls"]),
+    ("console", &["admin", "console-page", "model", "process"]),
     (
         "server",
         &[
             "admin",
-            "agent",
             "api",
             "apiserver",
             "balancer",
@@ -62,6 +61,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "kubelet",
             "mounts",
             "network",
+            "node",
             "pki",
             "process",
             "proto",
@@ -94,9 +94,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "devtools",
             "dns",
             "faults",
-            "install",
             "input",
-            "network",
+            "install",
             "pki",
             "process",
             "raft",
@@ -107,6 +106,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
+    ("node", &["api", "eviction", "images", "input", "network", "process", "proto", "settings", "tls"]),
+    ("model", &[]),
+    ("console-page", &[]),
+    ("pipeline", &["api", "cel", "faults", "input", "kubeconfig", "model", "revocation", "runtime", "store"]),
+    ("settings", &["input", "model", "network", "process"]),
     // Black boxes: they must not link what they test.
     ("prerequisites", &[]),
     ("tests", &["mounts", "netns", "prerequisites"]),
@@ -119,10 +123,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         &[
             "agent",
             "api",
-            "apiserver",
             "controllers",
             "faults",
             "history",
+            "pipeline",
             "raft",
             "runtime",
             "scheduler",
@@ -143,8 +147,10 @@ const ONLY: &[(&str, &[&str])] = &[
 ];
 
 /// Crates in which sibling modules must not import each other in a cycle.
-const LAYERED: &[&str] =
-    &["model", "settings", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install", "barque"];
+const LAYERED: &[&str] = &[
+    "model", "settings", "node", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install",
+    "barque",
+];
 
 /// What may lie at the top of the repository.
 const TOP_LEVEL: &[&str] = &[
