@@ -308,7 +308,7 @@ impl Core {
         barque_faults::reach(Place::Welcome);
         let mark = self.log.next_index();
         self.beginning.anew.lock().insert(id, mark);
-        if self.voters().contains(&id) {
+        if self.may_be_voter(id) {
             warn!(%id, "a voter has lost its data: it has no vote until it has caught up");
             self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id.0]))).await?;
         }
@@ -323,6 +323,15 @@ impl Core {
         self.tell(id, Order::Begin).await?;
         self.ask(id).await;
         Ok(())
+    }
+
+    /// Whether a member votes in the effective or the committed membership. A demotion
+    /// takes effect when it is appended, but another leader may undo it until it is committed.
+    fn may_be_voter(&self, id: MasterId) -> bool {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+        effective.voter_ids().chain(committed.voter_ids()).any(|voter| voter == id.0)
     }
 
     /// Before which index of the log this master knows everything to be committed.
