@@ -176,7 +176,10 @@ impl StateShared {
     }
 
     fn note_failure(&self, error: &io::Error) {
-        self.failure.get_or_init(|| chain(error));
+        // A deliberate stop closes the log under the worker, and ends its wait for disk space.
+        if !self.stopping.load(Ordering::Relaxed) {
+            self.failure.get_or_init(|| chain(error));
+        }
     }
 
     /// Lets a writer that waits for disk space give up.
