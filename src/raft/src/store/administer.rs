@@ -10,6 +10,7 @@ use barque_proto::v1::Envelope;
 use barque_store::{Leadership, MasterId, StoreError};
 use futures::future::maybe_done;
 use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, timeout_at};
@@ -375,7 +376,10 @@ impl Core {
         };
         self.wait_until_clear(obstacle, deadline).await?;
         let status = self.status();
-        if find(&status, id)?.voter {
+        // A promotion shows as soon as it is appended, but is done only once it is committed.
+        let is_committed =
+            self.raft.metrics().borrow_watched().committed_membership_config.voter_ids().any(|voter| voter == id.0);
+        if find(&status, id)?.voter && is_committed {
             return Ok(());
         }
         let promote = move |core: &Self| {
