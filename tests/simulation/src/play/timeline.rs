@@ -9,8 +9,8 @@ use barque_api::{Object, Resource};
 use barque_store::{Event, EventKind, Revision, View};
 use serde_json::Value;
 
-/// Columns that change while nothing happens, or that say what the name says.
-const LEFT_OUT: &[&str] = &["Name", "Age", "Duration", "Last Schedule", "Last Seen", "Created At"];
+/// Columns that change while nothing happens or with each release, or that say what the name says.
+const LEFT_OUT: &[&str] = &["Name", "Age", "Duration", "Last Schedule", "Last Seen", "Created At", "Version"];
 /// Columns of wide tables that are worth it.
 const WIDE: &[&str] = &["Node"];
 /// Characters that the API server adds to `generateName`.
