@@ -33,7 +33,7 @@ FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
 PREVIOUS := $(HOME)/.cache/barque/previous
-REV := 2d83ae1
+REV := f42f5ec
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands
@@ -59,7 +59,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs clients dev test test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -115,10 +115,20 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 	@$(call need,curl python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
-test: clients build ## Run every test, and list what could not run (ARGS="failover" selects by name)
-	@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
+# Runs tests (1), with an earlier program (2) or none.
+define nextest
+@command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
+BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN=$(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+endef
+
+test: clients build ## Run the tests, and list what could not run (ARGS="failover" selects by name)
 	$(if $(ARGS),,cargo test $(WORKSPACE) --doc -q)
-	BARQUE_BIN=$(BARQUE) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(ARGS)
+	$(call nextest,$(ARGS))
+
+# `previous` moves its binary out of the target directory, so this one is built after it.
+test-upgrade: clients previous ## Run the tests that mix this version with the last release (REV=tag or commit for another)
+	$(call compile,--bin barque)
+	$(call nextest,--run-ignored all upgrade::masters_and_agents network::migration:: reach::a_bridge_address,$(PREVIOUS)/barque)
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
@@ -138,11 +148,12 @@ lint: packages ## Check formatting, and lint Rust, Python and shell
 	bash tests/tools/lint.sh $(HOME)/.cache/barque/linters
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
-check: lint ## Check formatting, lints, dependencies and docs, and run the tests; changes nothing
+check: lint ## Check formatting, lints, dependencies and docs, and run the tests, with the upgrade; changes nothing
 	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
 	cargo deny --offline check licenses bans sources 2>/dev/null || cargo deny check licenses bans sources
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
 	$(MAKE) test
+	$(MAKE) test-upgrade
 
 fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
@@ -213,15 +224,17 @@ drill-power: build ingress-image ## Power off the leader's host of three, and me
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
 # The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused.
-previous: deps ## Build the version that upgrade tests start from (REV=tag or commit; by default the last release)
+previous: deps ## Build the version that upgrade tests start from, unless it is there (REV=tag or commit; by default the last release)
 	@git cat-file -e '$(REV)^{commit}' || { echo "$(REV) is not in this clone: fetch the full history, or set REV" >&2; exit 1; }
-	@rm -rf $(PREVIOUS)/source && mkdir -p $(PREVIOUS)/source && \
+	@commit=$$(git rev-parse '$(REV)^{commit}'); \
+	[ -x $(PREVIOUS)/barque ] && grep -qsx $$commit $(PREVIOUS)/commit && exit; \
+	rm -rf $(PREVIOUS)/source $(PREVIOUS)/commit && mkdir -p $(PREVIOUS)/source && \
 	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
 	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
 	sed -n '/^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
 	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
-	mv $(BARQUE) $(PREVIOUS)/barque && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
+	mv $(BARQUE) $(PREVIOUS)/barque && echo $$commit >$(PREVIOUS)/commit && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
 
 simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000, or 100..200; ARGS="--workloads")
 	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))

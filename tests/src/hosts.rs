@@ -272,8 +272,9 @@ impl Hosts {
         let mut command = Command::new(self.program(host));
         command.args([daemon.subcommand(), "--config"]).arg(Path::new("/").join(daemon.config()));
         let config = std::fs::read_to_string(self.disk(host).join(daemon.config())).unwrap_or_default();
-        let released = process::previous_barque() == Some(self.program(host));
-        if daemon == Daemon::Agent && !released && !config.contains("eviction:") {
+        let lacks_eviction =
+            process::previous_barque().is_some_and(|old| old == self.program(host) && process::is_first_release(&old));
+        if daemon == Daemon::Agent && !lacks_eviction && !config.contains("eviction:") {
             command.arg(NO_EVICTION);
         }
         let pid = self.bed.host(host).unwrap().spawn(&command, &self.log_path(host, daemon)).unwrap();

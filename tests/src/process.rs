@@ -41,6 +41,15 @@ pub fn previous_barque() -> Option<PathBuf> {
     Some(path)
 }
 
+/// Whether a program is the first release, which has no Pod network, eviction or relaying
+/// by agents. Its version number does not tell: the second release has the same.
+#[must_use]
+pub fn is_first_release(program: &Path) -> bool {
+    let help = std::process::Command::new(program).args(["init", "--help"]).output().expect("the program runs");
+    assert!(help.status.success(), "{help:?}");
+    !String::from_utf8_lossy(&help.stdout).contains("--pod-network")
+}
+
 /// Sends a signal to one process; false if it does not exist.
 #[must_use]
 pub fn signal(pid: u32, signal: Signal) -> bool {

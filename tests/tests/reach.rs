@@ -131,7 +131,7 @@ async fn a_bridge_address_leads_to_the_right_pod_before_and_after_an_agent_upgra
     let Some(hosts) = Hosts::launch(plan).await else { return };
     match &previous {
         Some(previous) => hosts.set_program("h2", previous),
-        None => barque_prerequisites::not_run("relaying by an old agent needs an earlier version (make previous)"),
+        None => barque_prerequisites::not_run("relaying by an old agent needs the last release: make test-upgrade"),
     }
     hosts.install("h2", Daemon::Agent).await;
     hosts.start("h2", Daemon::Agent);
@@ -139,7 +139,7 @@ async fn a_bridge_address_leads_to_the_right_pod_before_and_after_an_agent_upgra
     let client = hosts.client("h1");
     tokio::join!(webhook_pod::install(&client, "near", "h1"), webhook_pod::install(&client, "far", "h2"));
     assert_eq!(proxy(&client, "pods/near:8080").await["pod"], "near");
-    if previous.is_some() {
+    if previous.as_deref().is_some_and(process::is_first_release) {
         assert_proxy_fails(&client, "pods/far:8081", "too old").await;
     }
 

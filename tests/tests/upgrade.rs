@@ -134,11 +134,9 @@ async fn running(cluster: &Cluster, namespace: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release: make test-upgrade"]
 async fn masters_and_agents_are_upgraded_one_by_one_under_load() {
-    let Some(previous) = process::previous_barque() else {
-        barque_prerequisites::not_run("no earlier version to upgrade from: run `make previous`");
-        return;
-    };
+    let previous = process::previous_barque().expect("BARQUE_PREVIOUS_BIN names the program to upgrade from");
     roll(Some(previous)).await;
 }
 
@@ -167,7 +165,13 @@ async fn roll(previous: Option<PathBuf>) {
     let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
     let _ = cluster.client().post(&path, &deployment).await.unwrap().expect(201);
     let pods = running(&cluster, &namespace).await;
-    let first = level(&cluster).await;
+    // A new cluster starts at the first level, and rises by itself.
+    let first = eventually("the feature level is that of the old version", || async {
+        let status = cluster_status(&cluster).await?;
+        let level = status["featureLevel"].as_u64().filter(|level| status["members"][0]["featureLevel"] == *level);
+        level.ok_or_else(|| format!("{status:#}"))
+    })
+    .await;
     let load = Load::start(&cluster.clients(), &namespace, WRITERS);
     let stop = Arc::<AtomicBool>::default();
     let configmaps = format!("/api/v1/namespaces/{namespace}/configmaps");

@@ -12,12 +12,18 @@ status=0
 "$@" || status=$?
 
 # Nextest counts ignored tests, but does not give their reasons.
-find benches jepsen src tests -name '*.rs' -exec awk '
-  /^ *#\[ignore/ { reason = split($0, parts, "\"") > 1 ? parts[2] : "no reason given" }
-  reason && match($0, /fn [a-z0-9_]+/) {
-    print "ignored: " reason "\t" FILENAME " " substr($0, RSTART + 3, RLENGTH - 3)
-    reason = ""
-  }' {} + >> "$BARQUE_NOT_RUN"
+list_ignored() {
+  find benches jepsen src tests -name '*.rs' -exec awk '
+    /^ *#\[ignore/ { reason = split($0, parts, "\"") > 1 ? parts[2] : "no reason given" }
+    reason && match($0, /fn [a-z0-9_]+/) {
+      print "ignored: " reason "\t" FILENAME " " substr($0, RSTART + 3, RLENGTH - 3)
+      reason = ""
+    }' {} +
+}
+case "$*" in
+  *--run-ignored*) ;;
+  *) list_ignored >> "$BARQUE_NOT_RUN" ;;
+esac
 
 LC_ALL=C sort -u "$BARQUE_NOT_RUN" | awk -F '\t' '
   NR == 1 { print "\nNot run, or run only in part (see docs/testing.md):" }
