@@ -115,6 +115,9 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 	@$(call need,curl python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
+# Cluster tests wait much of the time; .config/nextest.toml limits how many of them run.
+export NEXTEST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 1)))
+
 # Runs tests (1), with an earlier program (2) or none.
 define nextest
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143

@@ -52,13 +52,16 @@ pub async fn docker(arguments: &[&str]) -> Result<String, String> {
 
 /// Makes [`IMAGE`] out of a static busybox, so that no test needs a registry.
 async fn build_image() -> Result<(), String> {
-    if docker(&["image", "inspect", IMAGE]).await.is_ok() {
-        return Ok(());
-    }
     let busybox = ["/bin/busybox", "/usr/bin/busybox"]
         .iter()
         .find(|path| std::fs::metadata(path).is_ok())
         .ok_or("no busybox on this machine (Debian: busybox-static)")?;
+    // Of tests that start together only one imports it: a second import would take the name from the first.
+    let lock = std::fs::File::open(busybox).map_err(|error| error.to_string())?;
+    lock.lock().map_err(|error| error.to_string())?;
+    if docker(&["image", "inspect", IMAGE]).await.is_ok() {
+        return Ok(());
+    }
     let root = tempfile::tempdir().map_err(|error| error.to_string())?;
     let mut list = Command::new(busybox);
     list.arg("--list");

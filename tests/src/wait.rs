@@ -13,11 +13,22 @@ pub const DEADLINE: Duration = Duration::from_mins(2);
 /// Pause between two looks at a condition.
 const POLL: Duration = Duration::from_millis(50);
 
+/// Pause between two runs of a command. At [`POLL`], `kubectl` would keep a core from other tests.
+const COMMAND_POLL: Duration = Duration::from_millis(400);
+
 /// Polls until the condition yields a value.
 ///
 /// # Errors
 /// The last reason the condition gave when the deadline passed.
-pub async fn wait_for<T, E, F, Fut>(deadline: Duration, mut condition: F) -> Result<T, E>
+pub async fn wait_for<T, E, F, Fut>(deadline: Duration, condition: F) -> Result<T, E>
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T, E>>,
+{
+    poll(deadline, POLL, condition).await
+}
+
+async fn poll<T, E, F, Fut>(deadline: Duration, pause: Duration, mut condition: F) -> Result<T, E>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
@@ -27,7 +38,7 @@ where
         match condition().await {
             Ok(value) => return Ok(value),
             Err(reason) if Instant::now() >= end => return Err(reason),
-            Err(_) => tokio::time::sleep(POLL).await,
+            Err(_) => tokio::time::sleep(pause).await,
         }
     }
 }
@@ -40,7 +51,21 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
 {
-    match wait_for(DEADLINE, condition).await {
+    met(what, poll(DEADLINE, POLL, condition).await)
+}
+
+/// As [`eventually`] with longer pauses, for a condition that runs a command.
+pub async fn eventually_by_command<T, E, F, Fut>(what: &str, condition: F) -> T
+where
+    E: Display,
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T, E>>,
+{
+    met(what, poll(DEADLINE, COMMAND_POLL, condition).await)
+}
+
+fn met<T>(what: &str, outcome: Result<T, impl Display>) -> T {
+    match outcome {
         Ok(value) => value,
         Err(reason) => panic!("{what}: not within {}s: {reason}", DEADLINE.as_secs()),
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_tests::hosts::{self, Daemon, Hosts, Plan, Role};
 use barque_tests::kubectl::{self, Kubectl};
-use barque_tests::wait::DEADLINE;
+use barque_tests::wait::{DEADLINE, eventually_by_command};
 use barque_tests::{Cluster, Options, docker, eventually, process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -28,16 +28,11 @@ async fn traefik_image() -> Option<&'static str> {
 
 /// Waits until kubectl prints these words, in any order.
 async fn shows(kubectl: &Kubectl, arguments: &str, expected: &[&str]) {
-    eventually(arguments, || async {
+    eventually_by_command(arguments, || async {
         let output = kubectl.run(arguments).await;
         let mut words: Vec<&str> = output.stdout.split_whitespace().collect();
         words.sort_unstable();
-        if output.status.success() && words == expected {
-            return Ok(());
-        }
-        // Each run of kubectl takes CPU time from the cluster.
-        tokio::time::sleep(Duration::from_millis(400)).await;
-        Err(format!("{output:?}"))
+        if output.status.success() && words == expected { Ok(()) } else { Err(format!("{output:?}")) }
     })
     .await;
 }

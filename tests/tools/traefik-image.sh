@@ -8,6 +8,12 @@ set -eu
 version=3.7.1
 image=localhost/barque/traefik:v$version
 
+# Tests call this at the same time, and must not share a download that is under way.
+if [ "$1" != --existing ]; then
+  exec 9<"$0"
+  flock 9
+fi
+
 if ! docker image inspect $image >/dev/null 2>&1; then
   [ "$1" != --existing ] || exit 0
   prefix=$1/traefik-$version

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_tests::hosts::Role::{MasterAndNode, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
-use barque_tests::wait::{eventually, wait_for};
+use barque_tests::wait::{eventually, eventually_by_command, wait_for};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
@@ -34,7 +34,7 @@ async fn launch() -> Option<Hosts> {
 /// Waits until kubectl prints a text.
 async fn prints(hosts: &Hosts, master: &str, arguments: &str, expected: &str) {
     let kubectl = hosts.kubectl(master);
-    eventually(arguments, || async {
+    eventually_by_command(arguments, || async {
         let output = kubectl.run(arguments).await;
         if output.status.success() && output.stdout == expected { Ok(()) } else { Err(output.stdout + &output.stderr) }
     })

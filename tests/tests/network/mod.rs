@@ -15,7 +15,7 @@ use std::net::IpAddr;
 
 use barque_tests::docker;
 use barque_tests::hosts::{Hosts, Plan, Role};
-use barque_tests::wait::eventually;
+use barque_tests::wait::{eventually, eventually_by_command};
 use serde_json::{Value, json};
 
 fn dual_stack(roles: &[Role]) -> Plan {
@@ -70,7 +70,7 @@ async fn condition(hosts: &Hosts, node: &str, expected: &str) -> String {
 
 /// Waits until a script succeeds on a host.
 async fn until(hosts: &Hosts, host: &str, script: &str) -> String {
-    eventually(script, || async {
+    eventually_by_command(script, || async {
         let output = hosts.sh(host, script).await;
         if output.status.success() { Ok(output.stdout) } else { Err(output.stdout + &output.stderr) }
     })

@@ -24,7 +24,7 @@ fn published(pod: &Value) -> String {
 }
 
 async fn until_in(node: &Node, pod: &str, script: &str) {
-    eventually(script, || async {
+    eventually_by_command(script, || async {
         let output = node.exec(pod, script).await;
         if output.status.success() { Ok(()) } else { Err(output.stderr) }
     })
