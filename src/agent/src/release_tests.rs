@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::state::StateFile;
 
 /// Files of an agent that encrypts its state.
-pub const UNRELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/unreleased/agent");
+pub const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases/f42f5ec/agent");
 
 #[test]
 fn the_state_of_a_released_agent_loads_whole() {
@@ -56,7 +56,7 @@ fn encrypted_state_loads_whole_and_keeps_its_term_without_the_key() {
     let path = |extension: &str| dir.path().join("agent/n").with_extension(extension);
     fs::create_dir(dir.path().join("agent")).unwrap();
     for extension in ["json", "secret"] {
-        fs::copy(format!("{UNRELEASED}/state.{extension}"), path(extension)).unwrap();
+        fs::copy(format!("{ENCRYPTED}/state.{extension}"), path(extension)).unwrap();
     }
     let load = || StateFile::new(dir.path(), "n").unwrap().load().unwrap();
     let mut state = load();

@@ -136,6 +136,25 @@ mod tests {
         assert!(Record::load_all(dir.path()).unwrap_err().text().contains("corrupt.json"));
     }
 
+    /// See `docs/compatibility.md`.
+    #[test]
+    fn the_records_of_released_agents_load_whole() {
+        let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let mut loaded = 0;
+        for dir in releases.map(|release| release.unwrap().path().join("csi")).filter(|dir| dir.exists()) {
+            for record in Record::load_all(&dir).unwrap() {
+                // Under another name, the file would outlive its mount.
+                let stored: serde_json::Value = serde_json::from_slice(&fs::read(record.file(&dir)).unwrap()).unwrap();
+                let again = serde_json::to_value(&record).unwrap();
+                for (field, value) in stored.as_object().unwrap() {
+                    assert_eq!(&again[field], value, "{field}");
+                }
+                loaded += 1;
+            }
+        }
+        assert!(loaded >= 3, "only {loaded} records were found");
+    }
+
     #[test]
     fn readiness_ends_with_the_boot_or_the_mount() {
         let mut record: Record = serde_json::from_str(STORED).unwrap();

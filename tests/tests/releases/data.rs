@@ -42,7 +42,7 @@ fn lasting(items: &[Value]) -> Vec<&Value> {
 
 /// Those of all releases, and of feature levels that no release has yet.
 fn archives() -> Vec<PathBuf> {
-    let all = releases().into_iter().chain([barque_tests::data("unreleased")]);
+    let all = releases().into_iter().chain(Some(barque_tests::data("unreleased")).filter(|dir| dir.exists()));
     all.flat_map(|release| entries(&release.join("masters"))).collect()
 }
 

@@ -175,7 +175,7 @@ impl Attempt {
 mod tests {
     use super::*;
     use crate::pods::testing::*;
-    use crate::release_tests::UNRELEASED;
+    use crate::release_tests::ENCRYPTED;
     use crate::state_key::StateKey;
     use crate::tokens::PodTokens;
 
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_recorded_checkpoint_loads_whole() {
-        let dir = Path::new(UNRELEASED);
+        let dir = Path::new(ENCRYPTED);
         let text = std::fs::read_to_string(dir.join(FILE)).unwrap();
         let checkpoint: Checkpoint = serde_json::from_str(&text).unwrap();
         assert_eq!((checkpoint.format, serde_json::to_string(&checkpoint).unwrap()), (FORMAT, text));
