@@ -73,7 +73,8 @@ impl Controller for ApiEndpoints {
         if snapshot.find("services", NAMESPACE, NAME).is_none() {
             return reconcile;
         }
-        let addresses = addresses(snapshot, &(self.live)());
+        let live = (self.live)();
+        let addresses = master_addresses(snapshot, |name| live.iter().any(|other| other == name));
         // No master at all is an answer that helps nobody.
         if addresses.is_empty() {
             return reconcile;
@@ -86,13 +87,13 @@ impl Controller for ApiEndpoints {
     }
 }
 
-/// Where the masters that live can be reached.
-fn addresses(snapshot: &Snapshot, live: &[String]) -> BTreeSet<SocketAddr> {
+/// The API addresses of the masters whose names are wanted.
+pub fn master_addresses(snapshot: &Snapshot, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<SocketAddr> {
     snapshot
         .list(LEASES, Some(LEASE_NAMESPACE))
         .map(|record| record.object())
         .filter(|lease| lease.label(IDENTITY_LABEL) == Some("kube-apiserver"))
-        .filter(|lease| lease.annotation(MASTER_NAME).is_some_and(|name| live.iter().any(|other| other == name)))
+        .filter(|lease| lease.annotation(MASTER_NAME).is_some_and(&is_wanted))
         .filter_map(|lease| lease.annotation(MASTER_ADDRESS)?.parse().ok())
         .collect()
 }

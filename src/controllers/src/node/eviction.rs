@@ -67,7 +67,9 @@ impl TaintEvictionController {
                 continue;
             }
             let Some(mut left) = time_left(&pod.value, &taints, held_back, context) else { continue };
+            // A Pod that is still ready was spared: the masters may be the isolated ones.
             if let Some((taint, wait)) = replacement
+                && !pods::is_ready(&pod.value)
                 && is_replaceable(&pod.value, taint, &context.snapshot)
             {
                 left = left.min(wait);

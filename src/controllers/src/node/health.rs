@@ -1,5 +1,6 @@
 //! The node lifecycle controller: conditions and taints.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use barque_runtime::{
 use parking_lot::Mutex;
 use serde_json::json;
 
+use super::outage::{OutageGuard, late_after};
 use super::zones::{ZoneName, Zones, zone_of};
 use super::{
     Ears, Hearing, NODES, NOT_READY, NodeLifecycleOptions, UNREACHABLE, all_nodes, conditions, gives_up, node_taints,
@@ -37,6 +39,8 @@ struct Round {
     at: Duration,
     /// Those that are not well, or whose grace may end while this holds.
     doubtful: BTreeMap<Arc<str>, Typed<Node>>,
+    /// No node is [late](late_after) before this time.
+    late_at: Duration,
 }
 
 /// See the module's documentation.
@@ -51,6 +55,7 @@ pub struct NodeLifecycleController {
     known: Mutex<HashMap<Arc<str>, String>>,
     /// The last look at all nodes. Only a cache.
     round: Mutex<Option<Round>>,
+    outage: Mutex<OutageGuard>,
 }
 
 impl NodeLifecycleController {
@@ -63,16 +68,19 @@ impl NodeLifecycleController {
             given_up: Mutex::default(),
             known: Mutex::default(),
             round: Mutex::default(),
+            outage: Mutex::default(),
         }
     }
 
     /// The nodes for which there may be something to do; all others are ready
-    /// and within their grace.
-    fn doubtful(&self, context: &ReconcileContext) -> Vec<Typed<Node>> {
+    /// and within their grace. Also whether any node at all may be late.
+    fn doubtful(&self, context: &ReconcileContext) -> (Vec<Typed<Node>>, bool) {
         // Nodes that live are heard twice in a grace, so a third of it is left to them.
         let holds_for = self.options.monitor_grace / 3;
+        let longest_silence = Cell::new(Duration::ZERO);
         let stays_well = |node: &Typed<Node>| {
             let age = self.liveness.last_seen(&node.record.key().object.name);
+            longest_silence.set(longest_silence.get().max(age.unwrap_or(Duration::MAX)));
             age.is_some_and(|age| age + holds_for <= self.options.monitor_grace)
                 && ready(&node.value) == "True"
                 && conditions::restore(node, context.now).is_none()
@@ -95,14 +103,17 @@ impl NodeLifecycleController {
         });
         let round = last.insert(followed.unwrap_or_else(|| {
             let doubtful = context.snapshot.list(NODES, None).filter_map(in_doubt).collect();
-            Round { seen, at: context.running_for, doubtful }
+            let late_at = context.running_for + late_after(&self.options).saturating_sub(longest_silence.get());
+            Round { seen, at: context.running_for, doubtful, late_at }
         }));
-        round.doubtful.values().cloned().collect()
+        (round.doubtful.values().cloned().collect(), context.running_for >= round.late_at)
     }
 
     fn look_at_all(&self, context: &ReconcileContext) -> Reconcile {
         let ears = Ears::new(&self.options, self.liveness.as_ref(), context);
-        let nodes = self.doubtful(context);
+        let (nodes, may_be_late) = self.doubtful(context);
+        let mut outage = self.outage.lock();
+        outage.observe(&ears, context, &self.indexes, may_be_late);
         let mut reconcile = Reconcile { requeue_after: Some(self.options.monitor_period), ..Reconcile::default() };
         let (mut changes, mut marks) = (Vec::new(), Vec::new());
         for node in &nodes {
@@ -112,7 +123,11 @@ impl NodeLifecycleController {
                 }
                 Hearing::Silent => {
                     changes.extend(silence(node, context));
-                    marks.extend(self.mark_pods(node, context));
+                    let name = &node.record.key().object.name;
+                    // An agent may try unreachable masters before it finds a new leader.
+                    if outage.is_lost(name) && (ears.may_evict() || self.liveness.is_down(name)) {
+                        marks.extend(self.mark_pods(node, context));
+                    }
                 }
                 Hearing::Unclear => {}
             }
@@ -124,12 +139,12 @@ impl NodeLifecycleController {
         push(&mut reconcile, marks);
         let none_is_well = nodes.len() == context.snapshot.count(NODES);
         if quiet && ears.may_evict() && (none_is_well || nodes.iter().any(|node| is_to_be_given_up(&node.value))) {
-            push(&mut reconcile, self.give_up(&all_nodes(&context.snapshot), context));
+            push(&mut reconcile, self.give_up(&all_nodes(&context.snapshot), &outage, context));
         }
         reconcile
     }
 
-    /// The Pods of a silent node count as not ready, so that nothing is sent
+    /// The Pods of a lost node count as not ready, so that nothing is sent
     /// to them. Bound to the version: what the agent says goes before it.
     fn mark_pods(&self, node: &Typed<Node>, context: &ReconcileContext) -> Vec<Planned> {
         let on_node = self.indexes.pods_on(context, &node.record.key().object.name);
@@ -178,7 +193,7 @@ impl NodeLifecycleController {
 
     /// Puts the taints that drive Pods away, one node of a zone at a time; or
     /// takes them all back when no node at all is ready.
-    fn give_up(&self, nodes: &[Typed<Node>], context: &ReconcileContext) -> Vec<Planned> {
+    fn give_up(&self, nodes: &[Typed<Node>], outage: &OutageGuard, context: &ReconcileContext) -> Vec<Planned> {
         let zones = Zones::of(nodes, &self.options);
         if zones.all_disrupted() {
             let taken_back = nodes.iter().filter_map(|node| {
@@ -190,7 +205,7 @@ impl NodeLifecycleController {
         }
         let mut candidates: BTreeMap<ZoneName, Vec<&Typed<Node>>> = BTreeMap::new();
         for node in nodes {
-            if is_to_be_given_up(&node.value) {
+            if is_to_be_given_up(&node.value) && !outage.is_awaited(&node.record.key().object.name, context) {
                 candidates.entry(zone_of(&node.value)).or_default().push(node);
             }
         }

@@ -12,6 +12,7 @@ mod conditions;
 mod eviction;
 mod health;
 mod leases;
+mod outage;
 mod replacement;
 mod taints;
 mod zones;

@@ -7,6 +7,8 @@ use crate::testing::Cluster;
 use barque_api::Object;
 use serde_json::{Value, json};
 
+mod outages;
+
 fn cluster() -> Cluster {
     cluster_with(NodeLifecycleOptions::default())
 }
