@@ -14,6 +14,8 @@ const POOL: &str = "barque.io/load-balancer-pool";
 const ADDRESSES: &str = "barque.io/load-balancer-ips";
 /// Label of nodes that take no load balancer traffic.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// Key of the taint of silent nodes.
+const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 pub type Port = (Protocol, u16);
 
@@ -24,6 +26,8 @@ pub struct Candidate {
     pub name: String,
     /// Whether it is ready and its network works.
     pub ready: bool,
+    /// It is silent, but not tainted for eviction: the masters may be at fault.
+    pub(crate) spared: bool,
     pub(crate) cordoned: bool,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) labels: BTreeMap<String, String>,
@@ -39,9 +43,12 @@ impl Candidate {
         let network = condition(records::CONDITION)?;
         let labels = node.metadata.labels.clone().unwrap_or_default();
         let agent = status.daemon_endpoints.as_ref().and_then(|it| it.kubelet_endpoint.as_ref());
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let is_tainted = taints.any(|it| it.key == UNREACHABLE && it.effect == "NoExecute");
         let candidate = Self {
             name: node.metadata.name.clone()?,
             ready: network.status == "False" && condition("Ready").is_some_and(|it| it.status == "True"),
+            spared: !is_tainted && condition("Ready").is_some_and(|it| it.status == "Unknown"),
             cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
             addresses: node_addresses(node).collect(),
             labels,

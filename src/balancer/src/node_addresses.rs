@@ -74,11 +74,13 @@ impl<'a> Ports<'a> {
     }
 
     fn addresses(&self, request: &Request) -> Vec<IpAddr> {
+        let is_shown = |node: &Candidate| node.addresses.iter().any(|it| request.shown.contains(it));
+        let serves = |node: &Candidate| node.ready || (node.spared && is_shown(node));
         let best_first: [&dyn Fn(&Candidate) -> bool; 3] = [
-            &|node| node.ready && request.local.as_ref().is_some_and(|local| local.contains_key(&node.name)),
-            &|node| node.ready,
+            &|node| serves(node) && request.local.as_ref().is_some_and(|local| local.contains_key(&node.name)),
+            &serves,
             // If no node is ready, more likely the masters are cut off from them.
-            &|node| node.addresses.iter().any(|it| request.shown.contains(it)),
+            &is_shown,
         ];
         let mut choices = best_first.into_iter().map(|fits| {
             let all = self.cluster.nodes.iter().filter(|node| fits(node)).flat_map(|node| &node.addresses);

@@ -84,6 +84,26 @@ fn node_addresses_are_bounded_and_outlast_the_loss_of_all_nodes() {
     check(&cluster, &[(service("a"), "pending; No ready node")]);
 }
 
+/// Keeps out refused connections at the nodes that are the last to return from an outage.
+#[test]
+fn a_silent_node_keeps_its_address_until_it_is_tainted_for_eviction() {
+    let mut cluster = cluster(2, json!([]));
+    let served = || Request { shown: vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()], ..service("a") };
+    for (effect, expected) in [("NoSchedule", "[10.0.0.1, 10.0.0.2]; ok"), ("NoExecute", "[10.0.0.1]; ok")] {
+        let node = json!({
+            "metadata": {"name": "n2"},
+            "spec": {"taints": [{"key": "node.kubernetes.io/unreachable", "effect": effect}]},
+            "status": {
+                "addresses": [{"type": "InternalIP", "address": "10.0.0.2"}],
+                "conditions": [{"type": "Ready", "status": "Unknown"}, {"type": "NetworkUnavailable", "status": "False"}],
+            },
+        });
+        cluster.nodes[1] = Candidate::of(&typed::from_value(node).unwrap()).unwrap();
+        check(&cluster, &[(served(), expected)]);
+        check(&cluster, &[(service("new"), "[10.0.0.1]; ok")]);
+    }
+}
+
 #[test]
 fn requests_come_first_and_take_nothing_from_others() {
     let manual = json!({"name": "manual", "addresses": ["10.0.0.60"], "autoAssign": false});
