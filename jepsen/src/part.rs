@@ -15,13 +15,13 @@ use crate::plan::Plan;
 use crate::verdict::{self, violation};
 use crate::workload::once::SERVICES;
 use crate::workload::{
-    Run, Workload, append, apply, backup, bank, count, identity, large, lock, once, pair, placement, quota, register,
-    rollout, watcher,
+    Run, Workload, append, apply, backup, bank, count, endpoints, identity, large, lock, once, pair, placement, quota,
+    register, rollout, watcher,
 };
 
 /// Collections of which everything that happens is written down. Without
 /// nodes it is the first one.
-const LOGGED: [&str; 3] = [SERVICES, placement::PODS, rollout::PODS];
+const LOGGED: [&str; 4] = [SERVICES, placement::PODS, rollout::PODS, endpoints::SLICES];
 
 /// Which workloads there are.
 #[derive(Debug, Clone, Default)]
@@ -193,11 +193,11 @@ impl Part {
     }
 
     /// Lets watchers come to the end, and judges everything; what they were
-    /// told.
+    /// told. Only with `keeps_endpoints` is a lost endpoint a violation.
     ///
     /// # Errors
     /// When the harness fails. What was found until then counts.
-    pub async fn judge(mut self, plan: &Plan, found: &mut Vec<Violation>) -> Harness<Watched> {
+    pub async fn judge(mut self, plan: &Plan, keeps_endpoints: bool, found: &mut Vec<Violation>) -> Harness<Watched> {
         found.extend(self.seen.alone());
         println!("{} backups were taken and checked", self.seen.backups.taken());
         if self.load.workloads.contains(&Workload::Bank) {
@@ -209,7 +209,8 @@ impl Part {
         let run = &self.run;
         *self.registers_end.lock().expect("no panic while it is held") = Some(verdict::last_write(run).await?);
         for (collection, end) in self.logged() {
-            let last = if collection == SERVICES {
+            // Bookmarks bring the watcher of slices to any revision.
+            let last = if collection == SERVICES || collection == endpoints::SLICES {
                 last_service(run).await?
             } else {
                 placement::last_pod(run, collection).await?
@@ -232,6 +233,15 @@ impl Part {
                     }
                     // What `cpu` of the simulated nodes says.
                     Ok(log) if collection == placement::PODS => found.extend(placement::check(&log, 4)),
+                    Ok(log) if collection == endpoints::SLICES => {
+                        if keeps_endpoints {
+                            found.extend(endpoints::check(&log));
+                        } else {
+                            println!(
+                                "endpoints were not checked: their agent was hit, or an earlier release may have led"
+                            );
+                        }
+                    }
                     Ok(log) => found.extend(rollout::check(&log)),
                     Err(failure) => found.push(failure),
                 }

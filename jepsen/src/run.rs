@@ -22,7 +22,7 @@ use crate::plan::Plan;
 use crate::restore;
 use crate::verdict::{self, Summary, Verdict, violation};
 use crate::workload::{
-    Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, identity, quota, revision, rollout, until,
+    Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, endpoints, identity, quota, revision, rollout, until,
 };
 
 /// What a run may take beyond the time of its faults: to found the cluster, to
@@ -244,8 +244,16 @@ impl Course<'_> {
         Ok(last.is_ok())
     }
 
+    /// Whether a Service must keep its endpoints under these faults. Earlier releases do not promise that.
+    fn keeps_endpoints(&self, events: &[Event]) -> bool {
+        let is_upgraded = self.plan.possible().contains(&Fault::Upgrade) && process::previous_barque().is_some();
+        let (nodes, docker) = (self.plan.nodes as usize, self.cluster.docker_agents().len());
+        self.plan.previous.is_none() && !is_upgraded && !endpoints::is_excused(events, nodes, docker)
+    }
+
     /// One part of the run; whether there is anything to go on with.
     async fn part(&mut self, number: usize) -> Harness<bool> {
+        let earlier_faults = self.nemesis.events.len();
         let mut part = Part::start(&self.run, number, &self.load, self.from);
         // Whatever happens to this part, what its clients saw is kept.
         self.records.push(Record { seen: part.seen.clone(), watched: Vec::new() });
@@ -257,7 +265,8 @@ impl Course<'_> {
             return Ok(false);
         }
         part.end().await?;
-        self.records[number].watched = part.judge(self.plan, &mut self.found).await?;
+        let keeps_endpoints = self.keeps_endpoints(&self.nemesis.events[earlier_faults..]);
+        self.records[number].watched = part.judge(self.plan, keeps_endpoints, &mut self.found).await?;
         if let Some(namespace) = &self.load.holders
             && let Err(why) = identity::settled(&self.run, namespace, self.plan.patience).await
         {
@@ -436,6 +445,7 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
     run.take(cluster.clients(), cluster.balancer());
     if plan.nodes > 0 {
         rollout::prepare(&run).await?;
+        endpoints::prepare(&run).await?;
     }
     if workloads.contains(&Workload::Quota) && !quota::prepare(&run).await {
         println!("there is no quota: that workload is left out");

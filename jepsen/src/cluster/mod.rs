@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use self::authority::Replacement;
 use self::encryption::Rotation;
-pub use self::setup::RUNS;
+pub use self::setup::{RUNS, SIMULATED_AGENT};
 use self::versions::Start;
 pub use self::versions::{PerVersion, version_name};
 use crate::disk::Disk;

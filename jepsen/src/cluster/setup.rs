@@ -15,6 +15,8 @@ use crate::disk::Disk;
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 /// Label of nodes that says what they run, for Pods to choose by.
 pub const RUNS: &str = "jepsen.barque.io/runs";
+/// The member that poses as all simulated nodes.
+pub const SIMULATED_AGENT: &str = "nodes";
 
 /// Masters take turns over three zones.
 fn zone(id: u64) -> String {
@@ -24,7 +26,7 @@ fn zone(id: u64) -> String {
 fn members(shape: &Shape) -> Vec<Member> {
     let mut members: Vec<_> = (1..=shape.masters).map(|id| Member::new(format!("m{id}"), Role::Master(id))).collect();
     if shape.nodes > 0 {
-        members.push(Member::new("nodes".to_owned(), Role::Simulated));
+        members.push(Member::new(SIMULATED_AGENT.to_owned(), Role::Simulated));
     }
     members.extend((1..=shape.docker).map(|number| Member::new(format!("d{number}"), Role::Docker)));
     for (index, member) in (0_u64..).zip(&mut members) {

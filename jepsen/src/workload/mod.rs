@@ -5,6 +5,7 @@ pub mod apply;
 pub mod backup;
 pub mod bank;
 pub mod count;
+pub mod endpoints;
 pub mod identity;
 pub mod large;
 pub mod lock;
