@@ -18,6 +18,8 @@ pub mod outside_owners;
 pub mod panics;
 pub mod queue;
 pub mod runner;
+#[cfg(test)]
+mod settle_tests;
 pub mod usage;
 
 pub use barque_store::{Event, EventKind, Key, ObjectName, Record, Revision, Snapshot, Term, View};

@@ -115,6 +115,7 @@ impl Story {
             show: ["deployments", "replicasets", "statefulsets", "daemonsets", "jobs", "pods"].map(String::from).into(),
             steps: steps.chain(last).chain([Step::Wait(DELETION)]).collect(),
             end: Vec::new(),
+            min_available: None,
             depends_on_time: false,
             depends_on_sight: false,
         }

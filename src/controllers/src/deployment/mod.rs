@@ -232,4 +232,6 @@ impl<'a> Pass<'a> {
 }
 
 #[cfg(test)]
+mod race_tests;
+#[cfg(test)]
 mod tests;

@@ -15,14 +15,14 @@ fn cluster() -> Cluster {
     })
 }
 
-fn template(image: &str) -> Value {
+pub(super) fn template(image: &str) -> Value {
     json!({
         "metadata": {"labels": {"app": "web"}},
         "spec": {"containers": [{"name": "c", "image": image}]},
     })
 }
 
-fn create(cluster: &mut Cluster, replicas: i32, image: &str, more: Value) {
+pub(super) fn create(cluster: &mut Cluster, replicas: i32, image: &str, more: Value) {
     let mut spec = json!({
         "replicas": replicas, "selector": {"matchLabels": {"app": "web"}}, "template": template(image),
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "25%", "maxUnavailable": "25%"}},
@@ -35,7 +35,7 @@ fn create(cluster: &mut Cluster, replicas: i32, image: &str, more: Value) {
     cluster.create(DEPLOYMENTS, json!({"metadata": metadata, "spec": spec}));
 }
 
-fn patch(cluster: &mut Cluster, spec: Value) {
+pub(super) fn patch(cluster: &mut Cluster, spec: Value) {
     cluster.patch(DEPLOYMENTS, "default", "web", json!({"spec": spec}));
 }
 
@@ -52,7 +52,7 @@ fn condition(cluster: &Cluster, kind: &str) -> (String, String) {
 }
 
 /// Sizes of the ReplicaSets by image.
-fn sizes(cluster: &Cluster) -> Vec<(String, i64)> {
+pub(super) fn sizes(cluster: &Cluster) -> Vec<(String, i64)> {
     let mut sizes: Vec<_> = cluster
         .objects(REPLICA_SETS)
         .iter()
@@ -65,11 +65,11 @@ fn sizes(cluster: &Cluster) -> Vec<(String, i64)> {
     sizes
 }
 
-fn of(pairs: &[(&str, i64)]) -> Vec<(String, i64)> {
+pub(super) fn of(pairs: &[(&str, i64)]) -> Vec<(String, i64)> {
     pairs.iter().map(|(image, size)| ((*image).to_owned(), *size)).collect()
 }
 
-fn set_of(cluster: &Cluster, image: &str) -> Object {
+pub(super) fn set_of(cluster: &Cluster, image: &str) -> Object {
     let has = |set: &Object| {
         set.get(&["spec", "template", "spec", "containers"]).is_some_and(|containers| containers[0]["image"] == image)
     };

@@ -1,5 +1,6 @@
 //! Plays a scenario: does what its steps say and writes down what comes of it.
 
+mod availability;
 pub mod script;
 pub mod sight;
 mod stage;
@@ -45,7 +46,8 @@ pub struct Played {
 /// duty.
 ///
 /// # Errors
-/// When the cluster cannot be set up, or a former leader gets its way.
+/// When the cluster cannot be set up, a former leader gets its way, or too many Pods
+/// are deleted.
 pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<String>) -> Result<Played, String> {
     let mut switched_off: HashSet<String> = left_out.into_iter().collect();
     if !script.duties.iter().any(|duty| duty == RESTLESS) {
@@ -58,6 +60,7 @@ pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<S
     let kinds: Result<Vec<_>, _> =
         script.show.iter().map(|kind| stage.target(&format!("{kind}/any")).map(|target| target.resource)).collect();
     let mut timeline = Timeline::new(kinds.map_err(|error| error.to_string())?, stage.view());
+    let first_revision = stage.view().revision();
     let mut second = 0;
     let epilogue = hardship.map(|_| Step::Wait(EPILOGUE));
     let steps: Vec<Step> = script.steps.into_iter().chain(epilogue).chain([Step::Wait(QUIET)]).collect();
@@ -116,6 +119,9 @@ pub async fn play(script: Script, hardship: Option<Hardship>, left_out: Option<S
         });
     }
     stage.check_refusals()?;
+    if let Some(min_available) = script.min_available {
+        availability::check(stage.view(), first_revision, min_available)?;
+    }
     let (mut end, restless) = (timeline.end(), stage.take_writes());
     for Field { object, field } in &script.end {
         let value = stage.read(object, field).unwrap_or_else(|error| error.to_string());

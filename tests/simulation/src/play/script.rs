@@ -37,6 +37,9 @@ pub struct Script {
     /// the end however hard leaders have it.
     #[serde(default)]
     pub end: Vec<Field>,
+    /// Once this many Pods have been ready, no deletion may leave fewer.
+    #[serde(default)]
+    pub min_available: Option<usize>,
     /// Whether leaders that have it hard lead to another end, because the end
     /// depends on when something happens.
     #[serde(default)]
