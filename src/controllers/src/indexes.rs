@@ -111,6 +111,11 @@ impl Indexes {
         typed(find(&self.pods_by_controller, picture, uid))
     }
 
+    /// The same Pods in outline.
+    pub fn outlines_managed_by(&self, picture: &Picture, uid: &str) -> Vec<Arc<Outline>> {
+        find(&self.pods_by_controller, picture, uid).iter().filter_map(|record| Outline::of(record)).collect()
+    }
+
     /// Pods that have a place in common with those that a selector selects: see
     /// [`selecting`](crate::selecting).
     pub fn pods_at(&self, picture: &Picture, place: &str) -> Vec<Typed<Pod>> {

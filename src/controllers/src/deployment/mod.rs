@@ -5,6 +5,7 @@
 //! works on copies of the ReplicaSets ([`Set`]), lets the strategy move their
 //! sizes, and turns what differs in the end into writes.
 
+mod availability;
 mod hash;
 mod history;
 mod math;

@@ -4,6 +4,7 @@ use barque_api::Object;
 use barque_runtime::EventType;
 use serde_json::{Value, json};
 
+use super::availability::{PodCounts, RECOUNT_DELAY};
 use super::hash::template_hash;
 use super::history::{HASH_LABEL, REVISION, Set};
 use super::scale::Which;
@@ -48,7 +49,8 @@ impl Pass<'_> {
     }
 
     fn old_pods_run(&self) -> bool {
-        if self.old.iter().map(Set::actual).sum::<i32>() > 0 {
+        // Until a set's size of 0 is observed, Pods may still be created for it.
+        if self.old.iter().any(|set| set.actual() > 0 || !set.is_observed()) {
             return true;
         }
         let sets = self.old.iter().map(Set::uid).filter(|uid| !uid.is_empty());
@@ -75,40 +77,38 @@ impl Pass<'_> {
     /// The old ReplicaSets' next step: first what does not work anyway, then
     /// what the new Pods that work can stand in for.
     fn step_old_sets(&mut self) -> bool {
-        if self.old.iter().map(|set| set.replicas).sum::<i32>() == 0 {
-            return false;
-        }
+        let old_size: i32 = self.old.iter().map(|set| set.replicas).sum();
         let min_available = self.spec.replicas - self.spec.max_unavailable;
-        let new_unavailable = self.new.as_ref().map_or(0, |new| new.replicas - new.available());
-        let most = self.total() - min_available - new_unavailable;
-        if most <= 0 {
+        // Most passes end here, before any Pod is read.
+        if old_size == 0 || old_size + self.new.as_ref().map_or(0, Set::reported) <= min_available {
             return false;
         }
-        let mut down = 0;
-        for index in 0..self.old.len() {
-            let set = &self.old[index];
-            let unhealthy = set.replicas - set.available();
-            if set.replicas == 0 || unhealthy <= 0 || down >= most {
-                continue;
-            }
-            let count = unhealthy.min(most - down);
-            self.resize_if_different(Which::Old(index), self.old[index].replicas - count);
-            down += count;
+        let counts: Vec<PodCounts> = self.all().map(|set| self.count_pods(set)).collect();
+        if self.all().zip(&counts).any(|(set, pods)| set.replicas > 0 && set.available() != pods.available) {
+            self.requeue_after = Some(RECOUNT_DELAY);
         }
-        // What was taken from a set just now still counts in its status.
-        let left = |set: &Set| set.available().min(set.replicas);
-        let spare = self.all().map(left).sum::<i32>() - min_available;
-        let mut replaced = 0;
+        let new_available = self.new.as_ref().map_or(0, |new| new.reliable(counts[self.old.len()]));
+        let most = old_size + new_available - min_available;
+        // A running Pod may be ready again by the time it is deleted, so those go second.
+        let mut removed = self.shrink_old_sets(most, |index| counts[index].started);
+        removed += self.shrink_old_sets(most - removed, |index| counts[index].available);
+        let available: i32 = self.all().zip(&counts).map(|(set, pods)| set.reliable(*pods)).sum();
+        removed + self.shrink_old_sets(available - min_available, |_| 0) > 0
+    }
+
+    /// Removes up to `most` replicas, from the oldest ReplicaSet first and from none
+    /// below its `floor`. Returns how many.
+    fn shrink_old_sets(&mut self, most: i32, floor: impl Fn(usize) -> i32) -> i32 {
+        let mut removed = 0;
         for index in 0..self.old.len() {
             let size = self.old[index].replicas;
-            if size == 0 || replaced >= spare {
-                continue;
+            let count = (size - floor(index)).min(most - removed);
+            if count > 0 {
+                self.resize(Which::Old(index), size - count);
+                removed += count;
             }
-            let count = size.min(spare - replaced);
-            self.resize_if_different(Which::Old(index), size - count);
-            replaced += count;
         }
-        down + replaced > 0
+        removed
     }
 
     fn max_old_revision(&self) -> i64 {

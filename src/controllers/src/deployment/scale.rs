@@ -108,7 +108,9 @@ impl Pass<'_> {
     fn is_saturated(&self) -> bool {
         self.new.as_ref().is_some_and(|set| {
             let desired = self.spec.replicas;
-            set.replicas == desired && set.desired_when_scaled() == Some(desired) && set.available() == desired
+            set.replicas == desired
+                && set.desired_when_scaled() == Some(desired)
+                && set.reliable(self.count_pods(set)) == desired
         })
     }
 

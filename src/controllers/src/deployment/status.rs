@@ -147,7 +147,7 @@ impl Pass<'_> {
             None => remove(&mut status, "ReplicaFailure"),
         }
         self.current = status;
-        self.requeue_after = self.time_to_deadline();
+        self.requeue_after = self.requeue_after.into_iter().chain(self.time_to_deadline()).min();
     }
 
     /// Whether more Pods are new, ready or available, or fewer are old, than

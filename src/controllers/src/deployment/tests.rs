@@ -153,20 +153,16 @@ fn a_rolling_update_stays_within_its_bounds() {
 /// ReplicaSet is behind its size.
 #[test]
 fn what_was_taken_from_a_set_is_not_spare_any_more() {
-    let mut cluster = Cluster::with(|indexes| vec![Arc::new(DeploymentController::new(Arc::clone(indexes))) as _]);
-    let tell = |cluster: &mut Cluster, image: &str, available: i32| {
-        let name = set_of(cluster, image).name().to_owned();
-        let status = json!({"replicas": available, "availableReplicas": available});
-        cluster.patch_status(REPLICA_SETS, "default", &name, status);
-        cluster.settle();
-    };
+    let mut cluster = cluster();
     create(&mut cluster, 6, "v1", json!({}));
-    cluster.settle();
-    tell(&mut cluster, "v1", 6);
+    cluster.settle_with_pods();
     patch(&mut cluster, json!({"template": template("v2")}));
     cluster.settle();
     assert_eq!(sizes(&cluster), of(&[("v1", 5), ("v2", 3)]));
-    tell(&mut cluster, "v2", 1);
+    let pod = cluster.objects("pods").into_iter().find(|pod| pod.text(&["status", "phase"]) == "Pending").unwrap();
+    let status = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+    cluster.patch_status("pods", "default", pod.name(), status);
+    cluster.settle();
     assert_eq!(sizes(&cluster), of(&[("v1", 4), ("v2", 4)]));
 }
 

@@ -298,7 +298,8 @@ impl Pass<'_> {
     fn delete(&self, reconcile: &mut Reconcile, active: &[Typed<Outline>], count: usize, status: &ReplicaSetStatus) {
         let related = self.related_pods();
         let active: Vec<Typed<Pod>> = active.iter().filter_map(|pod| decode(Arc::clone(&pod.record))).collect();
-        let victims = rank::victims(&active, &related, count, self.context.now);
+        let min_ready_seconds = self.set.value.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
+        let victims = rank::victims(&active, &related, count, min_ready_seconds, self.context.now);
         let writes = victims.into_iter().map(|pod| {
             let message = format!("Deleted pod: {}", pod.record.key().object.name);
             let note = patch::note(

@@ -20,7 +20,13 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// The `count` Pods of `active` to delete; `related` are those among which
 /// neighbours on a node are counted.
-pub fn victims(active: &[Typed<Pod>], related: &[Typed<Pod>], count: usize, now: Timestamp) -> Vec<Typed<Pod>> {
+pub fn victims(
+    active: &[Typed<Pod>],
+    related: &[Typed<Pod>],
+    count: usize,
+    min_ready_seconds: i32,
+    now: Timestamp,
+) -> Vec<Typed<Pod>> {
     if count >= active.len() {
         return active.to_vec();
     }
@@ -28,8 +34,11 @@ pub fn victims(active: &[Typed<Pod>], related: &[Typed<Pod>], count: usize, now:
     for pod in related {
         *neighbours.entry(pods::node_name(&pod.value)).or_default() += 1;
     }
-    let mut ranked: Vec<(Rank, &Typed<Pod>)> =
-        active.iter().map(|pod| (Rank::of(&pod.value, &neighbours, now), pod)).collect();
+    let rank = |pod: &Pod| Rank {
+        available: pods::is_available(pod, min_ready_seconds, now),
+        ..Rank::of(pod, &neighbours, now)
+    };
+    let mut ranked: Vec<(Rank, &Typed<Pod>)> = active.iter().map(|pod| (rank(pod.value.as_ref()), pod)).collect();
     ranked.sort_by(|(a, x), (b, y)| a.cmp(b).then_with(|| x.record.uid().cmp(y.record.uid())));
     ranked.into_iter().take(count).map(|(_, pod)| pod.clone()).collect()
 }
@@ -53,6 +62,8 @@ struct Rank {
     phase: u8,
     ready: bool,
     deletion_cost: i32,
+    /// Not upstream's. A rollout assumes that unavailable Pods go first.
+    available: bool,
     neighbours: Reverse<usize>,
     ready_for: Age,
     restarts: Reverse<i32>,
@@ -85,6 +96,7 @@ impl Rank {
                 .and_then(|annotations| annotations.get(DELETION_COST))
                 .and_then(|cost| cost.parse().ok())
                 .unwrap_or(0),
+            available: ready,
             neighbours: Reverse(neighbours.get(node).copied().unwrap_or(0)),
             ready_for: if ready { Age::since(pods::ready_since(pod), now) } else { Age(None) },
             restarts: restarts(status.and_then(|status| status.container_statuses.as_ref()), &|_| true),
@@ -154,13 +166,24 @@ mod tests {
         ];
         let mut related = active.to_vec();
         related.push(pod("sibling", running("n2", "2026-01-01T00:00:00Z")));
-        let order = victims(&active, &related, active.len() - 1, timestamp("2026-01-01T10:00:00Z"));
+        let order = victims(&active, &related, active.len() - 1, 0, timestamp("2026-01-01T10:00:00Z"));
         let names: Vec<&str> = order.iter().map(|pod| &*pod.record.key().object.name).collect();
         assert_eq!(
             names,
             ["unassigned", "pending", "unknown", "unready", "doubled", "young", "restarted", "veteran"],
             "the dear one stays"
         );
+    }
+
+    #[test]
+    fn a_pod_within_min_ready_seconds_goes_before_available_ones_that_share_a_node() {
+        let running = |name: &str, node: &str, since: &str| {
+            pod(name, json!({"spec": {"nodeName": node}, "status": {"phase": "Running", "conditions": ready(since)}}))
+        };
+        let (old, new) = ("2026-01-01T00:00:00Z", "2026-01-01T09:59:50Z");
+        let all = [running("a", "n1", old), running("b", "n1", old), running("new", "n2", new)];
+        let first = victims(&all, &all, 1, 30, timestamp("2026-01-01T10:00:00Z"));
+        assert_eq!(&*first[0].record.key().object.name, "new");
     }
 
     #[test]
@@ -173,7 +196,7 @@ mod tests {
                 let spec = json!({"nodeName": name, "containers": [], "initContainers": initial});
                 pod(name, json!({"spec": spec, "status": {"phase": "Running", "initContainerStatuses": status}}))
             });
-        let first = victims(&all, &all, 1, timestamp("2026-01-01T10:00:00Z"));
+        let first = victims(&all, &all, 1, 0, timestamp("2026-01-01T10:00:00Z"));
         assert_eq!(&*first[0].record.key().object.name, "accompanied");
     }
 }
