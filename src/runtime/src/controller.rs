@@ -65,7 +65,7 @@ pub struct Aftermath {
     pub events: Vec<EventNote>,
 }
 
-/// Decides about the aftermath, from the first failure of the batch.
+/// Decides about the aftermath, from the first failure of the batch, or from a timeout in it.
 pub type OnFailure = Box<dyn FnOnce(&StatusError) -> Aftermath + Send>;
 
 /// Independent writes, committed together where possible.

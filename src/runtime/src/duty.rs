@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::world::World;
+use barque_api::{Reason, StatusError};
 use barque_faults::Place;
 use barque_store::{Record, RequestId, Store, Term, Txn, View};
 use tokio::task::JoinSet;
@@ -91,6 +92,11 @@ impl DutyContext {
     }
 }
 
+/// Whether a failed write may still commit. [`DutyContext::settle`] waits until that is known.
+pub fn is_undecided(error: &StatusError) -> bool {
+    error.reason == Reason::Timeout
+}
+
 /// Something only the leader does.
 #[async_trait]
 pub trait Duty: Send + Sync + 'static {
@@ -119,6 +125,7 @@ pub async fn run_duties(
 ) {
     let duties: Vec<_> = duties.into_iter().filter(|duty| !switched_off.contains(duty.name())).collect();
     let mut leadership = store.leadership();
+    let mut last_term = None;
     loop {
         let current = *leadership.borrow_and_update();
         if current.established {
@@ -131,7 +138,12 @@ pub async fn run_duties(
                 world: world.clone(),
             };
             info!(term = %current.term, "leadership established, starting controllers");
+            let resumes = last_term.replace(current.term) == Some(current.term);
             let running = async {
+                // After a quorum was lost and regained, writes of this term may be uncommitted.
+                if resumes {
+                    context.settle().await;
+                }
                 read_ahead(store.view()).await;
                 let mut tasks = JoinSet::new();
                 for duty in &duties {

@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 
 use crate::client::{Client, EventSource, STALE_TERM, Write, WriteKind};
 use crate::controller::{Controller, EventNote, Picture, Reconcile, ReconcileContext};
-use crate::duty::DutyContext;
+use crate::duty::{DutyContext, is_undecided};
 pub use crate::events::record_event;
 use crate::events::{EventFilter, record_events};
 use crate::panics;
@@ -304,6 +304,10 @@ async fn pass(
     {
         debug!(controller = controller.name(), %error, "too many events wait, some are dropped");
     }
+    // The next pass must see this one's writes, or it would repeat them with other Pods.
+    if result.as_ref().is_err_and(is_undecided) {
+        context.settle().await;
+    }
     (key, result.map(|()| next))
 }
 
@@ -333,6 +337,8 @@ pub async fn carry_out(
                         debug!(source = source.0, %error, "a write failed, the others go on");
                         tolerated = tolerated.or(Some(error));
                     }
+                    // The caller must learn of it, whatever else failed.
+                    Err(error) if is_undecided(&error) => failure = Some(error),
                     Err(error) => failure = failure.or(Some(error)),
                 }
             }

@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use barque_api::world::format_time;
 use barque_api::{Reason, StatusError};
 use barque_runtime::client::STALE_TERM;
+use barque_runtime::duty::is_undecided;
 use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
     Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Record, Revision, View, Write, WriteKind,
@@ -664,12 +665,6 @@ impl<'a> Run<'a> {
         }
         self.queue.wake(Causes::ROOM, now);
     }
-}
-
-/// Whether a write may take effect yet. Until that is known, what it takes must
-/// not be given to others.
-fn is_undecided(error: &StatusError) -> bool {
-    error.reason == Reason::Timeout
 }
 
 /// Whether somebody who was asked does not want a write, as webhooks and policies
