@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 /// Weight of a new value in the mean: one in so many.
 const WEIGHT: u32 = 8;
+/// For how many times its own length an outlier is expected again: the syncs of one election.
+const OUTLIER_LIFETIME: u32 = 4;
 
 /// A duration that is measured again and again.
 #[derive(Debug, Default)]
@@ -21,6 +23,19 @@ pub struct Measured {
     pub mean: Duration,
     /// Time since the last value.
     pub age: Duration,
+}
+
+impl Measured {
+    /// What the next value is likely to be. A long one may begin a lasting change, so it
+    /// counts at once. But on an idle master no other follows, so it soon counts only as far
+    /// as the earlier ones confirm it.
+    pub(crate) fn expected(self) -> Duration {
+        if self.age < self.last.saturating_mul(OUTLIER_LIFETIME) {
+            return self.last;
+        }
+        let earlier_mean = self.mean.saturating_mul(WEIGHT).saturating_sub(self.last) / (WEIGHT - 1);
+        self.last.min(earlier_mean)
+    }
 }
 
 impl Smoothed {
@@ -41,6 +56,18 @@ impl Smoothed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_outlier_expires_and_a_lasting_value_does_not() {
+        for (earlier, last, expected) in [(8, 800, [800, 8]), (800, 800, [800, 800]), (800, 8, [8, 8])] {
+            let smoothed = Smoothed::default();
+            smoothed.note(Duration::from_millis(earlier));
+            smoothed.note(Duration::from_millis(last));
+            let measured = smoothed.get().expect("measured");
+            let after = |seconds| Measured { age: Duration::from_secs(seconds), ..measured }.expected().as_millis();
+            assert_eq!([3, 4].map(after), expected, "{last} ms after {earlier} ms");
+        }
+    }
 
     #[tokio::test]
     async fn old_values_fade() {

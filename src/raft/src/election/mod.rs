@@ -41,7 +41,7 @@ impl Core {
         let links = voters.iter().filter_map(|id| self.links.get(*id));
         let peers: Vec<Latency> = links.filter(|link| link.is_up()).map(|link| link.latency.get()).collect();
         // The sync in progress counts: it may be the first slow one.
-        let sync = self.log.writing_for().max(self.log.sync_time().unwrap_or_default().last);
+        let sync = self.log.writing_for().max(self.log.sync_time().unwrap_or_default().expected());
         Timeouts::new(&self.timings, Latency::of_quorum(voters.len(), &peers, sync))
     }
 
@@ -49,8 +49,9 @@ impl Core {
     /// have one: writes must not wait for the disk that the transfer is to get away
     /// from, nor for a transferee that is slower than the leader.
     pub(crate) fn transfer_timeouts(&self, transferee: MasterId) -> Timeouts {
-        let peer = self.links.get(transferee).map(|link| link.latency.get()).unwrap_or_default();
-        let sync = peer.sync.min(self.log.sync_time().unwrap_or_default().last);
+        let link = self.links.get(transferee);
+        let (peer, peer_sync) = link.map(|link| (link.latency.get(), link.latency.last_sync())).unwrap_or_default();
+        let sync = peer_sync.min(self.log.sync_time().unwrap_or_default().last);
         Timeouts::new(&self.timings, Latency { sync, ..peer })
     }
 

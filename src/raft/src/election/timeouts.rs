@@ -25,7 +25,7 @@ pub(crate) struct Latency {
     pub round_trip: Duration,
     /// The longest of them.
     pub peak_round_trip: Duration,
-    /// The last sync of the log.
+    /// The expected duration of a sync of the log.
     pub sync: Duration,
 }
 

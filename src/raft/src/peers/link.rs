@@ -360,7 +360,7 @@ impl Link {
                 std::future::pending::<()>().await;
             }
             let began = Instant::now();
-            self.append(request.clone()).await.inspect(|_| self.latency.note_round_trip(began.elapsed()))
+            self.append(request.clone()).await.inspect(|_| self.latency.note_round_trip(began, Instant::now()))
         };
         hedged(self.timings.heartbeat, send).await
     }

@@ -190,7 +190,10 @@ impl Observed {
     fn note(&self, peer: MasterId, took: Duration, told: Description) {
         let mut peers = self.0.lock();
         let entry = peers.entry(peer).or_default();
-        entry.round_trip.note(took);
+        // Requests that waited through one pause are one sample.
+        if entry.round_trip.get().is_none_or(|previous| previous.age >= took) {
+            entry.round_trip.note(took);
+        }
         entry.told = Some((told, Instant::now()));
     }
 
@@ -294,8 +297,8 @@ impl Core {
         match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(DescribeRequest {})).await {
             Ok(Ok(reply)) => {
                 let (took, told) = (began.elapsed(), Description::of(reply.into_inner()));
-                link.latency.note_round_trip(took);
-                link.latency.note_sync(told.sync.unwrap_or_default().last);
+                link.latency.note_round_trip(began, began + took);
+                link.latency.note_sync(told.sync.unwrap_or_default());
                 self.beginning.told(peer, told.stage, told.next_log_index);
                 if let Some(next) = told.acknowledged.get(&self.id).filter(|_| Epoch::of(told.term.0) == self.epoch) {
                     self.compare_acknowledged(*next);
