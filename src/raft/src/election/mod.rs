@@ -9,7 +9,8 @@
 //!
 //! A silent leader is replaced after the followers' lease *plus* an election timeout:
 //! a candidate that came earlier would be refused by those who heard the leader last.
-//! Both are shorter while heartbeats have been regular: see [`regularity`].
+//! Both are shorter while heartbeats have been regular, and the lease is longer under
+//! packet loss: see [`regularity`].
 //! `tests/it/ticks.rs` checks what this assumes of openraft.
 
 pub(crate) mod regularity;

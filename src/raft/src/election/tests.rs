@@ -17,7 +17,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn latency(round_trip: u64, sync: u64) -> Latency {
-    Latency { round_trip: ms(round_trip), peak_round_trip: ms(round_trip), sync: ms(sync) }
+    Latency { round_trip: ms(round_trip), peak_round_trip: ms(round_trip), sync: ms(sync), delayed: false }
 }
 
 fn timeouts(round_trip: u64, sync: u64) -> Timeouts {
@@ -218,5 +218,40 @@ fn tuned_timings_slow_disks_and_long_round_trips_rule_out_early_elections() {
     assert!(follower.timer.is_leased(follower.heard + ms(999), &tuned));
     for timeouts in [tuned, timeouts(1, 500), timeouts(150, 1)] {
         assert_eq!(follower.early_wait(&timeouts, 1), None, "{timeouts:?}");
+    }
+}
+
+/// The timeouts of one of three voters, by which of its two links have had delays.
+fn with_delays(links: [bool; 2]) -> Timeouts {
+    let peers = links.map(|delayed| Latency { delayed, ..latency(1, 1) });
+    Timeouts::new(&Timings::default(), Latency::of_quorum(3, &peers, ms(1)))
+}
+
+#[test]
+fn only_repeated_short_delays_with_loss_on_all_links_lengthen_the_lease() {
+    for (delays, gap, links, lease) in [
+        (5, 250, [true, true], 1500),
+        (4, 250, [true, true], 300),
+        // Only the leader's link is bad.
+        (5, 250, [true, false], 300),
+        // A leader without a quorum pauses its heartbeats.
+        (5, 650, [true, true], 300),
+    ] {
+        let (mut follower, timeouts) = (Follower::after_heartbeats(200), with_delays(links));
+        follower.hear(1, delays, gap);
+        let (timer, end) = (&follower.timer, follower.heard + ms(lease));
+        let is_leased = [follower.heard + ms(lease - 1), end].map(|at| timer.is_leased(at, &timeouts));
+        assert_eq!(is_leased, [true, false], "{delays} gaps of {gap} ms, {links:?}");
+        assert_eq!(timer.deadline(&timeouts, false, 0.0), end + ms(150));
+    }
+}
+
+#[test]
+fn the_longer_lease_ends_with_the_loss_or_with_the_leader() {
+    for (term, heartbeats, lease) in [(1, 179, 1500), (1, 180, 300), (2, 1, 300)] {
+        let mut follower = Follower::after_heartbeats(200);
+        follower.hear(1, 5, 250);
+        follower.hear(term, heartbeats, 50);
+        assert_eq!(follower.timer.full_lease(&with_delays([true, true])), ms(lease), "{heartbeats} in term {term}");
     }
 }

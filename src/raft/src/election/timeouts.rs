@@ -17,6 +17,9 @@ const MAX_SYNC: Duration = Duration::from_secs(2);
 const MAX_DOUBLINGS: u32 = 4;
 /// Backoff alone makes no election timeout longer than this.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The follower lease under packet loss. It outlasts three TCP retransmission timeouts
+/// in a row: 200, 400 and 800 ms.
+const LOSSY_LEASE: Duration = Duration::from_millis(1500);
 
 /// The latency of one peer, or of a quorum. Zero where nothing was measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,6 +30,9 @@ pub(crate) struct Latency {
     pub peak_round_trip: Duration,
     /// The expected duration of a sync of the log.
     pub sync: Duration,
+    /// A recent round trip took far longer than the median. Of a quorum: the peers
+    /// without such delays are too few for a majority with this master.
+    pub delayed: bool,
 }
 
 impl Latency {
@@ -42,6 +48,7 @@ impl Latency {
             round_trip: needed(|peer| peer.round_trip),
             peak_round_trip: needed(|peer| peer.peak_round_trip),
             sync: needed(|peer| peer.sync).max(own_sync),
+            delayed: peers.iter().filter(|peer| !peer.delayed).count() < voters / 2,
         }
     }
 }
@@ -55,6 +62,7 @@ pub(crate) struct Timeouts {
     round_trip: Duration,
     peak_round_trip: Duration,
     sync: Duration,
+    delayed: bool,
 }
 
 impl Timeouts {
@@ -66,6 +74,7 @@ impl Timeouts {
             round_trip: latency.round_trip.min(MAX_ROUND_TRIP),
             peak_round_trip: latency.peak_round_trip.min(MAX_ROUND_TRIP),
             sync: latency.sync.min(MAX_SYNC),
+            delayed: latency.delayed,
         }
     }
 
@@ -93,6 +102,12 @@ impl Timeouts {
     /// After a message of its leader, a follower refuses other candidates so long.
     pub fn follower_lease(&self) -> Duration {
         self.election_max.max(self.round_trip * 3)
+    }
+
+    /// The follower lease while the leader's messages are often late. It is longer only if
+    /// this master's other links have delays too: otherwise another leader would do better.
+    pub fn lossy_lease(&self) -> Duration {
+        if self.delayed { self.follower_lease().max(LOSSY_LEASE) } else { self.follower_lease() }
     }
 
     /// The follower lease after regular heartbeats. `None` with tuned timings: they

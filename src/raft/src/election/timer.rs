@@ -1,6 +1,8 @@
 //! When a follower campaigns, and when a leader without a quorum falls silent.
 //! Pure state machines: time and randomness are arguments.
 
+use std::time::Duration;
+
 use barque_store::MasterId;
 use tokio::time::Instant;
 
@@ -73,10 +75,15 @@ impl ElectionTimer {
         }
     }
 
+    /// The follower lease, unless heartbeats have been regular.
+    pub fn full_lease(&self, timeouts: &Timeouts) -> Duration {
+        if self.regularity.is_lossy(self.vote) { timeouts.lossy_lease() } else { timeouts.follower_lease() }
+    }
+
     /// Whether candidates are refused because there is a leader.
     pub fn is_leased(&self, now: Instant, timeouts: &Timeouts) -> bool {
         let short = timeouts.short_lease().filter(|_| self.regularity.is_regular(self.vote));
-        self.phase == Phase::Following && now < self.since + short.unwrap_or_else(|| timeouts.follower_lease())
+        self.phase == Phase::Following && now < self.since + short.unwrap_or_else(|| self.full_lease(timeouts))
     }
 
     /// When the first pre-vote is due if regular heartbeats have stopped. Followers
@@ -98,7 +105,7 @@ impl ElectionTimer {
             (Some(at), _) => at + timeouts.pre_vote(jitter),
             (None, Phase::Electing { failed }) => self.since + timeouts.election(failed, jitter),
             (None, _) if is_sole_voter => self.since,
-            (None, Phase::Following) => self.since + timeouts.follower_lease() + timeouts.pre_vote(jitter),
+            (None, Phase::Following) => self.since + self.full_lease(timeouts) + timeouts.pre_vote(jitter),
             (None, Phase::Started | Phase::Released) => self.since + timeouts.pre_vote(jitter),
         };
         self.after_yielding(due, timeouts, jitter)

@@ -13,6 +13,10 @@ use crate::measure::Measured;
 
 /// Round trips that are remembered.
 const SAMPLES: usize = 5;
+/// A round trip this much over the median has probably waited for a TCP retransmission.
+const RETRANSMISSION: Duration = Duration::from_millis(150);
+/// For how long that marks the link. Followers sample each other only once a second.
+const DELAY_MEMORY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerLatency {
@@ -26,6 +30,8 @@ struct RoundTrips {
     recent: VecDeque<Duration>,
     /// When the newest ended.
     ended: Option<Instant>,
+    /// When the last one ended that was delayed by a [`RETRANSMISSION`].
+    delayed: Option<Instant>,
 }
 
 impl RoundTrips {
@@ -47,6 +53,9 @@ impl PeerLatency {
         trips.recent.push_front(ended - began);
         trips.recent.truncate(SAMPLES);
         trips.ended = Some(ended);
+        if ended - began > trips.median_and_peak().0 + RETRANSMISSION {
+            trips.delayed = Some(ended);
+        }
     }
 
     /// Takes in what the peer reports of its disk.
@@ -62,7 +71,8 @@ impl PeerLatency {
     pub fn get(&self) -> Latency {
         let trips = self.round_trips.lock();
         let (round_trip, peak_round_trip) = trips.median_and_peak();
-        Latency { round_trip, peak_round_trip, sync: self.sync.lock().expected() }
+        let delayed = trips.delayed.zip(trips.ended).is_some_and(|(delayed, ended)| ended - delayed < DELAY_MEMORY);
+        Latency { round_trip, peak_round_trip, sync: self.sync.lock().expected(), delayed }
     }
 }
 
@@ -100,6 +110,12 @@ mod tests {
     #[test]
     fn requests_that_wait_through_one_pause_are_one_sample() {
         assert_eq!(medians([(0, 1), (10, 1), (100, 600), (100, 601), (150, 552), (400, 303), (500, 204)]), [1; 7]);
+    }
+
+    #[test]
+    fn a_retransmission_marks_the_link_for_a_while_and_distance_does_not() {
+        let trips = [(0, 300), (1000, 300), (2000, 500), (30_000, 300), (33_000, 300)];
+        assert_eq!(after_each(trips).map(|latency| latency.delayed), [false, false, true, true, false]);
     }
 
     #[test]

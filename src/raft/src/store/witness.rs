@@ -38,7 +38,8 @@ impl Heard {
 /// Whether a witness whose election timer has run out campaigns now. If so, the
 /// others have their time again afterwards.
 pub(crate) fn takes_turn(core: &Core, timeouts: &Timeouts, jitter: f64) -> bool {
-    let wait = timeouts.follower_lease() * PATIENCE + timeouts.request(timeouts.heartbeat).mul_f64(jitter);
+    let lease = core.election_timer().full_lease(timeouts);
+    let wait = lease * PATIENCE + timeouts.request(timeouts.heartbeat).mul_f64(jitter);
     if core.heard.ago() < wait {
         return false;
     }
