@@ -11,6 +11,9 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 const ANNOUNCE_PERIOD: Duration = Duration::from_secs(5);
 /// The same after a move. Switches limit the rate of ARP.
 const CONTESTED_PERIOD: Duration = Duration::from_secs(1);
+/// A machine whose link is back listens this long before it attracts traffic: it may
+/// have been replaced meanwhile. Longer than the time between two claims.
+const LISTEN_TIME: Duration = Duration::from_millis(700);
 
 /// The epoch of a holder that asks to be replaced. Every other claim beats it.
 pub const RESIGNING: u64 = 0;
@@ -26,6 +29,10 @@ pub struct State {
     /// When this machine took it.
     pub taken: Option<Instant>,
     announced: Option<Instant>,
+    /// Whether it has no interface, or one without carrier.
+    pub is_link_down: bool,
+    /// When that last ended.
+    recovered: Option<Instant>,
 }
 
 impl State {
@@ -38,6 +45,18 @@ impl State {
 
     pub fn should_hold(&self, now: Instant) -> bool {
         self.epoch.is_some_and(|own| self.rival.is_none_or(|(other, at)| other <= own || now - at >= CLAIM_TIMEOUT))
+    }
+
+    pub fn observe_link(&mut self, is_up: bool, now: Instant) {
+        if is_up && self.is_link_down {
+            self.recovered = Some(now);
+        }
+        self.is_link_down = !is_up;
+    }
+
+    /// Whether the state of the link allows adding and announcing the address.
+    pub fn may_take(&self, now: Instant) -> bool {
+        !self.is_link_down && self.recovered.is_none_or(|at| now - at >= LISTEN_TIME)
     }
 
     /// Whether an announcement is due. They are frequent while a former holder's
@@ -69,5 +88,19 @@ mod tests {
         assert!(state.should_hold(now + CLAIM_TIMEOUT));
         state.epoch = Some(9);
         assert!(state.should_hold(now), "assigned again");
+    }
+
+    #[test]
+    fn a_holder_whose_link_returns_listens_before_it_announces() {
+        let now = Instant::now();
+        let mut state = State { epoch: Some(7), ..State::default() };
+        state.observe_link(true, now);
+        assert!(state.may_take(now));
+        state.observe_link(false, now);
+        assert!(state.should_hold(now) && !state.may_take(now + CLAIM_TIMEOUT));
+        state.observe_link(true, now);
+        assert!(!state.may_take(now + crate::vip::CLAIM_PERIOD));
+        state.observe_link(true, now + LISTEN_TIME);
+        assert!(state.may_take(now + LISTEN_TIME));
     }
 }
