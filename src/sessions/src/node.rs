@@ -181,7 +181,11 @@ pub fn status(stored: &Map<String, Value>, agent: &Map<String, Value>, now: Time
         }
         match at {
             Some(at) => conditions[at] = condition,
-            None => conditions.push(condition),
+            None => {
+                // Tools take the last condition for `Ready`, where the kubelet puts it.
+                let ready = conditions.iter().position(|c| kind(c) == "Ready").unwrap_or(conditions.len());
+                conditions.insert(ready, condition);
+            }
         }
     }
     merged.insert("conditions".to_owned(), Value::Array(conditions));
@@ -267,6 +271,15 @@ mod tests {
         assert_eq!(merged["conditions"][1]["type"], "NetworkUnavailable");
         let said = json!({"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": "t6"}]});
         assert_eq!(status(&merged, said.as_object().unwrap(), now), merged);
+    }
+
+    #[test]
+    fn ready_stays_last_when_a_condition_is_added() {
+        let said = json!({"conditions": [{"type": "Late", "status": "False"}]});
+        let before = status_of(&stored(&agent(json!({}))));
+        let merged = status(&before, said.as_object().unwrap(), Timestamp::UNIX_EPOCH);
+        assert_eq!(merged["conditions"][0]["type"], "Late");
+        assert_eq!(merged["conditions"][1]["type"], "Ready");
     }
 
     #[test]
