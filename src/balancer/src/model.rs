@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_network::balancer::{Holder, granted_ports};
 use barque_network::records::{self, Protocol};
+use barque_network::vip::Subnets;
 use barque_settings::PoolConfig;
 
 /// Annotations of a Service: the pool, and the addresses that it requests.
@@ -32,6 +33,7 @@ pub struct Candidate {
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) agent_port: Option<u16>,
+    pub(crate) subnets: Option<Subnets>,
 }
 
 impl Candidate {
@@ -53,8 +55,14 @@ impl Candidate {
             addresses: node_addresses(node).collect(),
             labels,
             agent_port: agent.and_then(|it| it.port.try_into().ok()),
+            subnets: Subnets::of(node),
         };
         Some(candidate).filter(|it| !it.addresses.is_empty() && !it.labels.contains_key(EXCLUDED))
+    }
+
+    /// Whether it has carrier on an address's subnet; `None` if it has not reported.
+    pub(crate) fn is_on_link(&self, address: IpAddr) -> Option<bool> {
+        self.subnets.as_ref().map(|it| it.carrier(address) == Some(true))
     }
 
     /// Whether a pool's `nodeSelector` matches.

@@ -4,6 +4,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Object, typed};
 use barque_network::balancer::Holder;
 use barque_network::records::Protocol::{Tcp, Udp};
+use barque_network::vip::Subnets;
 use serde_json::{Value, json};
 
 use crate::model::{Candidate, Cluster, Placement, Request};
@@ -139,6 +140,28 @@ fn an_address_moves_only_if_another_node_serves_it_better() {
     check(&cluster, &[(held(), "10.0.0.50 held by n1 since revision 9")]);
     cluster.pools[0].node_selector.insert("edge".into(), "true".into());
     check(&cluster, &[(held(), &format!("{stays}; No ready node"))]);
+}
+
+#[test]
+fn an_address_leaves_a_failed_link_only_for_a_working_one() {
+    let on = |subnet: &str, has_carrier: bool| Some(Subnets::new([(subnet.parse().unwrap(), has_carrier)]));
+    let (up, dead, elsewhere) = (on("10.0.0.0/24", true), on("10.0.0.0/24", false), on("10.9.0.0/24", true));
+    let (stays, moves) = ("10.0.0.50 held by n1 since revision 1", "10.0.0.50 held by n3 since revision 9");
+    for (reports, expected) in [
+        ([&dead, &dead, &up], moves),
+        ([&elsewhere, &elsewhere, &up], moves),
+        ([&up, &up, &up], stays),
+        ([&dead, &dead, &elsewhere], stays),
+        // Older agents report nothing.
+        ([&elsewhere, &None, &None], stays),
+        ([&None, &up, &up], stays),
+    ] {
+        let mut cluster = cluster(3, json!([{"addresses": ["10.0.0.50"]}]));
+        for (node, report) in cluster.nodes.iter_mut().zip(reports) {
+            node.subnets.clone_from(report);
+        }
+        check(&cluster, &[(holding("a", 50, "n1"), expected)]);
+    }
 }
 
 #[test]

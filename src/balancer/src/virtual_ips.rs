@@ -37,7 +37,7 @@ impl<'a> Pools<'a> {
         };
         let Some((pool, addresses)) = found else { return Decision { placement: Placement::Pending, warning } };
         let present = request.holder.as_ref();
-        let chosen = self.choose(request, pool);
+        let chosen = self.choose(request, pool, &addresses);
         if chosen.is_none() {
             warning = Some(("NoNodes", format!("No ready node can hold addresses of the pool {:?}", pool.name)));
         }
@@ -107,7 +107,7 @@ impl<'a> Pools<'a> {
                 request.requested.join(" and ")
             ));
         }
-        pools.sort_by_key(|pool| (!has_held(pool), self.choose(request, pool).is_none()));
+        pools.sort_by_key(|pool| (!has_held(pool), self.choose(request, pool, &[]).is_none()));
         for &pool in &pools {
             let one = |&ipv4: &bool| {
                 let preferred =
@@ -125,14 +125,18 @@ impl<'a> Pools<'a> {
     }
 
     /// A move breaks connections, so the holder stays unless it cannot serve.
-    fn choose(&self, request: &Request, pool: &PoolConfig) -> Option<&'a str> {
+    fn choose(&self, request: &Request, pool: &PoolConfig, addresses: &[IpAddr]) -> Option<&'a str> {
         let Cluster { nodes, down, .. } = self.cluster;
+        let able = nodes.iter().filter(|node| node.ready && !down.contains(&node.name) && node.may_hold(pool));
+        // A pool may be outside all nodes' subnets, and a switch may fail for all of them.
+        let mut on_link = addresses.to_vec();
+        on_link.retain(|it| able.clone().any(|node| node.is_on_link(*it) == Some(true)));
         let rank = |node: &&Candidate| {
             let lacks_endpoint = request.local.as_ref().is_some_and(|local| local.get(&node.name) != Some(&true));
             let is_new = request.holder.as_ref().is_none_or(|holder| holder.node != node.name);
-            (lacks_endpoint, is_new, node.cordoned, self.load.get(node.name.as_str()).copied())
+            let off_link = on_link.iter().filter(|it| node.is_on_link(**it) == Some(false)).count();
+            (lacks_endpoint, off_link, is_new, node.cordoned, self.load.get(node.name.as_str()).copied())
         };
-        let able = nodes.iter().filter(|node| node.ready && !down.contains(&node.name) && node.may_hold(pool));
         able.min_by_key(rank).map(|node| node.name.as_str())
     }
 }

@@ -144,7 +144,7 @@ impl Network {
                 self.probe(prober),
                 self.monitor_peers(monitor),
                 self.collect_garbage(),
-                self.hold_virtual_ips()
+                self.hold_virtual_ips(&member)
             );
         }));
         // Heartbeats matter more.
