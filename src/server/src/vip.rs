@@ -4,6 +4,11 @@
 //! The other masters listen to its claims on the segment. When those stop, or say
 //! that it is not ready, a ready master writes itself into the record. So the address
 //! does not move with leadership, and stays where it is without a quorum.
+//!
+//! A holder resigns by whichever way still works: in its claims if it has lost the
+//! quorum, and in the record if it has lost its link to the segment.
+
+mod contact;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,13 +22,15 @@ use barque_network::vip::{Announcer, Assigned, RESIGNING, STEP_PERIOD};
 use barque_pki::{Authority, CertificatePaths, Subject, inspect};
 use barque_process::{errors, files};
 use barque_raft::{MemberRole, RaftStore};
-use barque_store::{Draft, Key, MasterId, Op, RequestId, Snapshot, Store, Txn};
-use serde_json::json;
+use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Snapshot, Store, Txn};
+use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use self::contact::Contact;
 use crate::error::ServerError;
 use crate::threads::Threads;
 
@@ -33,7 +40,7 @@ const RESOURCE: &str = "virtualips.barque";
 const LIFETIME: Duration = Duration::from_secs(4);
 /// A holder is replaced after this long without a claim, which is about four of them.
 const SILENCE: Duration = Duration::from_millis(1_800);
-/// A holder resigns after being unready for this long: longer than an election.
+/// A holder resigns after this long unready or without a quorum: longer than an election.
 const UNREADY: Duration = Duration::from_secs(2);
 /// How long followers leave a takeover to the leader, which may be on another segment.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
@@ -47,6 +54,13 @@ const OVERLAP: Duration = Duration::from_millis(300);
 pub fn holder(snapshot: &Snapshot, address: IpAddr) -> Option<(MasterId, u64)> {
     let record = snapshot.find(RESOURCE, "", &address.to_string())?;
     Some((MasterId(record.object().get(&["holder"])?.as_u64()?), record.revision().0))
+}
+
+/// Whether the holder has recorded that its link is down.
+fn is_link_down(snapshot: &Snapshot, address: IpAddr) -> bool {
+    snapshot
+        .find(RESOURCE, "", &address.to_string())
+        .is_some_and(|it| it.object().get(&["linkDown"]).and_then(Value::as_bool) == Some(true))
 }
 
 /// Reissues the master's certificate if `vip` was added to its configuration later.
@@ -84,7 +98,9 @@ impl VirtualIp {
         threads: &Threads,
     ) -> Self {
         let stop = CancellationToken::new();
-        Self { task: threads.spawn(hold(address, store, readiness, world, stop.clone())), stop }
+        let (sender, receiver) = watch::channel(None);
+        drop(threads.spawn(contact::probe(store.clone(), sender)));
+        Self { task: threads.spawn(hold(address, store, readiness, receiver, world, stop.clone())), stop }
     }
 
     /// Lets another master take the address. `close` then runs while this machine
@@ -103,6 +119,7 @@ async fn hold(
     address: IpAddr,
     store: RaftStore,
     readiness: Arc<dyn HealthCheck>,
+    contacts: watch::Receiver<Option<Contact>>,
     world: World,
     stop: CancellationToken,
 ) -> Announcer {
@@ -112,9 +129,14 @@ async fn hold(
     let mut write_at = Instant::now();
     loop {
         let now = Instant::now();
-        let is_ready = readiness.check().is_ok();
-        ready_at = is_ready.then_some(now).or(ready_at);
-        let current = holder(&store.view().snapshot(), address);
+        let contact: Option<Contact> = *contacts.borrow();
+        let contact = contact.filter(|it| it.is_current(now) && readiness.check().is_ok());
+        let is_ready = contact.is_some();
+        ready_at = contact.map(|it| it.last).or(ready_at);
+        let (current, link_down) = {
+            let snapshot = store.view().snapshot();
+            (holder(&snapshot, address), is_link_down(&snapshot, address))
+        };
         if current != known {
             (known, known_since) = (current, now);
         }
@@ -135,21 +157,31 @@ async fn hold(
         let epoch = own.zip(ready_at).map(|(epoch, at)| if resigns(at) { RESIGNING } else { epoch });
         announcer.step(&Assigned::from([(address, epoch)])).await;
 
+        let has_link = announcer.has_link(address);
+        if own.is_some() && is_ready && has_link == link_down && now >= write_at {
+            write_at = now + WRITE_TIMEOUT;
+            write_record(&store, &world, address, own, !has_link).await;
+            continue;
+        }
+
         // A former holder's claims may still arrive just after a takeover.
-        let is_abandoned = now - known_since > SILENCE
-            && announcer.last_claim(address).is_none_or(|(epoch, at)| epoch == RESIGNING || now - at > SILENCE);
-        let is_vacant = own.is_none() && (current.is_none() || is_abandoned);
+        let last_claim = announcer.last_claim(address);
+        let is_silent = last_claim.is_none_or(|(_, at)| now - at > SILENCE);
+        // An outage of all masters makes the holder resign too, but is no reason to move.
+        let resigned =
+            last_claim.is_some_and(|(epoch, _)| epoch == RESIGNING) && contact.is_some_and(Contact::is_settled);
+        let is_abandoned = now - known_since > SILENCE && (is_silent || resigned);
+        let is_vacant = own.is_none() && (current.is_none() || link_down || is_abandoned);
         vacant_since = (is_vacant && is_ready && announcer.can_hold(address)).then(|| vacant_since.unwrap_or(now));
         if let Some(since) = vacant_since.filter(|_| now >= write_at) {
             let status = store.status();
             let is_gone =
                 !status.members.iter().any(|it| it.connected && current.is_some_and(|(id, _)| id == it.member.id));
-            let resigned = announcer.last_claim(address).is_some_and(|(epoch, _)| epoch == RESIGNING);
             // Silence alone does not do for a follower: if the network dropped all
             // claims, masters would take the address from each other for ever.
-            if status.leader == Some(store.id()) || (is_gone || resigned) && now - since > FOLLOWER_DELAY {
+            if status.leader == Some(store.id()) || (is_gone || resigned || link_down) && now - since > FOLLOWER_DELAY {
                 write_at = now + WRITE_TIMEOUT;
-                take(&store, &world, address).await;
+                write_record(&store, &world, address, current.map(|(_, epoch)| epoch), false).await;
                 continue;
             }
         }
@@ -157,13 +189,19 @@ async fn hold(
     }
 }
 
-async fn take(store: &RaftStore, world: &World, address: IpAddr) {
+/// Names this master as the holder, unless the record has changed since the epoch `seen`.
+async fn write_record(store: &RaftStore, world: &World, address: IpAddr, seen: Option<u64>, link_down: bool) {
     let name = address.to_string();
-    let object = json!({"metadata": {"name": name, "uid": format!("vip-{name}")}, "holder": store.id().0});
-    let ops =
-        vec![Op::Put(Key::new(RESOURCE, "", name), Draft::encode(&Object::from_value(object).unwrap_or_default()))];
-    let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions: Vec::new(), ops };
+    let metadata = json!({"name": name, "uid": format!("vip-{name}")});
+    let object = json!({"metadata": metadata, "holder": store.id().0, "linkDown": link_down});
+    let key = Key::new(RESOURCE, "", name);
+    let preconditions = vec![match seen {
+        Some(epoch) => Precondition::Revision(key.clone(), Revision(epoch)),
+        None => Precondition::Absent(key.clone()),
+    }];
+    let ops = vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))];
+    let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions, ops };
     if let Err(error) = store.propose(txn, WRITE_TIMEOUT).await {
-        warn!(%address, %error, "taking over the API's virtual IP failed; retrying");
+        warn!(%address, %error, "recording the holder of the API's virtual IP failed; retrying");
     }
 }
