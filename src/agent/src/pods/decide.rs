@@ -182,7 +182,7 @@ fn rule_for(container: &Container, code: i32) -> Option<&str> {
     rules.find(|rule| rule_matches(rule, code)).map(|rule| rule.action.as_str())
 }
 
-/// When a container ended last after which all of the Pod start anew.
+/// When all containers last had to start anew: attempts created earlier are outdated.
 pub fn reset_at(desired: &Desired, seen: &Observed) -> Option<Timestamp> {
     let mut ends = Vec::new();
     for (_, container) in desired.containers().filter(|(_, container)| container.restart_policy_rules.is_some()) {
@@ -195,8 +195,28 @@ pub fn reset_at(desired: &Desired, seen: &Observed) -> Option<Timestamp> {
     // What was stopped for that is no reason to do it again.
     ends.into_iter().fold(None, |last, (finished, created)| match last {
         Some(at) if created < at => last,
-        _ => Some(finished),
+        _ => Some(after_late_starts(desired, seen, finished)),
     })
+}
+
+/// The time of an exit, moved past the attempts whose start was under way before
+/// the exit was observed. They are younger than it, but have skipped the rerun of
+/// an init container or sidecar that precedes them.
+fn after_late_starts(desired: &Desired, seen: &Observed, exit: Timestamp) -> Timestamp {
+    let is_late = |record: &&ContainerRecord| {
+        let mut earlier = desired.containers().take_while(|(kind, it)| *kind != Kind::Main && it.name != record.name);
+        earlier.any(|(kind, container)| {
+            let attempts = seen.of(&container.name);
+            let reran = attempts.iter().any(|it| (exit..=record.created_at).contains(&it.created_at));
+            // Otherwise the rerun may have been pruned. An init container's success is its last attempt in a sandbox.
+            let is_certain =
+                attempts.iter().any(|it| it.created_at < exit || (kind == Kind::Init && it.sandbox == record.sandbox));
+            is_certain && !reran
+        })
+    };
+    let records = desired.containers().flat_map(|(_, container)| seen.of(&container.name));
+    let last = records.filter(|record| record.created_at >= exit).filter(is_late).map(|record| record.created_at).max();
+    last.map_or(exit, |created| created + Duration::from_nanos(1))
 }
 
 /// Whether an attempt is from before all containers had to start anew.

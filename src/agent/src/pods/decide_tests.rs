@@ -201,6 +201,54 @@ fn a_rule_may_want_all_containers_to_start_anew() {
     assert!(matches!(next(all)[..], [Action::StopSandbox { .. }]));
 }
 
+/// A Pod whose container `a` restarts all with code 42, after the init container `i`.
+fn restarts_all_after(init: Value) -> Desired {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    desired(json!({"restartPolicy": "Never", "initContainers": [init], "containers": [
+        {"name": "a", "image": "i", "restartPolicy": "Never", "restartPolicyRules": rules},
+        {"name": "b", "image": "i"}]}))
+}
+
+fn created(name: &str, restarts: u32, second: i64, state: RunState) -> ContainerRecord {
+    ContainerRecord { created_at: at(second), ..record(name, restarts, state) }
+}
+
+#[test]
+fn a_container_created_after_the_exit_does_not_skip_the_init_containers() {
+    let pod = restarts_all_after(json!({"name": "i", "image": "i"}));
+    let next = |records: &[ContainerRecord]| decide(&pod, &seen(records.to_vec()), &ready(), at(30)).actions;
+    let mut all =
+        vec![created("i", 0, 0, exited(0, 1)), created("a", 0, 2, exited(42, 3)), created("b", 0, 4, running())];
+    assert!(matches!(&next(&all)[..], [Action::Kill { name, .. }] if name == "b"));
+    all[2].state = exited(137, 6);
+    assert_eq!(next(&all), [start_of("i", 1, 10)]);
+    all.push(created("i", 1, 7, running()));
+    assert_eq!(next(&all), []);
+    all[3].state = exited(0, 8);
+    assert_eq!(next(&all), [start_of("a", 1, 10), start_of("b", 1, 10)]);
+    all.remove(0);
+    assert_eq!(next(&all), [start_of("a", 1, 10), start_of("b", 1, 10)], "the first run is pruned");
+    all.extend([created("a", 1, 9, running()), created("b", 1, 9, running())]);
+    assert_eq!(next(&all), []);
+}
+
+#[test]
+fn a_container_created_after_the_exit_waits_for_the_sidecars_again() {
+    let pod = restarts_all_after(json!({"name": "i", "image": "i", "restartPolicy": "Always"}));
+    let next = |records: &[ContainerRecord]| decide(&pod, &seen(records.to_vec()), &ready(), at(30)).actions;
+    let mut all = vec![created("i", 0, 0, running()), created("a", 0, 2, exited(42, 3)), created("b", 0, 4, running())];
+    assert!(matches!(next(&all)[..], [Action::Kill { .. }, Action::Kill { .. }]));
+    all[0].state = exited(137, 6);
+    all[2].state = exited(137, 6);
+    assert_eq!(next(&all), [start_of("i", 1, 10)]);
+    all.push(created("i", 1, 7, running()));
+    assert_eq!(next(&all), [start_of("a", 1, 10), start_of("b", 1, 10)]);
+    all.retain(|record| record.name != "i");
+    all.extend([created("a", 1, 9, running()), created("b", 1, 9, running())]);
+    all.extend([created("i", 2, 12, exited(1, 13)), created("i", 3, 24, running())]);
+    assert_eq!(next(&all), [], "later crashes of the sidecar restart nothing else");
+}
+
 #[test]
 fn a_long_pre_stop_hook_leaves_a_moment_for_the_signal() {
     let mut pod = desired(one());
