@@ -20,8 +20,10 @@ fe00::1\tip6-allnodes
 fe00::2\tip6-allrouters
 ";
 
-/// Writes the file of a Pod with these addresses; Pods on the node's network
-/// see the node's own.
+const HOST_NETWORK_HEADER: &str = "# Kubernetes-managed hosts file (host network).\n";
+
+/// Writes the file of a Pod with these addresses. A Pod on the node's network gets
+/// the node's entries, and without aliases Docker provides those.
 ///
 /// # Errors
 /// Those of the file system.
@@ -31,15 +33,19 @@ pub async fn prepare(
     ips: &[String],
     domain: &str,
 ) -> std::io::Result<Option<PathBuf>> {
-    if desired.host_network() {
+    let text = if !desired.host_network() {
+        content(desired, ips, domain)
+    } else if desired.spec().host_aliases.as_ref().is_none_or(Vec::is_empty) {
         return Ok(None);
-    }
+    } else {
+        host_network_content(desired, Path::new(PATH)).await?
+    };
     let path = pod_dir(data_dir, desired.uid()).join("etc-hosts");
     if let Some(parent) = path.parent() {
         tokio::fs::create_dir_all(parent).await?;
     }
     // Written in place: running containers have this very file mounted.
-    tokio::fs::write(&path, content(desired, ips, domain)).await?;
+    tokio::fs::write(&path, text).await?;
     Ok(Some(path))
 }
 
@@ -52,6 +58,19 @@ fn content(desired: &Desired, ips: &[String], domain: &str) -> String {
     for ip in ips {
         text.push_str(&format!("{ip}\t{names}\n"));
     }
+    with_aliases(text, desired)
+}
+
+/// Docker leaves the node's entries out of its own file once it has to add any.
+async fn host_network_content(desired: &Desired, node_file: &Path) -> std::io::Result<String> {
+    let entries = match tokio::fs::read(node_file).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    Ok(with_aliases(format!("{HOST_NETWORK_HEADER}{}", String::from_utf8_lossy(&entries)), desired))
+}
+
+fn with_aliases(mut text: String, desired: &Desired) -> String {
     let aliases = desired.spec().host_aliases.iter().flatten();
     for (number, alias) in aliases.enumerate() {
         if number == 0 {
@@ -77,5 +96,20 @@ mod tests {
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n"), "{text}");
         assert!(text.contains("\n10.0.0.7\th.web.ns.svc.cluster.local\th\n"), "{text}");
         assert!(text.ends_with("\n# Entries added by HostAliases.\n1.2.3.4\ta\tb\n"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn aliases_are_added_to_the_entries_of_the_node() {
+        let pod = desired(json!({"hostNetwork": true, "containers": [],
+            "hostAliases": [{"ip": "1.2.3.4", "hostnames": ["cache"]}]}));
+        let directory = tempfile::tempdir().unwrap();
+        let (file, aliases) = (directory.path().join("hosts"), "\n# Entries added by HostAliases.\n1.2.3.4\tcache\n");
+        assert_eq!(host_network_content(&pod, &file).await.unwrap(), format!("{HOST_NETWORK_HEADER}{aliases}"));
+        std::fs::write(&file, "10.0.0.5 database").unwrap();
+        let text = host_network_content(&pod, &file).await.unwrap();
+        assert_eq!(text, format!("{HOST_NETWORK_HEADER}10.0.0.5 database{aliases}"));
+        assert!(prepare(directory.path(), &pod, &[], "cluster.local").await.unwrap().is_some());
+        let plain = desired(json!({"hostNetwork": true, "containers": [], "hostAliases": []}));
+        assert_eq!(prepare(directory.path(), &plain, &[], "cluster.local").await.unwrap(), None);
     }
 }
