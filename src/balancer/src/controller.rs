@@ -11,7 +11,7 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Service};
 use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
 use barque_network::probe::PROBE_PORT;
 use barque_network::records::Protocol;
-use barque_network::services::{SERVICE_NAME, is_ready};
+use barque_network::services::{SERVICE_NAME, gets_traffic, is_ready};
 use barque_runtime::{
     Batch, Controller, Duty, DutyContext, Event, EventKind, EventNote, EventSource, EventType, Index, Liveness,
     ObjectName, Picture, Planned, Reconcile, ReconcileContext, Record, Write, WriteKind, run_controller,
@@ -168,7 +168,7 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
         if let Some(local) = &mut request.local {
             let slices = self.slices.lookup(&picture.view, picture, &request.name);
-            for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()) {
+            for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()).filter(|it| gets_traffic(it)) {
                 for endpoint in slice.endpoints.iter().flatten() {
                     let serves =
                         is_ready(endpoint) || endpoint.conditions.as_ref().is_some_and(|it| it.serving == Some(true));

@@ -52,7 +52,7 @@ impl DeadPeers {
     pub(crate) fn dispensable(&self, services: &Services) -> BTreeSet<IpAddr> {
         let mut found = BTreeMap::new();
         for offer in services.iter().filter(|offer| offer.cluster_ip().is_some()) {
-            let has_other = offer.endpoints().any(|endpoint| is_ready(endpoint) && !self.hosts(endpoint));
+            let has_other = offer.proxied_endpoints().any(|endpoint| is_ready(endpoint) && !self.hosts(endpoint));
             for address in offer.endpoints().filter(|endpoint| self.hosts(endpoint)).filter_map(address_of) {
                 *found.entry(address).or_insert(true) &= has_other;
             }

@@ -9,7 +9,7 @@ use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 use crate::dead_peers::DeadPeers;
 use crate::records::Protocol;
 use crate::rules::{Family, Site};
-use crate::services::{Offer, is_ready};
+use crate::services::{Offer, gets_traffic, is_ready};
 
 /// The ready endpoints or, if there are none, the terminating ones that still
 /// serve. With `local` only this node's count, and topology hints do not.
@@ -40,7 +40,7 @@ fn select_alive(
     };
     let matching = |wanted: fn(&Endpoint) -> bool| {
         let mut found: BTreeMap<SocketAddr, &Endpoint> = BTreeMap::new();
-        for slice in &offer.slices {
+        for slice in offer.slices.iter().filter(|slice| gets_traffic(slice)) {
             let number = slice.ports.iter().flatten().find(same_port).and_then(|port| u16::try_from(port.port?).ok());
             let Some(number) = number else { continue };
             let in_scope = |endpoint: &&Endpoint| !local || endpoint.node_name.as_ref() == Some(&site.node);

@@ -9,6 +9,10 @@ use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// Label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// Label of Services and EndpointSlices that no proxy handles.
+const HEADLESS: &str = "service.kubernetes.io/headless";
+/// Label of Services that another proxy handles.
+const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 
 /// Namespace and name of a Service.
 pub type ServiceName = Arc<(String, String)>;
@@ -133,10 +137,27 @@ impl Offer {
         self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten())
     }
 
+    /// Whether nodes forward its traffic and answer its health checks.
+    pub fn is_proxied(&self) -> bool {
+        let labels = self.service.metadata.labels.as_ref();
+        labels.is_none_or(|labels| !labels.contains_key(PROXY_NAME) && !labels.contains_key(HEADLESS))
+    }
+
+    /// The endpoints of the slices that [get traffic](gets_traffic).
+    pub fn proxied_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        self.slices.iter().filter(|slice| gets_traffic(slice)).flat_map(|slice| slice.endpoints.iter().flatten())
+    }
+
     fn shares_objects_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.service, &other.service)
             && self.slices.iter().map(Arc::as_ptr).eq(other.slices.iter().map(Arc::as_ptr))
     }
+}
+
+/// Whether a slice gets traffic from its Service's addresses. As with kube-proxy,
+/// one that is labelled headless does not; DNS still uses it.
+pub fn gets_traffic(slice: &EndpointSlice) -> bool {
+    slice.metadata.labels.as_ref().is_none_or(|labels| !labels.contains_key(HEADLESS))
 }
 
 /// Whether an endpoint takes new connections; one that does not say so does.

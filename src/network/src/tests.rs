@@ -145,6 +145,22 @@ fn offer(number: u8, mut spec: Value, endpoints: &[u8]) -> Offer {
 }
 
 #[test]
+fn a_slice_that_is_labelled_headless_gets_no_traffic() {
+    let rules = |offer: &Offer| {
+        let mut ruleset = Ruleset::default();
+        ruleset.put(Owner::Service(Arc::new(("ns".into(), "s1".into()))), services::fragment(&site(), &[], offer));
+        ruleset.replacement("t")
+    };
+    let mut web = offer(1, json!({"ports": [{"port": 80}]}), &[2]);
+    assert!(rules(&web).contains("10.244.0.2"));
+    let labels = [("service.kubernetes.io/headless".to_owned(), String::new())];
+    Arc::make_mut(&mut web.slices[0]).metadata.labels = Some(labels.into());
+    let table = rules(&web);
+    assert!(!table.contains("10.244.0.2") && table.contains("fd44::2"), "{table}");
+    assert_eq!((web.proxied_endpoints().count(), web.endpoints().count()), (1, 2));
+}
+
+#[test]
 fn an_endpoint_change_touches_only_its_elements() {
     let mut ruleset = Ruleset::default();
     let put = |ruleset: &mut Ruleset, number: u8, endpoints: &[u8]| {

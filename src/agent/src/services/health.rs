@@ -83,7 +83,7 @@ pub async fn run(facts: Facts, shutdown: CancellationToken) {
 
 fn questions(services: &Services) -> BTreeMap<u16, Question> {
     let mut all = BTreeMap::from([(PROXY_PORT, Question::Proxy), (MODE_PORT, Question::Mode)]);
-    for offer in services.iter() {
+    for offer in services.iter().filter(|offer| offer.is_proxied()) {
         let port = offer.spec().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
         if let Some(port) = port.filter(|port| *port > 0) {
             all.insert(port, Question::Service(offer.namespace().to_owned(), offer.name().to_owned()));
@@ -172,7 +172,7 @@ impl Facts {
 
 /// How many endpoints of a Service on a node take new connections.
 fn ready_on(offer: &Offer, node: &str) -> usize {
-    let all = offer.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let all = offer.proxied_endpoints();
     let ready = all.filter(|endpoint| is_ready(endpoint) && endpoint.node_name.as_deref() == Some(node));
     ready.filter_map(|endpoint| endpoint.addresses.first()).collect::<BTreeSet<_>>().len()
 }
@@ -190,6 +190,8 @@ mod tests {
                 {"addresses": ["10.0.0.1"], "nodeName": "a"}, {"addresses": ["10.0.0.2"], "nodeName": "a"},
                 {"addresses": ["10.0.0.3"], "nodeName": "b", "conditions": ending}]},
             {"name": "other", "spec": {}},
+            {"name": "foreign", "labels": {"service.kubernetes.io/service-proxy-name": "x"},
+             "spec": {"healthCheckNodePort": 30101}},
         ]));
         let web = Question::Service("ns".to_owned(), "web".to_owned());
         let expected = [(MODE_PORT, Question::Mode), (PROXY_PORT, Question::Proxy), (30_100, web.clone())];

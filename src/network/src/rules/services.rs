@@ -18,8 +18,6 @@ use crate::services::Offer;
 const AFFINITY_SECONDS: i32 = 10_800;
 /// The older form of `loadBalancerSourceRanges`.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-/// Labels of Services that another proxy handles, or none.
-const IGNORED: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
 
 /// The fragment of a Service. External addresses within `reserved` are ignored:
 /// they would capture the traffic of another Service or of a Pod.
@@ -30,9 +28,7 @@ pub fn fragment(site: &Site, reserved: &[IpNet], offer: &Offer) -> Fragment {
 /// Like [`fragment`], while some peers are dead.
 pub(crate) fn fragment_avoiding(site: &Site, reserved: &[IpNet], offer: &Offer, dead: &DeadPeers) -> Fragment {
     let mut out = Fragment::default();
-    let labels = offer.service.metadata.labels.as_ref();
-    let ignored = IGNORED.iter().any(|label| labels.is_some_and(|labels| labels.contains_key(*label)));
-    let Some(spec) = offer.spec().filter(|_| !ignored) else { return out };
+    let Some(spec) = offer.spec().filter(|_| offer.is_proxied()) else { return out };
     let name = identifier(&format!("{}/{}", offer.namespace(), offer.name()));
     let mut external = external_addresses(offer, spec);
     external.retain(|address, _| !address.is_loopback() && !reserved.iter().any(|range| range.contains(address)));
