@@ -24,7 +24,7 @@ use crate::model::{self, Candidate, Cluster, Placement, Port, Request, Warning};
 use crate::plan::plan;
 use crate::status::{self, NAME};
 
-const SERVICES: &str = "services";
+pub const SERVICES: &str = "services";
 const NODES: &str = "nodes";
 const SLICES: &str = "endpointslices.discovery.k8s.io";
 /// Between checks of the holders' liveness, which causes no event in the store.
@@ -109,7 +109,7 @@ struct Memory {
 }
 
 /// Spares decoding the many objects that cannot matter.
-fn mentions(record: &Record, text: &str) -> bool {
+pub fn mentions(record: &Record, text: &str) -> bool {
     str::from_utf8(record.bytes()).is_ok_and(|json| json.contains(text))
 }
 
@@ -162,7 +162,7 @@ fn write(context: &ReconcileContext, service: &Record, placement: &Placement) ->
 
 impl<C: BalancerSettings + ?Sized> Balancer<C> {
     fn request(&self, picture: &Picture, record: &Record) -> Option<Request> {
-        if !self.options.config.is_enabled() || !status::is_ours(record.object()) {
+        if !self.options.config.is_enabled() || !status::is_ours(record.object()) || record.object().is_terminating() {
             return None;
         }
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);

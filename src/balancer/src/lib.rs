@@ -5,6 +5,7 @@
 //! which nodes act on: see [`barque_network::balancer`].
 
 mod controller;
+mod finalizer;
 mod model;
 mod node_addresses;
 mod plan;
@@ -14,4 +15,5 @@ mod tests;
 mod virtual_ips;
 
 pub use controller::{LoadBalancers, Masters};
+pub use finalizer::CleanupFinalizer;
 pub use model::Candidate;

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
-use barque_balancer::LoadBalancers;
-use barque_config::{ConfigError, ServerConfig};
+use barque_balancer::{CleanupFinalizer, LoadBalancers};
+use barque_config::{ConfigError, Defaults, ServerConfig, switched_off};
 use barque_controllers::LiveMasters;
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
@@ -73,6 +73,8 @@ pub fn all(
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },
     }));
+    let serves = config.serves_load_balancers() && !switched_off(&config.duties)?.contains("service-lb-controller");
+    duties.push(Arc::new(CleanupFinalizer { serves, adds: serves && config.defaults >= Defaults::V3 }));
     duties.extend(config.ingress.addon(config.defaults).map(barque_controllers::ingress_duty));
     Ok(duties)
 }

@@ -12,11 +12,14 @@ pub enum Defaults {
     V1 = 1,
     /// Adds fast failover, LoadBalancer Services and the ingress controller.
     V2 = 2,
+    /// Adds the cleanup finalizer of LoadBalancer Services. Versions that would never
+    /// remove it refuse this generation.
+    V3 = 3,
 }
 
 impl Defaults {
     /// What new clusters get.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// Whether a file may leave it out.
     pub fn is_implied(&self) -> bool {
@@ -37,7 +40,8 @@ impl TryFrom<u8> for Defaults {
         match number {
             1 => Ok(Self::V1),
             2 => Ok(Self::V2),
-            _ => Err(format!("defaults must be 1 or 2, not {number}")),
+            3 => Ok(Self::V3),
+            _ => Err(format!("defaults must be 1, 2 or 3, not {number}")),
         }
     }
 }

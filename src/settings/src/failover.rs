@@ -101,6 +101,6 @@ mod tests {
         ] {
             assert!(config(json).check().is_err(), "{json}");
         }
-        assert!(serde_json::from_str::<Defaults>("3").unwrap_err().to_string().contains("1 or 2"));
+        assert!(serde_json::from_str::<Defaults>("4").unwrap_err().to_string().contains("1, 2 or 3"));
     }
 }

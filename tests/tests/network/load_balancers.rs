@@ -99,6 +99,16 @@ async fn services_are_served_at_node_addresses_unless_they_clash_or_are_anothers
     warns(&hosts, "beside", "is used by Pod default/a").await;
     shows(&hosts, "beside", &nodes[..1]).await;
 
+    // The cleanup finalizer comes and goes with the type, and lets a deletion finish.
+    let finalizers = "kubectl get service port-22 -o jsonpath={.metadata.finalizers}";
+    let held = format!("{finalizers} | grep -F service.kubernetes.io/load-balancer-cleanup");
+    until(&hosts, "h1", &held).await;
+    patch(&hosts, "port-22", json!({"spec": {"type": "NodePort"}})).await;
+    until(&hosts, "h1", &format!("list=$({finalizers}) && test -z \"$list\"")).await;
+    patch(&hosts, "port-22", json!({"spec": {"type": "LoadBalancer"}})).await;
+    until(&hosts, "h1", &held).await;
+    kubectl.ok("delete service port-22 --timeout=30s").await;
+
     // A port that is added later does not capture the API, which `warns` connects to.
     let ports = [8000, 8002, 6443].map(|port| json!({"name": format!("p{port}"), "port": port, "targetPort": 80}));
     patch(&hosts, "web", json!({"spec": {"ports": ports}})).await;
