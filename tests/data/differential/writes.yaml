@@ -39,8 +39,8 @@
   why: Upstream panics at a test without a value.
 - match: '^patches: (json .*"remove", "path": "/apiVersion"|merge \{"apiVersion": null\}).* \| /status \| Barque: \[200'
   why: A version that a patch takes out is that of the address. Upstream then reads the object as its internal struct, which has no metadata.
-- match: '^patches: (merge|strategic) \{"(kind|apiVersion|metadata)": ("[\w/]+"|1)\} \| /status \| Barque: \[400'
-  why: A patch that makes an object one of another kind is refused like such an object. Upstream says 422, or overlooks it in a strategic merge patch.
+- match: '^patches: (merge \{"(kind|apiVersion)": "[\w/]+"|(merge|strategic) \{"metadata": 1)\} \| /status \| Barque: \[400'
+  why: A patch that makes an object one of another kind is refused like such an object. Upstream says 422.
 - match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": (null|"x/a")).* \| /status \| Barque: \[400'
   why: What is to be deleted from a list must be a list. Upstream overlooks a text there, and deletes the whole list for a null.
 - match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": \[1\]|\$setElementOrder/unknown).* \| /status \| Barque: \[200'

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use barque_api::patch;
 use barque_api::resource::split_api_version;
+use barque_api::schema::TypeDef;
 use barque_api::{FieldError, Object, StatusError};
 use barque_store::{Record, Snapshot};
 use serde_json::{Value, json};
@@ -42,7 +43,7 @@ impl Pipeline {
                 let current = as_named(target, &old);
                 // Custom resources have no strategic merge patch.
                 let shape = model::shape(&target.resource).filter(|_| target.resource.custom().is_none());
-                let mut new = patch::apply(change.kind, &current, &change.body, shape)?;
+                let mut new = patched(&current, change, shape)?;
                 meta::match_target(target, &mut new, true)?;
                 warnings = model::check(context, &target.resource, &mut new)
                     .map_err(|error| patch_error(&target.resource.kind, change, &error))?;
@@ -135,6 +136,21 @@ impl Pipeline {
         let new = stored(&target.resource, new);
         self.plan_change_as(context, storage, door, snapshot, notes, record, &old, new, Ownership::Settled)
     }
+}
+
+/// Applies a patch other than server-side apply. As upstream, a strategic merge patch
+/// may name any `kind` and `apiVersion`: they are dropped, for
+/// [`meta::match_target`] to fill in.
+pub(super) fn patched(object: &Object, change: &Patch, shape: Option<&TypeDef>) -> Result<Object, StatusError> {
+    let mut new = patch::apply(change.kind, object, &change.body, shape)?;
+    if change.kind == PatchType::Strategic {
+        for field in ["apiVersion", "kind"] {
+            if new.get(&[field]).is_some_and(Value::is_string) {
+                new.remove(&[field]);
+            }
+        }
+    }
+    Ok(new)
 }
 
 /// A stored object in the shape that the target names: a copy only where that is

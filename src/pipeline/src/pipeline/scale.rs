@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use barque_api::validation::metadata::validate_labels_and_annotations;
-use barque_api::{FieldError, Object, Resource, StatusError};
-use barque_api::{kinds, patch};
+use barque_api::{FieldError, Object, Resource, StatusError, kinds};
 use barque_store::{Draft, Record};
 use serde_json::{Value, json};
 
-use super::patch::{patch_error, read_intent};
+use super::patch::{patch_error, patched, read_intent};
 use super::update::Ownership;
 use super::{Consistency, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model};
 use crate::shape::{replicas_path, scale_at};
@@ -113,7 +112,7 @@ impl Pipeline {
         let mut warnings = Vec::new();
         let written = self
             .change_scale(context, target, &mut |scale| {
-                let mut new = patch::apply(change.kind, &scale, &change.body, model::shape(&own.resource))?;
+                let mut new = patched(&scale, change, model::shape(&own.resource))?;
                 meta::match_target(&own, &mut new, true)?;
                 warnings = model::check(context, &own.resource, &mut new)
                     .map_err(|error| patch_error(&own.resource.kind, change, &error))?;

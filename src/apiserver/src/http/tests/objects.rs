@@ -139,6 +139,27 @@ async fn warnings_are_headers() {
     assert_eq!(answer.message(), format!("ConfigMap in version \"v1\" cannot be handled as a ConfigMap: {why}"));
 }
 
+/// Ansible's `k8s_scale` names the parent's kind in its patch of the Scale.
+#[tokio::test]
+async fn only_a_strategic_merge_patch_may_name_another_kind() {
+    let cluster = Cluster::start().await;
+    let base = "/apis/apps/v1/namespaces/default/deployments";
+    cluster.post(base, deployment("web")).await.expect(201);
+    for (path, given, kind, version, replicas) in
+        [("web/scale", "Deployment", "Scale", "autoscaling/v1", 4), ("web", "Scale", "Deployment", "apps/v1", 5)]
+    {
+        let body = json!({"apiVersion": "apps/v1beta1", "kind": given, "spec": {"replicas": replicas}}).to_string();
+        let patch = |content_type: &str| {
+            let headers = [("content-type", content_type)];
+            request(Method::PATCH, &format!("{base}/{path}"), &headers, Body::from(body.clone()))
+        };
+        assert_eq!(cluster.send(patch("application/merge-patch+json")).await.code, 400);
+        let patched = cluster.send(patch("application/strategic-merge-patch+json")).await.expect(200);
+        assert_eq!((patched["kind"].as_str(), patched["apiVersion"].as_str()), (Some(kind), Some(version)));
+        assert_eq!(cluster.get(&format!("{base}/web")).await.expect(200)["spec"]["replicas"], replicas);
+    }
+}
+
 #[tokio::test]
 async fn subresources_are_served() {
     let cluster = Cluster::start().await;
