@@ -3,15 +3,20 @@
 //! same rules as upstream's recorder. A source as a whole has a limit too, as
 //! upstream's clients have: when a hundred thousand Pods start, Events must not
 //! be most of what is written.
+//!
+//! An Event is named `<object>.<time><identity>`. Lists are sorted by name, so the
+//! time puts an object's Events in order, as upstream. The identity lets a
+//! repetition find the earlier Event, also under another leader.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{Hash, Hasher};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use barque_api::Object;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
-use barque_store::Snapshot;
+use barque_store::{ObjectName, Record, Snapshot};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
@@ -41,6 +46,11 @@ const SIMILAR_WINDOW: Duration = Duration::from_mins(10);
 const MAX_REMEMBERED: usize = 4_096;
 /// Longest name of an Event.
 const MAX_NAME_BYTES: usize = 253;
+/// The dot, the time and the identity at the end of a name.
+const NAME_SUFFIX_BYTES: usize = 1 + 16 + 8;
+/// Events of one object that are searched for an earlier one. Beyond them, a
+/// repetition becomes an Event of its own.
+const MAX_SEARCHED: usize = 4_096;
 
 /// Decides which events of one source are recorded, and which are combined.
 #[derive(Default)]
@@ -180,20 +190,23 @@ pub async fn record_events_of(
         return;
     }
     let snapshot = context.store.view().snapshot();
-    let now = Instant::now();
+    let (now, time) = (Instant::now(), context.world.now());
     let mut writes: Vec<Write> = Vec::new();
-    let mut places: HashMap<(String, String), usize> = HashMap::new();
+    let mut places: HashMap<(&ObjectName, u32), usize> = HashMap::new();
     for note in &notes {
         let verdict = filter.judge(host, note, now);
         if verdict == Verdict::Drop {
             debug!(component, object = %note.object, reason = note.reason, "too many events, dropped");
             continue;
         }
-        let Some(write) = event_write(context, &snapshot, (component, host), note, verdict == Verdict::Combine) else {
-            continue;
-        };
+        let combine = verdict == Verdict::Combine;
         // Two equal events in one go are one.
-        let place = *places.entry((write.namespace.clone(), write.name.clone())).or_insert(writes.len());
+        let key = (&note.object, identity(component, note, combine));
+        let place = places.get(&key).copied().unwrap_or(writes.len());
+        // A nanosecond apart, so that their names keep their order.
+        let at = time + Duration::from_nanos(place as u64);
+        let Some(write) = event_write(&snapshot, (component, host), note, combine, at) else { continue };
+        places.insert(key, place);
         match writes.get_mut(place) {
             Some(earlier) => *earlier = write,
             None => writes.push(write),
@@ -210,18 +223,39 @@ pub async fn record_events_of(
 /// event of the same object is counted up instead of written again.
 pub async fn record_event(context: &DutyContext, component: &'static str, note: EventNote) {
     let snapshot = context.store.view().snapshot();
-    let Some(write) = event_write(context, &snapshot, (component, ""), &note, false) else { return };
+    let Some(write) = event_write(&snapshot, (component, ""), &note, false, context.world.now()) else { return };
     if let Err(error) = context.client.write(context.token.term(), EventSource(component), write).await {
         debug!(component, object = %note.object, reason = note.reason, %error, "event not recorded");
     }
 }
 
+fn type_text(kind: EventType) -> &'static str {
+    match kind {
+        EventType::Normal => "Normal",
+        EventType::Warning => "Warning",
+    }
+}
+
+/// What an event has in common with its repetitions. Names of earlier versions,
+/// which are the whole digest, end in the same digits.
+fn identity(component: &str, note: &EventNote, combine: bool) -> u32 {
+    let told_apart_by = if combine { "" } else { note.message.as_str() };
+    digest(&(&note.uid, component, note.reason, told_apart_by, type_text(note.kind), &note.field_path)) as u32
+}
+
+/// The stored Event whose name starts and ends like this.
+fn find_earlier<'a>(snapshot: &'a Snapshot, namespace: &str, prefix: &str, suffix: &str) -> Option<&'a Arc<Record>> {
+    let following = snapshot.list_after("events", Some(namespace), Some(&ObjectName::new(namespace, prefix)));
+    let mut about = following.take_while(|event| event.key().object.name.starts_with(prefix)).take(MAX_SEARCHED);
+    about.find(|event| event.key().object.name.ends_with(suffix))
+}
+
 fn event_write(
-    context: &DutyContext,
     snapshot: &Snapshot,
     (component, host): (&str, &str),
     note: &EventNote,
     combine: bool,
+    now: Timestamp,
 ) -> Option<Write> {
     let record = snapshot.find(note.resource, &note.object.namespace, &note.object.name);
     let (api_version, kind) = match record {
@@ -237,26 +271,20 @@ fn event_write(
         }
     };
     let namespace = if note.object.namespace.is_empty() { "default" } else { &note.object.namespace };
-    let now = context.world.now();
-    let kind_text = match note.kind {
-        EventType::Normal => "Normal",
-        EventType::Warning => "Warning",
-    };
     let message =
         if combine { format!("(combined from similar events): {}", note.message) } else { note.message.clone() };
-    let told_apart_by = if combine { "" } else { note.message.as_str() };
-    let suffix = digest(&(&note.uid, component, note.reason, told_apart_by, kind_text, &note.field_path));
-    let name = event_name(&note.object.name, suffix);
-    if let Some(earlier) = snapshot.find("events", namespace, &name) {
+    let (prefix, suffix) = (name_prefix(&note.object.name), format!("{:08x}", identity(component, note, combine)));
+    if let Some(earlier) = find_earlier(snapshot, namespace, &prefix, &suffix) {
         let count = earlier.object().integer(&["count"]).unwrap_or(1);
         let patch = json!({"count": count + 1, "lastTimestamp": format_time(now), "message": message});
         return Some(Write {
             resource: "events",
             namespace: namespace.to_owned(),
-            name,
+            name: earlier.key().object.name.to_string(),
             kind: WriteKind::Patch(patch),
         });
     }
+    let name = format!("{prefix}{:016x}{suffix}", u64::try_from(now.as_nanosecond()).unwrap_or_default());
     let mut involved = json!({
         "apiVersion": api_version, "kind": kind, "name": &*note.object.name, "uid": note.uid,
     });
@@ -276,7 +304,7 @@ fn event_write(
     let mut event = json!({
         "apiVersion": "v1", "kind": "Event",
         "metadata": {"name": name, "namespace": namespace},
-        "reason": note.reason, "message": message, "type": kind_text,
+        "reason": note.reason, "message": message, "type": type_text(note.kind),
         "reportingComponent": component, "reportingInstance": host,
         "firstTimestamp": format_time(now), "lastTimestamp": format_time(now), "count": 1,
     });
@@ -287,20 +315,20 @@ fn event_write(
     Some(Write { resource: "events", namespace: namespace.to_owned(), name, kind: WriteKind::Create(object) })
 }
 
-/// `<object>.<16 hex digits>`, cut so that it stays a valid name.
-fn event_name(object: &str, suffix: u64) -> String {
+/// `<object>.`, cut so that it stays a valid name with its suffix.
+fn name_prefix(object: &str) -> String {
     let mut head = object;
-    if head.len() > MAX_NAME_BYTES - 17 {
-        head = &head[..head.floor_char_boundary(MAX_NAME_BYTES - 17)];
+    if head.len() > MAX_NAME_BYTES - NAME_SUFFIX_BYTES {
+        head = &head[..head.floor_char_boundary(MAX_NAME_BYTES - NAME_SUFFIX_BYTES)];
         head = head.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
     }
-    format!("{head}.{suffix:016x}")
+    format!("{head}.")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use barque_store::ObjectName;
+    use barque_store::{Draft, Key, Op};
 
     fn note(message: String) -> EventNote {
         EventNote {
@@ -338,11 +366,34 @@ mod tests {
         assert_eq!(recorded(EventType::Normal, now + Duration::from_secs(2)), 100);
     }
 
+    fn write_at(snapshot: &Snapshot, note: &EventNote, nanoseconds: u64) -> Write {
+        let now = Timestamp::UNIX_EPOCH + Duration::from_nanos(nanoseconds);
+        event_write(snapshot, ("test", ""), note, false, now).unwrap()
+    }
+
+    #[test]
+    fn events_are_listed_in_order_and_repetitions_find_them() {
+        let messages = ["Scheduled", "Pulled", "Created", "Started", "Killing"];
+        let (mut snapshot, mut names) = (Snapshot::default(), Vec::new());
+        for (nanoseconds, message) in (14..).zip(messages) {
+            let write = write_at(&snapshot, &note(message.to_owned()), nanoseconds);
+            let WriteKind::Create(event) = &write.kind else { panic!("{message} is no repetition") };
+            snapshot.stage(&Op::Put(Key::new("events", "default", write.name.as_str()), Draft::encode(event)));
+            names.push(write.name);
+        }
+        let listed: Vec<_> = snapshot.list("events", None).map(|event| event.object().text(&["message"])).collect();
+        assert_eq!(listed, messages);
+        let again = write_at(&snapshot, &note("Pulled".to_owned()), 99);
+        assert_eq!(again.name, names[1]);
+        assert!(matches!(again.kind, WriteKind::Patch(patch) if patch["count"] == 2));
+    }
+
     #[test]
     fn names_stay_within_the_limit() {
-        let long = format!("{}.{}", "a".repeat(235), "b".repeat(17));
-        let name = event_name(&long, 1);
-        assert_eq!(name, format!("{}.0000000000000001", "a".repeat(235)));
-        assert_eq!(event_name("web", 255), "web.00000000000000ff");
+        let long = EventNote { object: ObjectName::new("default", "a".repeat(253)), ..note(String::new()) };
+        assert_eq!(write_at(&Snapshot::default(), &long, 1).name.len(), MAX_NAME_BYTES);
+        let dotted = format!("{}.{}", "a".repeat(227), "b".repeat(25));
+        assert_eq!(name_prefix(&dotted), format!("{}.", "a".repeat(227)));
+        assert_eq!(name_prefix("web"), "web.");
     }
 }

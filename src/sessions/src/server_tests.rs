@@ -320,7 +320,9 @@ async fn events_of_agents_become_objects_unless_they_are_about_others() {
         message: "Back-off restarting failed container".to_owned(),
         field_path: "spec.containers{c}".to_owned(),
     };
-    let batch = StatusBatch { sequence: 1, events: vec![event("p"), event("other")], ..StatusBatch::default() };
+    let reasons = ["BackOff", "Pulled", "Created", "Started"];
+    let own = reasons.iter().chain(&reasons[..1]).map(|it| AgentEvent { reason: (*it).to_owned(), ..event("p") });
+    let batch = StatusBatch { sequence: 1, events: own.chain([event("other")]).collect(), ..StatusBatch::default() };
     agent.send(Said::Statuses(batch)).await;
     loop {
         if let Some(Body::Receipt(_)) = agent.next().await {
@@ -329,9 +331,9 @@ async fn events_of_agents_become_objects_unless_they_are_about_others() {
     }
     let snapshot = master.client.store.view().snapshot();
     let events: Vec<_> = snapshot.list("events", None).collect();
-    assert_eq!(events.len(), 1);
-    assert_eq!(events[0].object().text(&["involvedObject", "name"]), "p");
-    assert_eq!(events[0].object().text(&["reason"]), "BackOff");
+    assert!(events.iter().all(|it| it.object().text(&["involvedObject", "name"]) == "p"));
+    let listed: Vec<_> = events.iter().map(|it| it.object().text(&["reason"])).collect();
+    assert_eq!(listed, reasons, "in the order of the batch, each once");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
