@@ -13,7 +13,8 @@ use crate::NetworkError;
 use crate::dead_peers::DeadPeers;
 use crate::kernel::nft::{self, Generation};
 use crate::kernel::{conntrack, iptables, sysctl};
-use crate::rules::base::{self, Base};
+use crate::rules::access::{self, Access};
+use crate::rules::base::Base;
 use crate::rules::{Fragment, Owner, Ruleset, Site, identifier, listing, services};
 use crate::services::Services;
 use crate::topology::Plan;
@@ -31,6 +32,7 @@ pub struct Firewall {
     table: String,
     site: Site,
     base: Base,
+    access: Access,
     services: Arc<Services>,
     dead: Arc<DeadPeers>,
     /// Endpoints whose connections are reset once the rules avoid them.
@@ -43,6 +45,8 @@ pub struct Firewall {
     generation: Generation,
     /// The generation if nobody else has changed any table since ours was verified.
     expected: Option<u32>,
+    /// Whether other tables may have changed since [`Self::take_foreign_change`].
+    foreign_change: bool,
 }
 
 impl Firewall {
@@ -52,6 +56,7 @@ impl Firewall {
             table: format!("{}{}", table_prefix(cluster), identifier(&site.node)),
             site,
             base: Base::default(),
+            access: Access::default(),
             services: Arc::default(),
             dead: Arc::default(),
             to_reset: BTreeSet::new(),
@@ -61,16 +66,27 @@ impl Firewall {
             iptables_failures: 0,
             generation: Generation::open(),
             expected: None,
+            foreign_change: true,
         };
         firewall.set_base(None, Vec::new());
         firewall
+    }
+
+    /// Takes effect with the next [`Self::set_base`].
+    pub(crate) fn set_access(&mut self, access: Access) {
+        self.access = access;
+    }
+
+    /// Whether another program may have changed nftables since the last call.
+    pub(crate) fn take_foreign_change(&mut self) -> bool {
+        std::mem::take(&mut self.foreign_change)
     }
 
     pub(crate) fn set_base(&mut self, plan: Option<Plan>, rejected: Vec<ipnet::IpNet>) {
         let masquerade_bridge = sysctl::get("bridge/bridge-nf-call-iptables") != Some(1);
         let reserved = self.reserved();
         self.base = Base { plan, rejected, masquerade_bridge };
-        self.ruleset.put(Owner::Base, base::fragment(&self.site, &self.base));
+        self.ruleset.put(Owner::Base, access::fragment(&self.site, &self.base, &self.access));
         if reserved != self.reserved() {
             let services = std::mem::take(&mut self.services);
             self.set_services(&services);
@@ -159,9 +175,7 @@ impl Firewall {
         if affinity.is_empty() || nft::apply(&format!("{commands}{affinity}")).await.is_err() {
             nft::apply(&commands).await?;
         }
-        if let Err(error) = sysctl::keep_half_closed("netfilter/nf_conntrack_tcp_timeout_close_wait") {
-            debug!(%error, "half-closed connections to Services time out after a minute");
-        }
+        self.foreign_change = true;
         Ok(())
     }
 
@@ -173,10 +187,14 @@ impl Firewall {
     /// Like [`Self::apply`], and restores what others removed from the table.
     pub async fn verify(&mut self) -> Result<(), NetworkError> {
         self.apply().await?;
+        if let Err(error) = sysctl::keep_half_closed("netfilter/nf_conntrack_tcp_timeout_close_wait") {
+            debug!(%error, "half-closed connections to Services time out after a minute");
+        }
         let generation = self.generation.read();
         if generation.is_none() || generation != self.expected {
             self.installed = listing::agrees(&self.list().await, &self.ruleset);
             self.expected = generation;
+            self.foreign_change = true;
             if !self.installed {
                 warn!(table = self.table, "the nftables table was changed by another program; restoring it");
                 self.apply().await?;

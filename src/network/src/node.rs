@@ -2,7 +2,7 @@
 //! deletes sandboxes as a CNI plugin would.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,15 +14,18 @@ use crate::NetworkError;
 use crate::attachments::{self, Attachment, Attachments};
 use crate::cni::CniOptions;
 use crate::dead_peers::DeadPeers;
+use crate::external::ExternalTraffic;
 use crate::firewall::{self, Firewall};
+use crate::host::{Observed, Problem, foreign_firewalls};
 use crate::kernel::netlink::Netlink;
-use crate::kernel::{conntrack, routes, veth};
+use crate::kernel::{conntrack, routes, sysctl, veth};
 use crate::policy::{self, PodFacts};
 use crate::records::Policy;
+use crate::rules::access::Access;
 use crate::rules::pods::{self, Isolation};
 use crate::rules::{Fragment, Owner, Site};
 use crate::services::Services;
-use crate::topology::{Plan, Tag, Topology, gateway};
+use crate::topology::{Host, Plan, Tag, Topology, gateway};
 
 /// What is fixed while the agent runs.
 #[derive(Debug, Clone)]
@@ -67,6 +70,9 @@ struct Effective {
 pub struct NodeNetwork {
     config: Config,
     tag: Tag,
+    external: ExternalTraffic,
+    /// Those of other programs' firewalls, and the rest.
+    problems: parking_lot::Mutex<(Vec<Problem>, Vec<Problem>)>,
     inputs: watch::Receiver<Arc<Inputs>>,
     services: watch::Receiver<Arc<Services>>,
     attachments: parking_lot::Mutex<Attachments>,
@@ -95,6 +101,8 @@ impl NodeNetwork {
         let firewall = Firewall::new(&config.cluster, config.site.clone());
         Ok(Self {
             tag: Tag::of(&config.cluster),
+            external: ExternalTraffic::default(),
+            problems: parking_lot::Mutex::default(),
             dead: parking_lot::Mutex::default(),
             inputs,
             services,
@@ -103,6 +111,20 @@ impl NodeNetwork {
             state: Mutex::new(State { firewall, healthy: false, inputs: Arc::default(), sandboxes: Vec::new() }),
             config,
         })
+    }
+
+    /// Limits clients outside the cluster, and lets the node's Pods reach the agent's
+    /// port despite the host's firewall. Call it before the first [`Self::sync`].
+    pub fn with_access(mut self, external: ExternalTraffic, agent_port: Option<u16>) -> Self {
+        self.state.get_mut().firewall.set_access(Access { external: external.clone(), agent_port });
+        self.external = external;
+        self
+    }
+
+    /// What the last verification found wrong with the machine, and could not repair.
+    pub fn problems(&self) -> Vec<Problem> {
+        let (firewalls, others) = self.problems.lock().clone();
+        [others, firewalls].concat()
     }
 
     /// The topology and the plan in effect.
@@ -161,11 +183,22 @@ impl NodeNetwork {
         }
 
         // The rules guard the tunnel, so they come first.
-        firewall.set_base(now.plan.as_deref().cloned(), now.topology.rejected_ranges(&host));
+        let service_ranges = now.topology.rejected_ranges(&host);
+        firewall.set_base(now.plan.as_deref().cloned(), service_ranges.clone());
         firewall.verify().await?;
         let opened = firewall.open_iptables().await;
         routes::own_address(&netlink, self.tag, *site.dns.1.ip()).await?;
+        let uplink = host.interface_with(*address).filter(|interface| interface.name != "lo");
+        let source = if uplink.is_some() { *address } else { IpAddr::V4(*site.dns.1.ip()) };
+        // Pods work without these routes, so a missing one is only reported.
+        if let Err(error) = routes::route_services(&netlink, self.tag, &service_ranges, uplink, source).await {
+            tracing::debug!(%error, "cannot route the Service ranges");
+        }
+        let forwarding = if let Ok(Some(plan)) = &planned { sysctl::forward(plan, &host) } else { Ok(()) };
+        let recheck_firewalls = firewall.take_foreign_change() || now.topology.settings != before.topology.settings;
+        self.examine(&netlink, host, &now.topology, recheck_firewalls).await;
         let plan = planned?;
+        forwarding?;
         let ranges = plan.as_ref().map(|plan| plan.pod_cidrs.clone()).unwrap_or_default();
         for old in before.plan.map(|plan| plan.pod_cidrs.clone()).unwrap_or_default() {
             if !ranges.contains(&old) {
@@ -175,16 +208,35 @@ impl NodeNetwork {
         routes::reconcile(&netlink, self.tag, plan.as_deref()).await?;
         if let Some(plan) = &plan {
             let routed: BTreeSet<IpAddr> = netlink.routes(true).await?.iter().map(|route| route.to.addr()).collect();
-            for lost in self
-                .attachments(|it| it.complete && it.cni.is_none() && !it.addresses.iter().all(|it| routed.contains(it)))
-            {
-                if let Err(error) = veth::configure_host(&netlink, plan, &lost).await {
+            for attachment in self.attachments(|it| it.complete && it.cni.is_none()) {
+                let restored = if attachment.addresses.iter().all(|it| routed.contains(it)) {
+                    veth::set_sysctls(&attachment)
+                } else {
+                    veth::configure_host(&netlink, plan, &attachment).await
+                };
+                if let Err(error) = restored {
                     // Its sandbox has died, or will be replaced: see `is_intact`.
-                    tracing::debug!(%error, pod = lost.name, "cannot restore the route to a Pod");
+                    tracing::debug!(%error, pod = attachment.name, "cannot restore a Pod's interface");
                 }
             }
         }
         opened.and(cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop)))
+    }
+
+    /// Updates [`Self::problems`]. What cannot be read keeps its last result.
+    async fn examine(&self, netlink: &Netlink, host: Host, topology: &Topology, recheck_firewalls: bool) {
+        match Observed::read(netlink, host, Some(self.config.address), topology).await {
+            Ok(observed) => {
+                self.problems.lock().1 = observed.problems(&self.config.site.node, topology, &self.external);
+            }
+            Err(error) => tracing::debug!(%error, "cannot examine the host's network"),
+        }
+        if recheck_firewalls {
+            match foreign_firewalls(topology).await {
+                Ok(found) => self.problems.lock().0 = found,
+                Err(error) => tracing::debug!(%error, "cannot examine the host's firewalls"),
+            }
+        }
     }
 
     fn render_pods(&self, state: &mut State, inputs: Arc<Inputs>) {
@@ -296,6 +348,7 @@ pub fn stored_topology(dir: &Path) -> Option<Arc<Topology>> {
 pub async fn remove_cluster(cluster: &str) -> Result<(), NetworkError> {
     let (netlink, tag) = (Netlink::open()?, Tag::of(cluster));
     routes::reconcile(&netlink, tag, None).await?;
+    routes::route_services(&netlink, tag, &[], None, Ipv4Addr::UNSPECIFIED.into()).await?;
     routes::remove_addresses(&netlink, tag, None).await?;
     firewall::remove(cluster).await
 }

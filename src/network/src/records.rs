@@ -22,6 +22,8 @@ pub const POLICIES: &str = "network.barque.io/policies";
 pub const CONDITION: &str = "NetworkUnavailable";
 /// Its reason when everything is set up, but no other node answers.
 pub const BLOCKED: &str = "TunnelBlocked";
+/// Its reason when the Pod network is set up, but the machine has a [`Problem`](crate::host::Problem).
+pub const HOST_PROBLEM: &str = "HostNetworkProblem";
 
 /// How packets travel between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

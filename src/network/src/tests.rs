@@ -13,6 +13,7 @@ use crate::attachments::{Attachment, Attachments};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
 use crate::records::Backend;
+use crate::rules::access::{self, Access};
 use crate::rules::{Owner, Ruleset, Site, base, identifier, listing, services};
 use crate::services::{Offer, Services};
 use crate::topology::{Host, Interface, Plan, Topology};
@@ -58,6 +59,8 @@ fn routes_and_mtu_follow_backend_and_uplink() {
         summary(plan(|it, _| it.settings.backend = Backend::Direct).unwrap()),
         (9000, vec![(near, false), (far, true)])
     );
+    let on_loopback = plan(|_, host| host.interfaces[0].name = "lo".into());
+    assert_eq!(on_loopback.unwrap().pod_mtu, 1450, "the loopback device's MTU says nothing about the network");
     assert_eq!(plan(|it, _| it.peers.truncate(2)).unwrap().tunnel, None);
     assert_eq!(topology().rejected_ranges(&host()), [net("10.96.0.0/16")], "the hosts' own range is not rejected");
 }
@@ -179,6 +182,19 @@ fn an_endpoint_change_touches_only_its_elements() {
     );
 }
 
+#[test]
+fn only_the_api_service_opens_the_hosts_firewall_to_pods() {
+    let opened = |namespace: &str| {
+        let mut offer = offer(1, json!({"ports": [{"port": 443}]}), &[2]);
+        let metadata = &mut Arc::make_mut(&mut offer.service).metadata;
+        (metadata.namespace, metadata.name) = (Some(namespace.to_owned()), Some("kubernetes".to_owned()));
+        let mut ruleset = Ruleset::default();
+        ruleset.put(Owner::Base, services::fragment(&site(), &[], &offer));
+        ruleset.update("t").contains("add element inet t api/ip {\n  10.244.0.2 . 8080\n}")
+    };
+    assert_eq!(["default", "other"].map(opened), [true, false]);
+}
+
 /// The Services here also compete for one load balancer address.
 #[tokio::test]
 async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
@@ -190,7 +206,9 @@ async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
         let mut ruleset = Ruleset::default();
         let base =
             base::Base { plan: plan(|_, _| ()).ok(), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
-        ruleset.put(Owner::Base, base::fragment(&site(), &base));
+        let external = json!({"interfaces": ["eth0", "wg*"], "sources": ["192.0.2.0/24", "fd00::1"]});
+        let access = Access { external: serde_json::from_value(external).unwrap(), agent_port: Some(10_250) };
+        ruleset.put(Owner::Base, access::fragment(&site(), &base, &access));
         ruleset
     };
     let follow = |ruleset: &mut Ruleset, now: &Services, before: &Services| {

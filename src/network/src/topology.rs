@@ -18,7 +18,7 @@ pub(crate) const TUNNEL_PREFIX: &str = "bqv";
 const OVERHEAD: (u32, u32) = (50, 70);
 /// Smallest MTU for IPv4 and for IPv6.
 const MIN_MTU: (u32, u32) = (576, 1280);
-/// The uplink's MTU for a node whose address is a loopback address.
+/// The uplink's MTU for a node whose address is on the loopback device.
 const ETHERNET_MTU: u32 = 1500;
 
 /// The cluster's settings and nodes.
@@ -65,7 +65,7 @@ impl Host {
         on_interface.or_else(|| route.map(|route| format!("{range} and the route to {route}")))
     }
 
-    fn interface_with(&self, address: IpAddr) -> Option<&Interface> {
+    pub(crate) fn interface_with(&self, address: IpAddr) -> Option<&Interface> {
         self.interfaces.iter().find(|interface| interface.addresses.iter().any(|it| it.addr() == address))
     }
 }
@@ -198,7 +198,8 @@ impl Topology {
         if let Some(found) = settings.cluster_cidrs.iter().find_map(|range| host.overlap(range, exempt)) {
             return Err(NetworkError::Overlap(found));
         }
-        let uplink = if address.is_loopback() {
+        let on_loopback = host.interface_with(address).is_some_and(|interface| interface.name == "lo");
+        let uplink = if address.is_loopback() || on_loopback {
             Interface { index: 1, name: "lo".to_owned(), mtu: ETHERNET_MTU, addresses: Vec::new() }
         } else {
             host.interface_with(address).ok_or(NetworkError::ForeignAddress(address))?.clone()

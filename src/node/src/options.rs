@@ -10,6 +10,7 @@ pub use barque_eviction::images::ImageGcOptions;
 pub use barque_eviction::shutdown::ShutdownOptions;
 pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
+pub use barque_network::external::ExternalTraffic;
 use barque_settings::AgentError;
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,9 @@ pub struct Options {
     /// External CNI plugins that create Pod interfaces instead of the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cni: Option<barque_network::cni::CniOptions>,
+    /// Which clients outside the cluster may use node ports, load balancers and host ports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub external_traffic: ExternalTraffic,
     /// The directory shared with CSI drivers and backup tools; `/var/lib/kubelet` when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubelet_dir: Option<PathBuf>,
@@ -108,6 +112,7 @@ impl Default for Options {
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             cni: None,
+            external_traffic: ExternalTraffic::default(),
             kubelet_dir: None,
             max_pods: 110,
             reserved_cpu: None,

@@ -9,7 +9,7 @@ use barque_tests::wait::eventually;
 use serde_json::{Value, json};
 
 use super::echo::{Echo, exchange};
-use super::{dual_stack, pod, service, until};
+use super::{condition, dual_stack, pod, service, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_work_across_machines_in_both_families() {
@@ -147,4 +147,24 @@ async fn services_work_across_machines_in_both_families() {
     assert_eq!(hosts.sh("h2", "iptables -S | grep -c barque").await.ok().trim(), "5", "each rule is added once");
     let log = hosts.log("h2", Daemon::Agent);
     assert!(!log.contains("nftables"), "an undisturbed table needs no repair: {log}");
+
+    // A firewall that denies Pods by default lets them reach the API, and no other program.
+    hosts.sh("h1", "iptables -A INPUT ! -i bqp+ -j ACCEPT; iptables -P INPUT DROP").await.ok();
+    until(&hosts, "h1", "kubectl exec a -- nc -w 1 10.96.0.1 443 -e true").await;
+    a.fails(h1.ips[0], 80, TimedOut).await;
+
+    // A node without default routes, whose node ports are for one client.
+    hosts.stop("h2", Daemon::Agent).await;
+    let limits = json!({"externalTraffic": {"interfaces": ["eth0", "absent"], "sources": [outside.ips[1]]}});
+    hosts.configure("h2", Daemon::Agent, &limits.to_string());
+    let damage = "ip route del default; ip -6 route del default; echo 0 > /proc/sys/net/ipv4/conf/eth0/forwarding";
+    hosts.sh("h2", damage).await.ok();
+    hosts.start("h2", Daemon::Agent);
+    assert!(condition(&hosts, "h2", "False HostNetworkProblem").await.contains("absent"));
+    for ip in &web {
+        h2.reaches(*ip, 8000, &["a", "b"]).await;
+    }
+    a.reaches(h2.ips[0], 30001, &["a", "b"]).await;
+    outside.reaches(h2.ips[1], 30001, &["a", "b"]).await;
+    outside.fails(h2.ips[0], 30001, TimedOut).await;
 }

@@ -2,13 +2,20 @@
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_network::NetworkError;
+use barque_network::host::Problem;
 use barque_network::probe::Verdict;
-use barque_network::records::{BLOCKED, Backend, CONDITION, Settings};
+use barque_network::records::{BLOCKED, Backend, CONDITION, HOST_PROBLEM, Settings};
 
 use super::Mode;
 
 /// The condition, without its times, which the leader fills in.
-pub fn of(mode: Mode, settings: &Settings, synced: &Result<(), NetworkError>, verdict: &Verdict) -> NodeCondition {
+pub fn of(
+    mode: Mode,
+    settings: &Settings,
+    synced: &Result<(), NetworkError>,
+    verdict: &Verdict,
+    problems: &[Problem],
+) -> NodeCondition {
     let hint = match settings.backend {
         Backend::Direct => "the network must carry Pod addresses between nodes, and firewalls must allow",
         _ => "firewalls between nodes must allow",
@@ -16,7 +23,7 @@ pub fn of(mode: Mode, settings: &Settings, synced: &Result<(), NetworkError>, ve
     let silent = |peers: &[String]| {
         format!("no answer from {} over the Pod network: {hint} UDP port {}", peers.join(", "), settings.vxlan_port)
     };
-    let (unavailable, reason, message) = match (synced, verdict, mode) {
+    let (unavailable, reason, mut message) = match (synced, verdict, mode) {
         (Err(error @ NetworkError::NotConfigured), ..) => (true, "NetworkStarting", error.to_string()),
         // Such Pods run without the agent's help, as under an agent that is not root.
         (Err(error), _, Mode::Docker) => (false, "DockerNetwork", format!("Services and DNS may not work: {error}")),
@@ -27,15 +34,33 @@ pub fn of(mode: Mode, settings: &Settings, synced: &Result<(), NetworkError>, ve
         }
         (_, Verdict::Blocked(peers), Mode::Barque | Mode::Cni) => (true, BLOCKED, silent(peers)),
         (_, Verdict::Partial(peers) | Verdict::Blocked(peers), _) => (false, "PeersUnreachable", silent(peers)),
+        (.., Mode::Barque) if !problems.is_empty() => (false, HOST_PROBLEM, "the Pod network is set up".to_owned()),
         (.., Mode::Barque) => (false, "PodNetworkReady", "the Pod network is set up".to_owned()),
         (.., Mode::Cni) => (false, "ExternalCni", "Pod interfaces and NetworkPolicy are up to CNI plugins".to_owned()),
         (.., Mode::Docker) => (false, "DockerNetwork", "Pods use a Docker network, without NetworkPolicy".to_owned()),
     };
+    for problem in problems {
+        message.push_str(&format!("; {problem}: {}", problem.remedy()));
+    }
     NodeCondition {
         type_: CONDITION.to_owned(),
         status: if unavailable { "True" } else { "False" }.to_owned(),
         reason: Some(reason.to_owned()),
         message: Some(message),
         ..NodeCondition::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_of_the_host_is_named_and_keeps_the_node_in_service() {
+        for (mode, reason) in [(Mode::Barque, HOST_PROBLEM), (Mode::Docker, "DockerNetwork")] {
+            let condition = of(mode, &Settings::default(), &Ok(()), &Verdict::Connected, &[Problem::NoForwarding]);
+            assert_eq!((condition.status.as_str(), condition.reason.as_deref()), ("False", Some(reason)));
+            assert!(condition.message.unwrap().ends_with("; IP forwarding is off: set net.ipv4.ip_forward=1"));
+        }
     }
 }

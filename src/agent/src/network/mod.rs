@@ -202,7 +202,9 @@ impl Network {
             cni,
             docker_network: self.has_docker_network(),
         };
-        let node = NodeNetwork::open(config, self.inputs.subscribe(), self.services.subscribe())?;
+        let agent_port = Some(options.logs_listen.port()).filter(|port| *port != 0);
+        let node = NodeNetwork::open(config, self.inputs.subscribe(), self.services.subscribe())?
+            .with_access(options.external_traffic.clone(), agent_port);
 
         if options.cluster_dns.is_empty() {
             self.site.write().cluster_dns = vec![dns_address.into()];
@@ -260,7 +262,8 @@ impl Network {
     }
 
     fn report(&self, member: &Member, synced: &Result<(), NetworkError>) {
-        let now = condition::of(self.mode(), &self.topology().settings, synced, &self.verdict.borrow());
+        let problems = self.node().map(NodeNetwork::problems).unwrap_or_default();
+        let now = condition::of(self.mode(), &self.topology().settings, synced, &self.verdict.borrow(), &problems);
         member.edit_status(|status| {
             let conditions = status.conditions.get_or_insert_default();
             if conditions.contains(&now) {
@@ -268,7 +271,10 @@ impl Network {
             }
             let failed =
                 synced.as_ref().is_err_and(|it| !matches!(it, NetworkError::NotConfigured | NetworkError::NoPodCidr));
-            if failed || matches!(*self.verdict.borrow(), Verdict::Partial(_) | Verdict::Blocked(_)) {
+            if failed
+                || !problems.is_empty()
+                || matches!(*self.verdict.borrow(), Verdict::Partial(_) | Verdict::Blocked(_))
+            {
                 tracing::warn!(reason = now.reason, detail = now.message, "the node's network has a problem");
             } else {
                 tracing::info!(reason = now.reason, detail = now.message, "the node's network changed");

@@ -10,6 +10,8 @@ use crate::rules::ACCEPT;
 use crate::topology::POD_PREFIX;
 
 const COMMENT: &str = "-m comment --comment barque -j";
+/// Rules that end a chain. ufw logs and rejects in chains that begin with its `after` ones.
+const ENDS: [&str; 5] = ["-j RETURN", "-j DROP", "-j REJECT", "-j ufw-after-", "-j ufw6-after-"];
 
 async fn run(program: &str, arguments: &str) -> Result<String, NetworkError> {
     program::run(Command::new(program).args(["-w", "5"]).args(arguments.split(' ')), "").await
@@ -29,8 +31,7 @@ fn missing(listing: &str) -> Vec<String> {
         // After the administrator's own rules, but before one that ends the chain.
         let prefix = format!("-A {chain} ");
         let rules = listing.lines().filter_map(|line| line.strip_prefix(&prefix));
-        let before =
-            rules.take_while(|it| !["-j RETURN", "-j DROP", "-j REJECT"].iter().any(|end| it.starts_with(end)));
+        let before = rules.take_while(|it| !ENDS.iter().any(|end| it.starts_with(end)));
         format!("-I {chain} {} {rule}", before.count() + 1)
     };
     absent.map(insert).collect()
@@ -75,6 +76,8 @@ mod tests {
         let docker = "-N DOCKER-USER\n-A INPUT -i lo -j ACCEPT\n-A INPUT -j REJECT --reject-with icmp-host-prohibited\n\
             -A FORWARD -j DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER -j RETURN";
         assert_eq!(places(docker)[..3], ["-I DOCKER-USER 2", "-I FORWARD 2", "-I INPUT 2"]);
+        let ufw = "-A INPUT -j ufw-before-input\n-A INPUT -j ufw-after-input\n-A INPUT -j ufw-reject-input";
+        assert_eq!(places(ufw)[1], "-I INPUT 2");
         let added = missing(docker).join("\n").replace("-I", "-A").replace(" 2 ", " ");
         assert!(missing(&format!("{docker}\n{added}")).is_empty());
     }

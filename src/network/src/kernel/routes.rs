@@ -2,9 +2,10 @@
 //! what differs is written, so a restart disturbs no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use futures::TryStreamExt as _;
+use ipnet::IpNet;
 use nix::errno::Errno;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
@@ -17,9 +18,11 @@ use rtnetlink::{LinkUnspec, LinkVxlan};
 use super::netlink::{Netlink, Route, address_of, failed, unless};
 use super::sysctl;
 use crate::NetworkError;
-use crate::topology::{PeerRoute, Plan, Tag, Tunnel, gateway};
+use crate::topology::{Interface, PeerRoute, Plan, Tag, Tunnel, gateway};
 
 const LOOPBACK: u32 = 1;
+/// Added to a cluster's tag, it gives the metric of routes to Service ranges.
+const SERVICE_METRIC: u32 = 1 << 24;
 
 /// Puts an address on the loopback device. Host scope keeps the kernel from
 /// choosing it as the source of other traffic.
@@ -50,7 +53,6 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
     }
     let mut wanted = BTreeMap::new();
     if let Some(plan) = plan {
-        sysctl::forward(plan.pod_cidrs.iter().any(|range| range.addr().is_ipv6()), &plan.uplink.name)?;
         for own in plan.pod_cidrs.iter().map(gateway) {
             if let IpAddr::V4(own) = own {
                 own_address(netlink, tag, own).await?;
@@ -87,6 +89,39 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
     }
     for route in found.iter().filter(|route| !wanted.contains_key(&route.to)) {
         result = result.and(netlink.delete_route(route).await);
+    }
+    result
+}
+
+/// Whether the machine's own programs can send to a range, by any routing table.
+pub fn is_routed(range: &IpNet) -> bool {
+    let any: IpAddr = if range.addr().is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    // Connecting a datagram socket sends nothing.
+    UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((gateway(range), 9))).is_ok()
+}
+
+/// Adds a route to each Service range that has none, and removes those to other ranges.
+///
+/// The kernel routes a local connection before it translates it, so it needs a route
+/// that no packet takes. Without an `uplink`, only IPv4 can have one, on the loopback device.
+pub async fn route_services(
+    netlink: &Netlink,
+    tag: Tag,
+    ranges: &[IpNet],
+    uplink: Option<&Interface>,
+    source: IpAddr,
+) -> Result<(), NetworkError> {
+    let metric = tag.number() + SERVICE_METRIC;
+    let mut result = Ok(());
+    for route in netlink.routes(true).await? {
+        if route.metric == metric && !ranges.contains(&route.to) {
+            result = result.and(netlink.delete_route(&route).await);
+        }
+    }
+    for &to in ranges.iter().filter(|range| !is_routed(range)) {
+        let Some(index) = uplink.map(|it| it.index).or(to.addr().is_ipv4().then_some(LOOPBACK)) else { continue };
+        let source = (source.is_ipv4() == to.addr().is_ipv4()).then_some(source);
+        result = result.and(netlink.put_route(&Route { source, metric, ..Route::on(index, to) }).await);
     }
     result
 }
@@ -138,6 +173,7 @@ async fn ensure_tunnel(netlink: &Netlink, tag: Tag, plan: &Plan, tunnel: &Tunnel
         created.map_err(|error| explain(failed(format!("create {name}"))(error), tunnel.port))?;
     }
     let index = netlink.index(&name).await?;
+    sysctl::forward_from(&name)?;
     let is_up = |link: LinkMessage| {
         link.header.flags.contains(LinkFlags::Up) && link.attributes.contains(&LinkAttribute::Mtu(tunnel.mtu))
     };
@@ -215,6 +251,30 @@ mod tests {
     use rtnetlink::packet_route::link::InfoKind;
 
     use super::*;
+
+    #[tokio::test]
+    async fn service_ranges_get_a_route_only_while_they_are_in_use_and_have_none() {
+        let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+        if !barque_prerequisites::check(isolated, "root") {
+            return;
+        }
+        let (netlink, tag, source) = (Netlink::open().unwrap(), Tag::of("cluster"), Ipv4Addr::new(169, 254, 32, 1));
+        netlink.handle.link().set(LinkUnspec::new_with_index(LOOPBACK).up().build()).execute().await.unwrap();
+        own_address(&netlink, tag, source).await.unwrap();
+        let [covered, bare, wide] =
+            ["10.96.0.0/16", "172.20.0.0/16", "10.0.0.0/8"].map(|it| it.parse::<IpNet>().unwrap());
+        netlink.put_route(&Route::on(LOOPBACK, wide)).await.unwrap();
+        let destinations =
+            async || -> BTreeSet<IpNet> { netlink.routes(true).await.unwrap().iter().map(|route| route.to).collect() };
+        assert!(!is_routed(&bare));
+
+        route_services(&netlink, tag, &[covered, bare], None, source.into()).await.unwrap();
+        reconcile(&netlink, tag, None).await.unwrap();
+        assert!(is_routed(&bare));
+        assert_eq!(destinations().await, BTreeSet::from([wide, bare]));
+        route_services(&netlink, tag, &[], None, source.into()).await.unwrap();
+        assert_eq!(destinations().await, BTreeSet::from([wide]));
+    }
 
     /// The kernel treats VXLAN without its module like any unknown kind of link.
     #[tokio::test]

@@ -1,10 +1,12 @@
 //! Kernel settings. Those below `/proc/sys/net` belong to the calling thread's
 //! network namespace.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::{fs, io};
 
 use crate::NetworkError;
+use crate::topology::{Host, Interface, Plan};
 
 /// kube-proxy's timeout for half-closed connections; the kernel's minute is too
 /// short for slow servers.
@@ -24,17 +26,33 @@ pub fn set(name: &str, value: u32) -> Result<(), NetworkError> {
 }
 
 /// Enables forwarding.
-pub fn forward(ipv6: bool, uplink: &str) -> Result<(), NetworkError> {
+pub fn forward(plan: &Plan, host: &Host) -> Result<(), NetworkError> {
     set("ipv4/ip_forward", 1)?;
+    forward_from(&plan.uplink.name)?;
+    let ipv6 = plan.pod_cidrs.iter().any(|range| range.addr().is_ipv6());
     if ipv6 && get("ipv6/conf/all/forwarding") != Some(1) {
         // At 1, a forwarding host ignores router advertisements and loses its default route.
-        let accept_ra = format!("ipv6/conf/{uplink}/accept_ra");
-        if get(&accept_ra) == Some(1) {
-            set(&accept_ra, 2)?;
+        for interface in host.interfaces.iter().filter(|it| it.index == plan.uplink.index || has_routable_ipv6(it)) {
+            let accept_ra = format!("ipv6/conf/{}/accept_ra", interface.name);
+            if get(&accept_ra) == Some(1) {
+                set(&accept_ra, 2)?;
+            }
         }
         set("ipv6/conf/all/forwarding", 1)?;
     }
     Ok(())
+}
+
+fn has_routable_ipv6(interface: &Interface) -> bool {
+    interface
+        .addresses
+        .iter()
+        .any(|it| matches!(it.addr(), IpAddr::V6(ip) if !ip.is_unicast_link_local() && !ip.is_loopback()))
+}
+
+/// Enables IPv4 forwarding for an interface. Its own setting overrides `ip_forward`.
+pub fn forward_from(interface: &str) -> Result<(), NetworkError> {
+    set(&format!("ipv4/conf/{interface}/forwarding"), 1)
 }
 
 /// Raises a conntrack timeout to that of half-closed connections, unless it is higher.

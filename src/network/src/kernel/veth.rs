@@ -53,8 +53,8 @@ pub async fn create(host: &Netlink, plan: &Plan, attachment: &Attachment, netns:
     host.link(&name).await.map(drop)
 }
 
-/// Configures the host's end. Idempotent.
-pub async fn configure_host(host: &Netlink, plan: &Plan, attachment: &Attachment) -> Result<(), NetworkError> {
+/// Sets the sysctls of the host's end. Idempotent.
+pub fn set_sysctls(attachment: &Attachment) -> Result<(), NetworkError> {
     let name = attachment.interface();
     let ipv6 = attachment.addresses.iter().any(IpAddr::is_ipv6);
     let disable_ipv6 = format!("ipv6/conf/{name}/disable_ipv6");
@@ -65,8 +65,14 @@ pub async fn configure_host(host: &Netlink, plan: &Plan, attachment: &Attachment
     }
     // For host ports at 127.0.0.1.
     sysctl::set(&format!("ipv4/conf/{name}/route_localnet"), (!attachment.host_ports.is_empty()).into())?;
-    let index = bring_up(host, &name).await?;
-    if ipv6 {
+    sysctl::forward_from(&name)
+}
+
+/// Configures the host's end. Idempotent.
+pub async fn configure_host(host: &Netlink, plan: &Plan, attachment: &Attachment) -> Result<(), NetworkError> {
+    set_sysctls(attachment)?;
+    let index = bring_up(host, &attachment.interface()).await?;
+    if attachment.addresses.iter().any(IpAddr::is_ipv6) {
         host.add_address(index, HOST_LINK_LOCAL.into(), |_| ()).await?;
     }
     for (address, gateway) in with_gateways(plan, attachment) {

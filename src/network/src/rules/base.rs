@@ -11,6 +11,9 @@ use crate::probe::PROBE_PORT;
 use crate::records::Protocol;
 use crate::topology::{POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
 
+/// The set of the agent's TCP ports that the node's Pods may reach.
+pub(super) const AGENT_PORTS: &str = "agent-ports";
+
 /// What the base rules depend on, and may change while the agent runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Base {
@@ -35,7 +38,9 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
         out.set(&format!("hairpin/{ip}"), format!("type {address} . {address}"));
         out.set(&format!("pods/{ip}"), format!("type {address}"));
         out.set(&format!("nodes/{ip}"), format!("type {address}"));
+        out.set(&format!("api/{ip}"), format!("type {address} . inet_service"));
     }
+    out.set(AGENT_PORTS, "type inet_service".to_owned());
     for route in base.plan.iter().flat_map(|plan| &plan.routes) {
         out.member(&format!("nodes/{}", Family::of(route.node)), route.node.to_string());
     }
@@ -43,11 +48,11 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
     destination_nat(&mut out, site);
     rejections(&mut out, base);
     filters(&mut out, site, base);
-    source_nat(&mut out, base);
+    source_nat(&mut out, site, base);
     out
 }
 
-fn hook(kind: &str, hook: &str, priority: i32) -> String {
+pub(super) fn hook(kind: &str, hook: &str, priority: i32) -> String {
     format!("type {kind} hook {hook} priority {priority}")
 }
 
@@ -56,7 +61,7 @@ fn both(rule: impl Fn(Family) -> String) -> [String; 2] {
 }
 
 impl Base {
-    fn pod_ranges(&self) -> impl Iterator<Item = (Family, &IpNet)> {
+    pub(super) fn pod_ranges(&self) -> impl Iterator<Item = (Family, &IpNet)> {
         self.plan.iter().flat_map(|plan| &plan.cluster_cidrs).map(|range| (Family::of(range.addr()), range))
     }
 
@@ -169,9 +174,14 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
             .push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} ct state untracked {pass} accept"));
         input.push(format!("udp dport {port} counter drop"));
     }
-    // Like the tunnel, DNS and probes pass a default-deny policy of the host's iptables.
+    // Like the tunnel, probes and the cluster's own servers pass a default-deny policy of the
+    // host's iptables. It sees other nodes' Pods as those nodes, but this node's by their own addresses.
     let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
-    input.push(format!("{dns} ip saddr @pods/ip {pass}"));
+    let mut servers = vec![format!("{dns} {pass}"), format!("tcp dport @{AGENT_PORTS} {pass}")];
+    servers.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {pass}")));
+    out.chain("mark-servers", &servers);
+    input.extend(both(|ip| format!("{ip} saddr @pods/{ip} jump mark-servers")));
+    input.extend(site.bridge.iter().map(|bridge| format!("iifname \"{}\" jump mark-servers", identifier(bridge))));
     for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {
         input.push(format!("ip daddr {own} tcp dport {PROBE_PORT} {pass}"));
     }
@@ -179,7 +189,7 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     out.chain("filter-input", &[&input[..], &strays, &egress].concat());
 }
 
-fn source_nat(out: &mut Fragment, base: &Base) {
+fn source_nat(out: &mut Fragment, site: &Site, base: &Base) {
     // Random ports avoid collisions between connections that start together.
     let masquerade = "masquerade fully-random";
     let translated = format!("ct mark and {ACCEPT:#x} != 0");
@@ -198,5 +208,8 @@ fn source_nat(out: &mut Fragment, base: &Base) {
         rules.push(format!("{ip} saddr != {range} {ip} daddr {range} {translated} {masquerade}"));
         rules.push(format!("{ip} saddr != {range} {ip} daddr {range} oifname \"{TUNNEL_PREFIX}*\" {masquerade}"));
     }
+    rules.extend(site.bridge.iter().map(|bridge| format!("oifname \"{}\" return", identifier(bridge))));
+    // The node chose its source for the route to the Service. The endpoint may be behind another interface.
+    rules.push(format!("{translated} fib saddr type local fib saddr . oif type != local {masquerade}"));
     out.chain("nat-postrouting", &rules);
 }

@@ -5,6 +5,7 @@
 //! chains and differ in map elements, so a change costs the same however many
 //! Services there are.
 
+pub(crate) mod access;
 pub mod base;
 pub(crate) mod listing;
 mod nat;

@@ -16,6 +16,8 @@ use crate::services::Offer;
 
 /// The API's default for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: i32 = 10_800;
+/// The Service of the API server.
+const API_SERVICE: &str = "default/kubernetes";
 /// The older form of `loadBalancerSourceRanges`.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
@@ -95,6 +97,11 @@ impl Service<'_> {
         let internal = Frontend { family, address: Some(cluster_ip), protocol, port: number };
         if let Some(chain) = balance(out, internal, is_local(&spec.internal_traffic_policy)) {
             out.dispatch(internal, &chain, name);
+        }
+        if name == API_SERVICE {
+            for master in select(self.site, self.offer, port, family, false, self.dead) {
+                out.member(&format!("api/{family}"), format!("{} . {}", master.ip(), master.port()));
+            }
         }
 
         let granted = granted_ports(&self.offer.service).is_none_or(|ports| ports.contains(&(protocol, number)));

@@ -15,7 +15,7 @@ use barque_api::selector::LabelSelector;
 use barque_api::validation::Fields as _;
 use barque_apiserver::OwnAnswer;
 use barque_config::PodNetworksConfig;
-use barque_network::records::CONDITION;
+use barque_network::records::{CONDITION, HOST_PROBLEM};
 use barque_store::{Record, Snapshot, Store as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -77,6 +77,7 @@ impl Node {
         let effect = match (self.condition.text("status"), reason) {
             ("True", _) => "has no working network and gets no Pods",
             ("False", "PeersUnreachable") => "cannot reach all other nodes",
+            ("False", HOST_PROBLEM) => "has a problem with its machine's network",
             _ => return None,
         };
         // Nodes write this text, and it ends up on a terminal.
