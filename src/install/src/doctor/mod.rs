@@ -1,6 +1,7 @@
 //! `barque doctor`, and the preflight checks of the commands that install.
 
 mod engine;
+mod host;
 mod machine;
 mod peers;
 mod report;
@@ -180,7 +181,10 @@ async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Findin
     findings.extend(join_all(masters.iter().map(|address| peers::round_trip(address))).await);
     if let Some(options) = installed.node.as_ref().filter(|it| matches!(it.runtime, RuntimeOptions::Docker(_))) {
         match barque_agent::stored_topology(&options.data_dir) {
-            Some(topology) => findings.extend(peers::tunnel(&options.node_name, &topology).await),
+            Some(topology) => {
+                findings.extend(host::network(options, &topology).await);
+                findings.extend(peers::tunnel(&options.node_name, &topology).await);
+            }
             None => findings.push(Finding::warn(
                 "tunnel",
                 "this node has no Pod network",
