@@ -143,15 +143,33 @@ impl Attachments {
     /// Gives an attachment one address of each range, and records it. Addresses
     /// are handed out in rotation, so that one is reused as late as possible: other
     /// nodes may still have it in their Services and policies.
-    pub fn allocate(&mut self, attachment: &mut Attachment, ranges: &[IpNet]) -> Result<(), NetworkError> {
+    ///
+    /// `published` has the addresses in the statuses of the node's Pods, with their
+    /// uids. Each is kept for its Pod, so that those Services and policies stay right
+    /// for a new sandbox even if no master can update them.
+    pub fn allocate(
+        &mut self,
+        attachment: &mut Attachment,
+        ranges: &[IpNet],
+        published: &BTreeMap<IpAddr, &str>,
+    ) -> Result<(), NetworkError> {
         let file = self.dir.join("next.json");
         let mut cursors: BTreeMap<IpNet, u32> = read(&file)?.unwrap_or_default();
         cursors.retain(|range, _| ranges.contains(range));
         for range in ranges {
             // The last address is left out: it looks like a broadcast address.
-            let end = (1 << (range.max_prefix_len() - range.prefix_len()).min(MAX_HOST_BITS)) - 1;
+            let end: u32 = (1 << (range.max_prefix_len() - range.prefix_len()).min(MAX_HOST_BITS)) - 1;
+            let is_unused = |address: &IpAddr| !self.iter().any(|other| other.addresses.contains(address));
+            let mut in_range = published.range(nth(range, FIRST)..nth(range, end.max(FIRST)));
+            if let Some((address, _)) = in_range.find(|(address, uid)| **uid == attachment.uid && is_unused(address)) {
+                attachment.addresses.push(*address);
+                continue;
+            }
             let next = cursors.entry(*range).or_insert(FIRST);
-            let is_free = |offset: &u32| !self.iter().any(|other| other.addresses.contains(&nth(range, *offset)));
+            let is_free = |offset: &u32| {
+                let address = nth(range, *offset);
+                is_unused(&address) && !published.contains_key(&address)
+            };
             let offset = (*next..end).chain(FIRST..end).find(is_free).ok_or(NetworkError::Exhausted(*range))?;
             *next = offset + 1;
             attachment.addresses.push(nth(range, offset));

@@ -57,6 +57,17 @@ pub struct Inputs {
     pub pods: BTreeMap<String, Arc<Pod>>,
 }
 
+impl Inputs {
+    /// The addresses by which the cluster knows the node's Pods, with their uids.
+    fn published_addresses(&self) -> BTreeMap<IpAddr, &str> {
+        let mut published = BTreeMap::new();
+        for (uid, pod) in &self.pods {
+            published.extend(PodFacts::of(pod).addresses.into_iter().map(|address| (address, uid.as_str())));
+        }
+        published
+    }
+}
+
 /// The network in effect. It is stored, so that running Pods keep it across a
 /// restart even while the leader's settings are missing or unusable.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -296,7 +307,8 @@ impl NodeNetwork {
             self.sync(false).await?;
         } else {
             let plan = plan.ok_or(NetworkError::NotConfigured)?;
-            self.attachments.lock().allocate(&mut attachment, &plan.pod_cidrs)?;
+            let inputs = Arc::clone(&self.inputs.borrow());
+            self.attachments.lock().allocate(&mut attachment, &plan.pod_cidrs, &inputs.published_addresses())?;
             self.sync(false).await?;
             veth::create(&Netlink::open()?, &plan, &attachment, netns).await?;
         }

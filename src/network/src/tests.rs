@@ -1,5 +1,6 @@
 //! The pure core, and its rules against the kernel.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_model::typed;
@@ -85,7 +86,7 @@ fn addresses_rotate_across_restarts_until_the_range_is_used_up() {
     let allocate = |sandbox: &str| {
         let mut attachment = Attachment { sandbox: sandbox.into(), ..Attachment::default() };
         open()
-            .allocate(&mut attachment, &[net("10.0.0.8/29")])
+            .allocate(&mut attachment, &[net("10.0.0.8/29")], &BTreeMap::new())
             .map_or_else(|it| it.to_string(), |()| attachment.addresses[0].to_string())
     };
     assert_eq!(["a", "b"].map(allocate), ["10.0.0.10", "10.0.0.11"]);
@@ -93,6 +94,24 @@ fn addresses_rotate_across_restarts_until_the_range_is_used_up() {
     std::fs::write(dir.path().join("attachments/torn.json"), "").unwrap();
     assert_eq!(["c", "d", "e", "f"].map(allocate), ["10.0.0.12", "10.0.0.13", "10.0.0.14", "10.0.0.11"]);
     assert_eq!(allocate("g"), "no free address in the node's podCIDR 10.0.0.8/29");
+}
+
+#[test]
+fn a_published_address_is_kept_for_its_pod() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut all = Attachments::open(dir.path()).unwrap();
+    let published = [("10.0.0.2", "a"), ("fd00::9", "a"), ("10.0.0.1", "gateway"), ("172.17.0.2", "bridge")];
+    let published = BTreeMap::from(published.map(|(address, uid)| (address.parse().unwrap(), uid)));
+    let mut allocate = |sandbox: &str, uid: &str| {
+        let mut attachment = Attachment { sandbox: sandbox.into(), uid: uid.into(), ..Attachment::default() };
+        all.allocate(&mut attachment, &[net("10.0.0.0/24"), net("fd00::/64")], &published).unwrap();
+        format!("{:?}", attachment.addresses)
+    };
+    assert_eq!(allocate("1", "new"), "[10.0.0.3, fd00::2]");
+    assert_eq!(allocate("2", "a"), "[10.0.0.2, fd00::9]");
+    assert_eq!(allocate("3", "a"), "[10.0.0.4, fd00::3]", "its other sandbox still has them");
+    assert_eq!(allocate("4", "gateway"), "[10.0.0.5, fd00::4]");
+    assert_eq!(allocate("5", "bridge"), "[10.0.0.6, fd00::5]");
 }
 
 #[test]

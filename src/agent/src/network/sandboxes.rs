@@ -52,6 +52,8 @@ impl Network {
             host_ports: host_ports.collect::<Option<_>>().ok_or(NetworkError::HostPort)?,
             ..Attachment::default()
         };
+        // Frees the Pod's address, if the network was not open yet when its old sandbox was found dead.
+        self.detach(desired.uid(), Some(sandbox)).await;
         let netns = self.netns(sandbox).await?;
         self.node().ok_or(NetworkError::NotConfigured)?.add(attachment, &netns).await
     }
