@@ -17,6 +17,7 @@ pub mod external;
 pub mod firewall;
 pub mod host;
 mod kernel;
+pub mod local_pods;
 mod node;
 pub mod policy;
 pub mod probe;

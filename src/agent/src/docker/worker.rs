@@ -281,6 +281,9 @@ impl Worker {
                 terminated: decision.stopped && !self.shared.has_csi_mounts(desired.uid()),
             };
             self.shared.outbox.report(update);
+            if let Some(network) = self.shared.network.get() {
+                network.set_pod_status(desired.uid(), &built);
+            }
         }
         let before = self.memory.status.as_ref().or(desired.pod.status.as_ref());
         if before.is_some_and(|status| status.phase.as_deref() == Some("Pending"))

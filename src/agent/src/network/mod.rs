@@ -4,6 +4,7 @@
 mod bridge;
 mod condition;
 mod failover;
+mod local_pods;
 mod sandboxes;
 mod view;
 mod virtual_ips;
@@ -16,12 +17,13 @@ use std::time::Duration;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_network::dead_peers::{DeadPeers, PeerMonitor};
 use barque_network::firewall::VERIFY_PERIOD;
+use barque_network::local_pods::LocalPods;
 use barque_network::probe::{Prober, Verdict};
 use barque_network::records::{CONDITION, PeerState};
 use barque_network::topology::Topology;
 use barque_network::{Config, Inputs, NetworkError, NodeNetwork, rules};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::{Notify, OnceCell, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -74,7 +76,9 @@ pub struct Network {
     cluster: OnceLock<String>,
     inputs: watch::Sender<Arc<Inputs>>,
     assigned_services: watch::Receiver<Arc<Services>>,
-    /// What [`Filter`] leaves of them.
+    local_pods: Mutex<LocalPods>,
+    local_pods_changed: Notify,
+    /// The assigned Services after [`LocalPods`] and [`Filter`].
     services: watch::Sender<Arc<Services>>,
     opened: OnceCell<(NodeNetwork, Mutex<Filter>)>,
     verdict: watch::Sender<Verdict>,
@@ -96,6 +100,8 @@ impl Network {
         shutdown: CancellationToken,
     ) -> Self {
         Self {
+            local_pods: Mutex::new(LocalPods::open(&directory(&options.data_dir))),
+            local_pods_changed: Notify::new(),
             options,
             address,
             engine,
@@ -217,7 +223,10 @@ impl Network {
     }
 
     async fn filter_services(&self, filter: &Mutex<Filter>) {
-        let apply = |filter: &mut Filter| filter.apply(&self.assigned_services.borrow());
+        let apply = |filter: &mut Filter| {
+            let assigned = Arc::clone(&self.assigned_services.borrow());
+            filter.apply(&self.local_pods.lock().apply(&assigned))
+        };
         apply(&mut filter.lock());
         let is_unsure = filter.lock().is_unsure;
         if let Some(cluster) = self.cluster.get().filter(|_| is_unsure)
@@ -251,11 +260,13 @@ impl Network {
             }
             self.report(member, &synced);
             self.synced_at.send_replace(synced.is_ok().then(|| self.engine.world.now()));
+            self.save_local_pods();
             tokio::select! {
                 _ = inputs.changed() => {}
                 _ = verdict.changed() => {}
                 _ = dead.changed() => {}
                 Ok(()) = services.changed() => {}
+                () = self.local_pods_changed.notified() => {}
                 () = sleep_until(verify_at) => {}
             }
         }
