@@ -135,6 +135,10 @@ async fn run_docker(
     let (listener, port) = listen(options).await?;
     let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?;
     let held = state.load()?;
+    let volumes = docker::directory(&options.data_dir);
+    if let Err(error) = docker::node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
+        tracing::warn!(%error, "cannot record the existing node-local volumes");
+    }
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
     object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));

@@ -38,6 +38,7 @@ async fn volumes_behave_as_with_a_kubelet() {
         secrets_are_private_and_go_when_the_pod_ends(&node),
         host_directories_survive_their_pod(&node),
         links_do_not_lead_out_of_a_volume(&node),
+        a_lost_claim_is_not_replaced(&node),
         start_database(&node),
         dev_fresh_empties_no_mount(&node),
     );
@@ -69,6 +70,31 @@ async fn secrets_are_private_and_go_when_the_pod_ends(node: &Node) {
     node.until(&format!("! ls {dir}/volumes | grep . && ! grep {dir} /proc/self/mountinfo")).await;
     node.sh(&format!("test ! -e {public}")).await.ok();
     assert_eq!(node.kubectl().ok("logs secret").await, "done\n");
+}
+
+async fn a_lost_claim_is_not_replaced(node: &Node) {
+    let claim = node
+        .create(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "rows"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}))
+        .await;
+    let name = format!("pvc-{}", uid(&claim));
+    let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "rows"}}]});
+    let mounts = json!({"volumeMounts": [{"name": "v", "mountPath": "/data"}]});
+    let user = pod("rows", IDLE, spec, mounts);
+    node.run(&user).await;
+    let is_used = |volume: &Value| volume["metadata"]["annotations"]["barque.dev/unused"].is_null();
+    let volume = node.wait_at(&format!("/api/v1/persistentvolumes/{name}"), "is used", is_used).await;
+    node.delete("rows").await;
+
+    // As on a reinstalled machine, only the cluster knows of the volume.
+    let path = volume["spec"]["local"]["path"].as_str().unwrap();
+    node.sh(&format!("cd {path}/.. && rm -r {name} ../agent/volumes/{name}")).await.ok();
+    node.create(&user).await;
+    let events = format!("{NAMESPACE}/events?fieldSelector=involvedObject.name=rows,reason=FailedMount");
+    let command = format!("touch {path}.accept-empty");
+    node.wait_at(&events, "say how to go on", |list| list.to_string().contains(&command)).await;
+    node.sh(&format!("test ! -e {path} && {command}")).await.ok();
+    node.wait("rows", "is ready", is_ready).await;
 }
 
 async fn host_directories_survive_their_pod(node: &Node) {

@@ -1,14 +1,13 @@
 //! PersistentVolumes on this host: where they are, whether they can be
 //! mounted, and the end of those that the agent keeps itself.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
 
+use super::node_local;
 use super::volumes::{host_path, make_private};
 use crate::pods::model::{Desired, claim};
 
@@ -67,10 +66,7 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     if let Some(own) = own(data_dir, volume) {
         let path = own?;
         make_private(&directory(data_dir)).map_err(told)?;
-        if !path.exists() {
-            fs::create_dir_all(&path).map_err(told)?;
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).map_err(told)?;
-        }
+        node_local::ensure(data_dir, &path, node_local::is_new(desired, volume)).map_err(told)?;
     } else if let Some(host) = &spec.host_path {
         // Whose files these are is the host's business.
         return host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default());
@@ -91,15 +87,23 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     Ok(())
 }
 
+/// Whether the Pod's node-local volumes can still be mounted.
+pub(super) fn are_intact(data_dir: &Path, desired: &Desired) -> bool {
+    let mut node_local = desired.volumes.iter().filter(|(_, volume)| own(data_dir, volume).is_some());
+    node_local.all(|(claim, _)| prepare(data_dir, desired, claim).is_ok())
+}
+
 /// Deletes the data of a volume that this agent has made. What is gone already
 /// is fine.
 pub fn empty(data_dir: &Path, volume: &PersistentVolume) -> Result<(), String> {
     let path = own(data_dir, volume).unwrap_or_else(|| Err("the volume is not one that agents make".to_owned()))?;
-    barque_mounts::remove_tree(&path).map_err(|error| error.to_string())
+    barque_mounts::remove_tree(&path).map_err(|error| error.to_string())?;
+    node_local::forget(data_dir, &path).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::sync::Arc;
 
     use super::*;
@@ -108,7 +112,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn volume(name: &str, spec: Value, own: bool) -> Arc<PersistentVolume> {
-        let annotations = if own { json!({node_volumes::NODE: "n"}) } else { json!({}) };
+        let annotations = if own { json!({node_volumes::NODE: "n", "barque.dev/unused": "true"}) } else { json!({}) };
         let value = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
         Arc::new(typed::from_value(value).expect("a volume"))
     }
@@ -131,6 +135,11 @@ mod tests {
         fs::write(path.join("file"), "data").expect("written");
         prepare(dir.path(), &pod, "c").expect("is there");
         assert!(path.join("file").exists());
+        let moved = dir.path().join("moved");
+        fs::rename(&path, &moved).expect("moved");
+        assert!(!are_intact(dir.path(), &pod));
+        fs::rename(&moved, &path).expect("moved back");
+        assert!(are_intact(dir.path(), &pod));
         empty(dir.path(), &ours).expect("deleted");
         assert!(!path.exists());
         empty(dir.path(), &ours).expect("nothing left to do");

@@ -19,6 +19,7 @@ pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
+pub(crate) mod node_local;
 mod oom;
 mod open_files;
 mod outage;

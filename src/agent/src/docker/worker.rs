@@ -197,6 +197,7 @@ impl Worker {
                 continue;
             }
             self.mount_csi(&desired, &mut decision);
+            self.hold_first_use(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
             self.report(&desired, &decision, now);
             // A Pod's first start does not wait for the disk.

@@ -6,6 +6,7 @@
 //! [`barque_api::node_volumes`]. Events are worded as those of upstream's
 //! external provisioner and resizer.
 
+mod first_use;
 mod provision;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::indexes::{Indexes, decode};
 use crate::patch;
 
 const NODES: &str = "nodes";
+const PODS: &str = "pods";
 /// Name of the storage class.
 const CLASS: &str = "node-local";
 
@@ -50,6 +52,10 @@ impl Controller for NodeVolumes {
     }
 
     fn watches(&self) -> &'static [&'static str] {
+        &[CLAIMS, VOLUMES, CLASSES, NODES, PODS]
+    }
+
+    fn surveys(&self) -> &'static [&'static str] {
         &[CLAIMS, VOLUMES, CLASSES, NODES]
     }
 
@@ -65,6 +71,7 @@ impl Controller for NodeVolumes {
             VOLUMES if node_volumes::node(event.record.object()).is_some() => vec![key.object.clone()],
             VOLUMES => Vec::new(),
             CLASSES => self.always().into_iter().chain(self.indexes.open_claims(snapshot)).collect(),
+            PODS => first_use::unused_volumes(&event.record, snapshot),
             _ if event.kind == EventKind::Deleted => volumes_on(&key.object.name, snapshot),
             _ => Vec::new(),
         }
@@ -75,8 +82,9 @@ impl Controller for NodeVolumes {
             return storage_class(context);
         }
         if key.namespace.is_empty() {
-            let volume = context.snapshot.find(VOLUMES, "", &key.name);
-            return volume.map_or_else(Reconcile::done, |volume| end(context, volume));
+            let Some(volume) = context.snapshot.find(VOLUMES, "", &key.name) else { return Reconcile::done() };
+            return first_use::mark(context, &self.indexes, volume)
+                .map_or_else(|| end(context, volume), Reconcile::write);
         }
         let claim = context.snapshot.find(CLAIMS, &key.namespace, &key.name);
         let claim = claim.and_then(|record| decode::<PersistentVolumeClaim>(Arc::clone(record)));

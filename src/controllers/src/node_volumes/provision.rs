@@ -8,6 +8,7 @@ use barque_runtime::{EventType, Reconcile, ReconcileContext};
 use serde_json::{Value, json};
 
 use super::NODES;
+use super::first_use::UNUSED;
 use crate::binder::{CLAIMS, Claim, PROVISIONED_BY, SELECTED_NODE, VOLUMES, note, patched};
 use crate::indexes::Typed;
 use crate::patch;
@@ -53,7 +54,8 @@ pub fn provision(
     let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {
-            "name": name, "finalizers": [FINALIZER], "annotations": {PROVISIONED_BY: PROVISIONER, NODE: node},
+            "name": name, "finalizers": [FINALIZER],
+            "annotations": {PROVISIONED_BY: PROVISIONER, NODE: node, UNUSED: "true"},
         },
         "spec": {
             "capacity": {"storage": object.get(&["spec", "resources", "requests", "storage"])},

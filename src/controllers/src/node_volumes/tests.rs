@@ -141,6 +141,30 @@ fn retained_data_stays_and_so_does_its_volume_until_somebody_deletes_it() {
     assert!(cluster.objects(VOLUMES).is_empty());
 }
 
+/// Keeps out a database that starts blank on a reinstalled machine, and a new volume that no Pod may create.
+#[test]
+fn a_volume_is_unused_until_a_pod_shows_that_it_was_set_up() {
+    let mut cluster = cluster();
+    let create_pod = |cluster: &mut Cluster, name: &str, status: Value| {
+        let spec = json!({"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
+        cluster.create(PODS, json!({"metadata": {"name": name, "namespace": "default"}, "spec": spec}));
+        cluster.patch_status(PODS, "default", name, status);
+        cluster.settle();
+    };
+    let long_ago = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": "1971-01-01T00:00:00Z"});
+    let containers = json!([{"name": "a", "containerID": "docker://1"}]);
+    let ended = json!({"phase": "Succeeded", "conditions": [long_ago], "containerStatuses": containers});
+    create_pod(&mut cluster, "of-an-earlier-claim", ended);
+    claim(&mut cluster, "c", json!({}));
+    select(&mut cluster, "c", "n1");
+    let set_up = |status: &str| json!({"conditions": [{"type": "PodReadyToStartContainers", "status": status}]});
+    create_pod(&mut cluster, "p", set_up("False"));
+    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), Some("true"));
+    cluster.patch_status(PODS, "default", "p", set_up("True"));
+    cluster.settle();
+    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), None);
+}
+
 #[test]
 fn claims_grow() {
     let mut cluster = cluster();

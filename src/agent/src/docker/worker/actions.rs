@@ -15,6 +15,9 @@ impl Worker {
                 Ok(())
             }
             Action::Start { name, restarts, backoff_seconds } => {
+                if !self.check_volumes(desired).await {
+                    return Ok(());
+                }
                 self.start(desired, &name, restarts, backoff_seconds).await
             }
             Action::Kill { id, name, .. } if self.memory.kills.contains_key(&id) => {

@@ -1,6 +1,7 @@
 //! Keeps a Pod's volumes and tokens up to date.
 
 use super::*;
+use crate::docker::{claims, node_local};
 
 impl Worker {
     pub(super) async fn refresh_tokens(&mut self, desired: &Desired) -> Result<(), String> {
@@ -49,6 +50,31 @@ impl Worker {
             Some(problem) if outcome.incomplete => Err(problem),
             outdated => Ok(outdated),
         }
+    }
+
+    /// Postpones the first container on a new node-local volume until the stored status shows the
+    /// sandbox. Otherwise a node that is partitioned just then would write to a volume that counts as unused.
+    pub(super) fn hold_first_use(&self, desired: &Desired, decision: &mut Decision) {
+        // The status never shows a sandbox without an address as ready.
+        let is_reported =
+            self.seen.live_sandbox().is_some_and(|sandbox| desired.host_network() || !sandbox.ips.is_empty());
+        if is_reported && self.seen.containers.is_empty() && node_local::has_unreported_use(desired) {
+            decision.actions.retain(|action| !matches!(action, Action::Start { .. }));
+        }
+    }
+
+    /// A node-local volume can vanish between two starts of a container. The volumes are then
+    /// set up again, which reports the problem and holds the Pod.
+    pub(super) async fn check_volumes(&mut self, desired: &Desired) -> bool {
+        if desired.volumes.is_empty() {
+            return true;
+        }
+        let (data_dir, pod) = (self.shared.engine.data_dir.clone(), desired.clone());
+        let intact = tokio::task::spawn_blocking(move || claims::are_intact(&data_dir, &pod)).await.unwrap_or(false);
+        if !intact {
+            self.memory.volumes = Volumes::Missing;
+        }
+        intact
     }
 
     fn report_unpublished(&self, desired: &Desired, error: &str) {
