@@ -15,6 +15,7 @@ pub mod containers;
 pub mod docker;
 mod endpoints;
 pub mod error;
+mod frozen;
 mod incoming;
 mod logs;
 pub mod member;

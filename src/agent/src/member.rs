@@ -3,8 +3,8 @@
 //! has thousands.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::assignments::{Assignments, PodChange, Rejected, Touched, Views, only_slices};
+use crate::frozen::Frozen;
 use crate::outbox::Outbox;
 use crate::pods::allocation::{Allocations, condition};
 use crate::pods::model::Desired;
@@ -30,6 +31,8 @@ pub struct Member {
     pub outbox: Arc<Outbox>,
     runtime: Arc<dyn PodRuntime>,
     state: Option<StateFile>,
+    /// Set when the machine shuts down.
+    frozen: OnceLock<Frozen>,
     /// Held while something is written to disk: whoever sends heartbeats must not
     /// wait for it.
     inner: Mutex<Inner>,
@@ -111,6 +114,7 @@ impl Member {
             outbox,
             runtime,
             state,
+            frozen: OnceLock::new(),
             version: AtomicU64::new(assignments.version),
             inner: Mutex::new(Inner {
                 unconfirmed: !assignments.objects.is_empty(),
@@ -376,9 +380,16 @@ impl Member {
         self.state.is_some()
     }
 
+    /// The machine shuts down: these Pods, and the objects of other kinds, stay on disk as they are now.
+    pub(crate) fn freeze(&self, uids: &BTreeSet<&str>) {
+        let frozen = Frozen::new(&self.inner.lock().assignments, uids);
+        let _ = self.frozen.set(frozen);
+    }
+
     fn save(&self, number: u64, assignments: &Assignments) {
+        let frozen = self.frozen.get().map(|frozen| frozen.over(assignments));
         if let Some(state) = &self.state
-            && let Err(error) = state.save(number, assignments)
+            && let Err(error) = state.save(number, frozen.as_ref().unwrap_or(assignments))
         {
             tracing::error!(node = self.name, error = &error as &dyn std::error::Error, "assignments are not on disk");
         }

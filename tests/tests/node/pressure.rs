@@ -179,7 +179,7 @@ async fn shutdown(node: &Node) {
         shutdown: {gracePeriodSeconds: 38, criticalPodsSeconds: 30}}";
     restart(node, config).await;
     let pods = [recording("regular", 1, json!({})), greedy("stubborn", "true", json!({}))];
-    tokio::join!(node.run(&pods[0]), node.run(&pods[1]));
+    let (_, _, web) = tokio::join!(node.run(&pods[0]), node.run(&pods[1]), deploy_web(node));
     node.sh("echo stopping > /run/state").await.ok();
     tokio::join!(node.hosts.stop(HOST, Daemon::Agent), async {
         node_condition(node, "Ready", "False").await;
@@ -190,6 +190,51 @@ async fn shutdown(node: &Node) {
         failed(node, name, "Terminated", "imminent node shutdown", true).await;
     }
     failed(node, "too-late", "NodeShutdown", "shutting down", false).await;
+    return_alone(node, &web).await;
+}
+
+/// A Deployment behind a node port and a headless Service; returns its Pod once that is ready.
+async fn deploy_web(node: &Node) -> Value {
+    let labels = json!({"name": "web"});
+    let probe = json!({"readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1}});
+    let template = json!({"metadata": {"labels": labels},
+        "spec": pod("web", "exec httpd -f -h /etc", json!({}), probe)["spec"]});
+    let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
+        "spec": {"selector": {"matchLabels": labels}, "template": template}});
+    node.kubectl().apply(&deployment.to_string()).await;
+    for (name, spec) in [
+        ("web", json!({"selector": labels, "type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})),
+        ("peers", json!({"selector": labels, "clusterIP": "None"})),
+    ] {
+        node.create(&json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})).await;
+    }
+    let path = format!("{NAMESPACE}/pods?labelSelector=name%3Dweb");
+    let list = node.wait_at(&path, "has a ready Pod", |list| is_ready(&list["items"][0])).await;
+    serves(node, &list["items"][0]).await;
+    list["items"][0].clone()
+}
+
+/// Waits until the node port responds, and the headless name has this Pod's address.
+async fn serves(node: &Node, web: &Value) {
+    let (name, address) = (web["metadata"]["name"].as_str().unwrap(), web["status"]["podIP"].as_str().unwrap());
+    node.until(&format!("timeout 2 busybox wget -Y off -qO- http://{}:30080/group", node.hosts.ipv4(HOST))).await;
+    let main = format!("$(docker ps -q -f label=barque.io/pod={name} -f label=barque.io/container=main)");
+    node.until(&format!("docker exec {main} nslookup -type=a peers.default.svc.cluster.local. | grep -Fw {address}"))
+        .await;
+}
+
+/// Without a master, the Deployment's Pod runs again in place of its replacement, until the master is back.
+async fn return_alone(node: &Node, web: &Value) {
+    let name = web["metadata"]["name"].as_str().unwrap();
+    failed(node, name, "Terminated", "imminent node shutdown", true).await;
+    node.hosts.kill(HOST, Daemon::Master).await;
     node.hosts.start(HOST, Daemon::Agent);
+    serves(node, web).await;
+    assert_eq!(node.sh("docker ps -q -f label=barque.io/pod=regular").await.ok(), "", "its end was recorded");
+
+    node.hosts.start(HOST, Daemon::Master);
+    node.hosts.master_ready(HOST).await;
     node.hosts.node_ready(HOST).await;
+    node.until(&format!("test -z \"$(docker ps -q -f label=barque.io/pod={name})\"")).await;
+    failed(node, name, "Terminated", "imminent node shutdown", true).await;
 }

@@ -254,6 +254,8 @@ impl DockerRuntime {
             if let Some(removal) = removal {
                 tokio::select! { () = removal.cancelled() => {}, () = shutdown.cancelled() => return }
             }
+            let replaced = pressure::wait_for_replaced(&all, &shared.pressure, &receiver);
+            tokio::select! { () = replaced => {}, () = shutdown.cancelled() => return }
             let may_end = |desired: &watch::Receiver<Arc<Desired>>| {
                 // Under the lock, so that no change gets lost in between.
                 let mut workers = all.lock();
@@ -414,7 +416,9 @@ impl PodRuntime for DockerRuntime {
         cluster_id.clone_into(&mut self.shared.site.write().cluster);
     }
 
-    fn update(self: Arc<Self>, _node: &str, update: Update) {
+    fn update(self: Arc<Self>, _node: &str, mut update: Update) {
+        // Removals first: a new Pod looks for those that it replaces.
+        update.changes.sort_by_key(|change| matches!(change, PodChange::Upsert(_)));
         for change in update.changes {
             match change {
                 PodChange::Upsert(desired) => self.upsert(desired),

@@ -13,6 +13,7 @@ mod probing;
 mod pulling;
 mod renewing;
 mod resizing;
+mod resuming;
 mod sandboxing;
 
 use std::collections::BTreeMap;
@@ -182,6 +183,7 @@ impl Worker {
             }
             let desired = Arc::clone(&self.desired.borrow_and_update());
             self.admit(&desired);
+            let suspended = self.suspend_or_resume(&desired);
             if outage::unless_hung(&docker, self.resize(&desired)).await != Some(false) {
                 look = true;
                 continue;
@@ -196,6 +198,7 @@ impl Worker {
                 look = false;
                 continue;
             }
+            decision.actions.retain(|action| !suspended || *action != Action::CleanUp);
             self.mount_csi(&desired, &mut decision);
             self.hold_first_use(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
@@ -204,7 +207,7 @@ impl Worker {
             if !self.seen.containers.is_empty() || decision.actions.is_empty() {
                 self.save_checkpoint(&desired).await;
             }
-            if decision.stopped {
+            if decision.stopped && !suspended {
                 self.release_volumes(&desired).await;
                 self.shared.unmount_csi(desired.uid());
             }

@@ -17,6 +17,7 @@ pub mod ports;
 pub mod probes;
 pub mod qos;
 pub mod registry;
+pub(crate) mod resume;
 pub mod status;
 pub mod sysctls;
 mod termination;

@@ -7,6 +7,7 @@ use barque_eviction::signals::Condition;
 use parking_lot::Mutex;
 
 use crate::pods::model::{Desired, EVICTED, Verdict};
+use crate::pods::resume::is_resumable;
 
 /// A request to end a Pod for good.
 pub struct Termination {
@@ -24,6 +25,10 @@ pub struct Control(Mutex<State>);
 struct State {
     conditions: BTreeSet<Condition>,
     shutting_down: bool,
+    /// The Pods that this shutdown suspends, by uid.
+    suspended: BTreeSet<String>,
+    /// No leader responded in time after the agent's start.
+    leaderless: bool,
     /// By Pod uid, until the worker takes them.
     requests: BTreeMap<String, Termination>,
     ended: BTreeMap<String, Remains>,
@@ -117,11 +122,62 @@ impl Control {
         self.0.lock().conditions.contains(&condition)
     }
 
-    pub(super) fn begin_shutdown(&self) {
-        self.0.lock().shutting_down = true;
+    /// Whether a Pod that a shutdown stopped may yet start again: not once a leader has spoken after the boot.
+    pub fn is_suspended(&self, desired: &Desired) -> bool {
+        let state = self.0.lock();
+        if state.shutting_down {
+            state.suspended.contains(desired.uid())
+        } else {
+            state.unreadable.is_none() && is_resumable(desired)
+        }
+    }
+
+    /// Whether suspended Pods start now.
+    pub fn may_resume(&self) -> bool {
+        let state = self.0.lock();
+        state.leaderless && !state.shutting_down
+    }
+
+    /// Returns whether no leader has sent a complete assignment yet.
+    pub(super) fn stop_waiting_for_leader(&self) -> bool {
+        let mut state = self.0.lock();
+        state.leaderless = state.unreadable.is_none();
+        state.leaderless
+    }
+
+    pub(super) fn begin_shutdown(&self, suspended: BTreeSet<String>) {
+        let mut state = self.0.lock();
+        state.shutting_down = true;
+        state.suspended = suspended;
     }
 
     pub(super) fn is_shutting_down(&self) -> bool {
         self.0.lock().shutting_down
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pods::testing::desired;
+
+    #[test]
+    fn a_suspended_pod_resumes_only_after_a_boot_without_a_leader() {
+        let pod = desired(json!({"containers": [{"name": "a"}]}));
+        let state = |control: &Control| (control.is_suspended(&pod), control.may_resume());
+
+        let alone = Control::default();
+        assert_eq!(state(&alone), (true, false));
+        assert!(alone.stop_waiting_for_leader());
+        assert_eq!(state(&alone), (true, true));
+        alone.begin_shutdown(BTreeSet::from([pod.uid().to_owned()]));
+        assert_eq!(state(&alone), (true, false));
+
+        let led = Control::default();
+        led.set_unreadable(BTreeSet::new());
+        assert!(!led.stop_waiting_for_leader());
+        assert_eq!(state(&led), (false, false));
     }
 }

@@ -5,6 +5,7 @@ mod conditions;
 mod control;
 mod evictor;
 mod garbage;
+mod resume;
 mod sensors;
 mod shutdown;
 
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::control::{Control, Termination};
+pub(super) use self::resume::wait_for_replaced;
 use self::sensors::Sensors;
 pub(crate) use self::shutdown::Shutdown;
 use super::DockerRuntime;
@@ -76,6 +78,7 @@ impl Manager {
                 self.relieve(&member, &[Condition::Disk]),
                 self.collect_containers(),
                 self.collect_images(),
+                self.resume_without_leader(),
             )
         };
         self.runtime.shutdown.run_until_cancelled(work).await;

@@ -57,7 +57,7 @@ impl Manager {
         if stages.is_empty() || !system_is_stopping().await {
             return;
         }
-        self.control().begin_shutdown();
+        self.control().begin_shutdown(self.suspend(member));
         self.announce(member);
         self.node_event("Normal", "Shutdown", "The machine is shutting down; stopping Pods".to_owned());
         for (index, stage) in stages.iter().enumerate() {
