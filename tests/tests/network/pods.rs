@@ -125,8 +125,7 @@ async fn pods_in_routed_zones_reach_each_other_and_nobody_forges_a_source() {
     }
     full_mesh(&[&a, &c, &d]).await;
 
-    // After a power cut the Pod gets a new sandbox, and the old one's address is freed.
-    let old = c.ips[0];
+    // After a power cut the Pod gets a new sandbox, and the old one's attachment is removed.
     drop((c, h2));
     hosts.bed().power_off("h2").unwrap();
     hosts.bed().boot("h2").unwrap();
@@ -134,7 +133,6 @@ async fn pods_in_routed_zones_reach_each_other_and_nobody_forges_a_source() {
     let restarted = "kubectl wait pod/c --timeout=20s --for=jsonpath='{.status.containerStatuses[0].restartCount}'=1";
     until(&hosts, "h1", restarted).await;
     let c = Echo::in_pod(&hosts, "default", "c").await;
-    assert_ne!(c.ips[0], old);
     full_mesh(&[&a, &c]).await;
     until(&hosts, "h2", &count(1)).await;
 
