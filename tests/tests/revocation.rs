@@ -128,7 +128,7 @@ async fn a_deleted_or_revoked_node_stays_out_until_it_joins_again() {
 
     let _ = admin.delete(NODE).await.unwrap().expect(200);
     await_end(watch).await;
-    await_text(&first.with_extension("log"), "master refused the node").await;
+    await_text(&first.with_extension("log"), "the Node was deleted; removing its Pods").await;
     let _ = admin.get(NODE).await.unwrap().expect(404);
     await_listed(&cluster, "node worker-0 deleted").await;
     drop(agent);

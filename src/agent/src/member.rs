@@ -57,6 +57,8 @@ struct Inner {
     /// All of it is from before the agent's start, and no leader has said since
     /// what belongs here.
     unconfirmed: bool,
+    /// The Node was deleted, and the runtime has been told to remove all Pods.
+    deleted: bool,
     /// When the leader is told next what the node uses; at once in a new
     /// session.
     usage_due: Option<Instant>,
@@ -118,6 +120,7 @@ impl Member {
             version: AtomicU64::new(assignments.version),
             inner: Mutex::new(Inner {
                 unconfirmed: !assignments.objects.is_empty(),
+                deleted: false,
                 assignments,
                 copies: 0,
                 views: Views::default(),
@@ -186,6 +189,7 @@ impl Member {
         let (mut lifted, mut confirmed) = (false, false);
         if complete {
             inner.want_complete = false;
+            inner.deleted = false;
             // Only now is it known which Pods still belong here.
             lifted = std::mem::take(&mut inner.assignments.fenced);
             confirmed = std::mem::take(&mut inner.unconfirmed);
@@ -319,6 +323,32 @@ impl Member {
         inner.copies += 1;
         self.save(inner.copies, &inner.assignments);
         self.follow_fence(inner);
+    }
+
+    /// The leader says that the Node had been deleted by `revision`. Its Pods are
+    /// replaced elsewhere, so they are removed here. Persistent volumes stay.
+    pub(crate) fn node_deleted(&self, revision: u64) {
+        let mut guard = self.inner.lock();
+        let inner = &mut *guard;
+        // A newer Pod shows that the node has rejoined since, and that a restore has undone that.
+        let has_rejoined = inner.assignments.pods().any(|(_, held)| held.revision > revision);
+        if inner.deleted || has_rejoined || inner.assignments.cluster_id.is_empty() {
+            return;
+        }
+        tracing::warn!(
+            node = self.name,
+            pods = inner.assignments.pods().count(),
+            "the Node was deleted; removing its Pods"
+        );
+        inner.deleted = true;
+        inner.want_complete = true;
+        inner.assignments.objects.clear();
+        inner.assignments.version = 0;
+        self.version.store(0, Ordering::Relaxed);
+        // Nothing is stopped that a restart would start again.
+        inner.copies += 1;
+        self.save(inner.copies, &inner.assignments);
+        self.run(inner, &Touched::Anything, true);
     }
 
     fn follow_fence(&self, inner: &Inner) {

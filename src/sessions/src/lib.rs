@@ -11,6 +11,7 @@
 
 mod active;
 mod certificates;
+mod deleted_node;
 mod identity;
 mod index;
 mod liveness;

@@ -25,6 +25,7 @@ use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
 use crate::active::{Active, Handle, NODES};
+use crate::deleted_node;
 use crate::identity::Identity;
 use crate::metrics::count;
 use crate::node;
@@ -48,6 +49,8 @@ enum End {
     Redirect,
     /// The agent is turned away.
     Refused(&'static str, String),
+    /// The agent is turned away, and its Node had been deleted by this revision.
+    NodeDeleted(Revision, String),
     /// The node has opened another session.
     Replaced,
 }
@@ -76,7 +79,12 @@ pub async fn run(
         End::Refused(code, message) => {
             count(&inner.metrics.refusals);
             warn!(?identity, code, message, "session refused");
-            Ok(Body::Refusal(Refusal { code: code.to_owned(), message }))
+            Ok(Body::Refusal(Refusal { code: code.to_owned(), message, node_deleted_by: 0 }))
+        }
+        End::NodeDeleted(revision, message) => {
+            count(&inner.metrics.refusals);
+            warn!(?identity, message, "session refused; the Node was deleted");
+            Ok(Body::Refusal(Refusal { code: "Forbidden".to_owned(), message, node_deleted_by: revision.0 }))
         }
         End::Replaced => Err(Status::aborted("the node has opened another session")),
     };
@@ -103,9 +111,7 @@ async fn converse(
     };
     barque_faults::reach(Place::SessionOpen);
     let Some(active) = inner.active() else { return End::Redirect };
-    if let Err(end) =
-        admit(inner, identity, &active, &hello).and_then(|()| check_revocation(&active, &peer, &hello.node_name))
-    {
+    if let Err(end) = admit(inner, identity, &active, &hello).and_then(|()| check_node(&active, &peer, &hello)) {
         return end;
     }
     let agent = match node::parse(&hello.node, &hello.node_name) {
@@ -174,6 +180,16 @@ fn admit(inner: &Inner, identity: &Identity, active: &Active, hello: &Hello) -> 
         return Err(End::Redirect);
     }
     Ok(())
+}
+
+/// As [`check_revocation`], and tells an agent that its Node was deleted.
+fn check_node(active: &Active, peer: &Peer, hello: &Hello) -> Result<(), End> {
+    let snapshot = active.context.store.view().snapshot();
+    let Err(revoked) = peer.check(&snapshot, &hello.node_name) else { return Ok(()) };
+    Err(match deleted_node::deleted_by(&snapshot, &hello.node_name, &hello.node) {
+        Some(revision) => End::NodeDeleted(revision, revoked.to_string()),
+        None => End::Refused("Forbidden", revoked.to_string()),
+    })
 }
 
 fn check_revocation(active: &Active, peer: &Peer, node: &str) -> Result<(), End> {

@@ -255,6 +255,10 @@ impl Session {
                     message = refusal.message,
                     "master refused the node"
                 );
+                let revision = refusal.node_deleted_by;
+                if revision > 0 {
+                    self.aside(move |member| member.node_deleted(revision)).await;
+                }
                 return refused(&refusal.code);
             }
             _ => return End::Failed,

@@ -11,7 +11,7 @@ use barque_api::node_volumes::FINALIZER;
 use barque_proto::v1::sessions_server::{Sessions, SessionsServer};
 use barque_proto::v1::{
     AssignedObject, Assignment, HeartbeatReply, LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodToken,
-    PodTokenRequest, Redirect, RenewReply, RenewRequest, StatusReceipt, UsageRequest, Welcome,
+    PodTokenRequest, Redirect, Refusal, RenewReply, RenewRequest, StatusReceipt, UsageRequest, Welcome,
 };
 use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
@@ -520,6 +520,40 @@ async fn what_cannot_be_taken_back_waits_for_a_leader_after_a_restart() {
     assert_eq!(std::mem::take(&mut *recorder.updates.lock()), ["upsert p1", "unconfirmed p2"]);
     again.assign(order(2)).expect("taken");
     assert_eq!(*recorder.updates.lock(), ["complete 2", "empty v on n", "upsert p2"]);
+}
+
+/// Keeps out a Pod that runs beside its replacement for ever, and Pods that a revocation or a restore stops.
+#[tokio::test]
+async fn a_deleted_node_removes_its_pods_for_good() {
+    let certificates = certificates();
+    let (leader, mut heard, _leader) = certificates.master().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = start(&certificates, dir.path().into(), &[leader], None);
+    let (talk, _) = conversation(&mut heard).await;
+    talk.welcome(1).await;
+    talk.say(complete(1, 1, vec![AssignedObject { revision: 5, ..pod("p1", "StatefulSet") }])).await;
+    node.recorder.until("complete 1").await;
+    node.recorder.updates.lock().clear();
+    drop(talk);
+    // A deletion from before the Pod, as a restore brings it back.
+    node.member.node_deleted(4);
+    let refusal =
+        |node_deleted_by| Heard::Refusal(Refusal { code: "Forbidden".into(), node_deleted_by, ..Refusal::default() });
+    let (talk, _) = conversation(&mut heard).await;
+    talk.say(refusal(0)).await;
+    let (talk, _) = conversation(&mut heard).await;
+    assert!(node.recorder.updates.lock().is_empty());
+    talk.say(refusal(6)).await;
+    node.recorder.until("complete 0").await;
+    assert_eq!(*node.recorder.updates.lock(), ["remove p1", "complete 0"]);
+
+    let recorder = Arc::<Recorder>::default();
+    let restarted = member(dir.path(), &recorder, &Arc::default());
+    assert!(recorder.updates.lock().is_empty());
+    // The agent may have stopped before its containers did.
+    restarted.node_deleted(6);
+    restarted.node_deleted(6);
+    assert_eq!(*recorder.updates.lock(), ["complete 0"]);
 }
 
 #[tokio::test]
