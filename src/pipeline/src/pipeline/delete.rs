@@ -313,7 +313,11 @@ fn pod_grace(pod: &Object, options: &DeleteOptions) -> i64 {
     }
     let seconds =
         options.grace_period_seconds.or_else(|| pod.integer(&["spec", "terminationGracePeriodSeconds"])).unwrap_or(30);
-    if seconds < 0 { 1 } else { seconds.min(MAX_GRACE) }
+    // Removing a StatefulSet's Pod frees its identity. Unless the request forces that, its node must first confirm
+    // that it has stopped. Kubernetes removes it at once, and so runs it twice across a partition.
+    let is_unique = || pod.controller().is_some_and(|owner| owner.kind == "StatefulSet");
+    let needs_confirmation = seconds == 0 && options.grace_period_seconds.is_none() && is_unique();
+    if seconds < 0 || needs_confirmation { 1 } else { seconds.min(MAX_GRACE) }
 }
 
 /// The object's finalizers with those that the propagation asks for.
@@ -397,6 +401,22 @@ mod tests {
         assert_eq!(decide("pods", &unbound, &grace(30), now()), Deletion::Remove);
         let over = object(json!({"metadata": {}, "spec": {"nodeName": "n"}, "status": {"phase": "Failed"}}));
         assert_eq!(decide("pods", &over, &DeleteOptions::default(), now()), Deletion::Remove);
+    }
+
+    /// Keeps out two Pods of one identity after an eviction from a partitioned node.
+    #[test]
+    fn a_statefulset_pod_without_grace_waits_for_its_node_unless_forced() {
+        let pod = |kind: &str| {
+            let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "o", "controller": true});
+            let spec = json!({"nodeName": "n", "terminationGracePeriodSeconds": 0});
+            object(json!({"metadata": {"ownerReferences": [owner]}, "spec": spec}))
+        };
+        let waiting = marked(decide("pods", &pod("StatefulSet"), &DeleteOptions::default(), now()));
+        assert_eq!(waiting.integer(&["metadata", "deletionGracePeriodSeconds"]), Some(1));
+        assert_eq!(decide("pods", &waiting, &DeleteOptions::default(), now()), Deletion::Pending);
+        assert_eq!(decide("pods", &waiting, &grace(0), now()), Deletion::Remove);
+        assert_eq!(decide("pods", &pod("StatefulSet"), &grace(0), now()), Deletion::Remove);
+        assert_eq!(decide("pods", &pod("ReplicaSet"), &DeleteOptions::default(), now()), Deletion::Remove);
     }
 
     #[test]
