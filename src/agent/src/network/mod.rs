@@ -80,6 +80,8 @@ pub struct Network {
     local_pods_changed: Notify,
     /// The assigned Services after [`LocalPods`] and [`Filter`].
     services: watch::Sender<Arc<Services>>,
+    /// Shared while an attachment is deleted, when its interface is gone but its record is not.
+    deletions: tokio::sync::RwLock<()>,
     opened: OnceCell<(NodeNetwork, Mutex<Filter>)>,
     verdict: watch::Sender<Verdict>,
     dead: watch::Sender<Arc<DeadPeers>>,
@@ -111,6 +113,7 @@ impl Network {
             inputs: watch::Sender::default(),
             assigned_services,
             services: watch::Sender::default(),
+            deletions: tokio::sync::RwLock::new(()),
             opened: OnceCell::new(),
             dead: watch::Sender::default(),
             verdict: watch::Sender::new(Verdict::Pending),

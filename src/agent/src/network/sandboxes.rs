@@ -77,6 +77,7 @@ impl Network {
 
     async fn delete(&self, attachment: &Attachment) {
         let Some(node) = self.node() else { return };
+        let _deleting = self.deletions.read().await;
         let netns = if attachment.cni.is_some() { self.netns(&attachment.sandbox).await.ok() } else { None };
         if let Err(error) = node.del(attachment, netns.as_deref()).await {
             tracing::warn!(%error, pod = attachment.name, "cannot tear down a Pod's network; will retry");
@@ -125,9 +126,18 @@ impl Network {
         }
         let sandboxes = self.engine.find(&[(labels::ATTACHED, "true")]).await.map_err(engine_error)?;
         for attachment in attachments {
+            // Its Pod's worker may delete it at any time, and another Pod may get its addresses.
+            let is_recorded = || !node.attachments(|it| it.sandbox == attachment.sandbox).is_empty();
             if !sandboxes.iter().any(|it| it.running && it.id == attachment.sandbox) {
-                self.delete(&attachment).await;
+                if is_recorded() {
+                    self.delete(&attachment).await;
+                }
             } else if !node.is_intact(&attachment).await? {
+                // Wait for deletions under way: a Pod that stops loses its interface before its sandbox.
+                drop(self.deletions.write().await);
+                if !is_recorded() {
+                    continue;
+                }
                 tracing::warn!(pod = attachment.name, "a Pod lost its interface or its range; replacing its sandbox");
                 self.engine.kill(&attachment.sandbox, "SIGKILL").await.map_err(engine_error)?;
             }
