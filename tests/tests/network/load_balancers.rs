@@ -263,6 +263,19 @@ async fn virtual_ips_have_one_holder_through_partitions_power_loss_and_outages()
     hosts.master_ready(isolated).await;
     hosts.node_ready(isolated).await;
 
+    // An address leaves a link without carrier, though its holder still reaches the cluster.
+    // The more specific subnet puts it on an interface whose peer is down.
+    let unplugged = format!(
+        "ip link add dead up type veth peer name dead-peer && ip address add {}/27 dev dead noprefixroute",
+        spare(&hosts, 193)
+    );
+    for ip in [api, web[0]] {
+        let host = holder(&hosts, &MACHINES, ip).await;
+        hosts.sh(host, &unplugged).await.ok();
+        holder(&hosts, &without(host), ip).await;
+        hosts.sh(host, "ip link delete dead").await.ok();
+    }
+
     // A master that stops hands the API's address over.
     let stopped = holder(&hosts, &MACHINES, api).await;
     hosts.stop(stopped, Daemon::Master).await;
