@@ -3,8 +3,13 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
-    let files =
-        ["barque/v1/session.proto", "barque/v1/peer.proto", "barque/v1/access.proto", "grpc/health/v1/health.proto"];
+    let files = [
+        "barque/v1/session.proto",
+        "barque/v1/peer.proto",
+        "barque/v1/access.proto",
+        "barque/v1/links.proto",
+        "grpc/health/v1/health.proto",
+    ];
     let descriptors = protox::compile(files, [root])?;
     tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Frugal").compile_fds(descriptors)?;
     Ok(())

@@ -81,6 +81,16 @@ impl Target {
         self.has_answered
     }
 
+    /// Where it is probed.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Probes since the last answer, including one that was just sent.
+    pub fn misses(&self) -> u32 {
+        self.misses
+    }
+
     /// Its silence proves nothing, until it has answered again.
     pub fn distrust(&mut self) {
         self.has_answered = false;

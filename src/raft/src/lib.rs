@@ -49,6 +49,7 @@ pub use recovery::rejoin::Superseded;
 pub use state::digest::Digest;
 pub use store::beginning::Stage;
 pub use store::describe::Description;
+pub use store::node_links::NodeLinks;
 pub use store::register::{MEMBERS, is_removed};
 pub use store::status::{MemberStatus, Role, Status, majority};
 pub use store::{Gossip, MembershipError, RaftStore};

@@ -18,6 +18,7 @@ use crate::epoch::Epoch;
 use crate::measure::{Measured, Smoothed};
 use crate::store::Core;
 use crate::store::beginning::Stage;
+use crate::store::node_links::NodeLinks;
 use crate::store::register::REMOVED;
 
 /// How often masters ask each other.
@@ -81,6 +82,8 @@ pub struct Description {
     pub storage_quota: Option<u64>,
     /// What its objects count against the quota, in bytes.
     pub storage_used: Option<u64>,
+    /// Its links to the nodes.
+    pub node_links: NodeLinks,
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -118,6 +121,9 @@ impl Description {
             disk_low: self.disk_low,
             storage_quota_bytes: self.storage_quota,
             storage_used_bytes: self.storage_used,
+            unreachable_nodes: self.node_links.unreachable.clone(),
+            relayed_nodes: self.node_links.relayed.clone(),
+            isolated_from_nodes: self.node_links.isolated,
             name: self.name.clone(),
             zone: self.zone.clone(),
             next_log_index: self.next_log_index,
@@ -162,6 +168,11 @@ impl Description {
             disk_low: reply.disk_low,
             storage_quota: reply.storage_quota_bytes,
             storage_used: reply.storage_used_bytes,
+            node_links: NodeLinks {
+                unreachable: reply.unreachable_nodes,
+                relayed: reply.relayed_nodes,
+                isolated: reply.isolated_from_nodes,
+            },
             feature_level: reply.feature_level,
             version: reply.version,
             sync: reply.sync.as_ref().map(measured),
@@ -251,6 +262,7 @@ impl Core {
             disk_low: self.disk.is_low(),
             storage_quota: self.own_storage_quota(),
             storage_used: (!self.own.witness).then(|| self.storage_used()),
+            node_links: self.node_links.lock().clone(),
             feature_level: self.reads_level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sync: self.log.sync_time(),

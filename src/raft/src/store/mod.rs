@@ -11,6 +11,7 @@ mod diagnosis;
 mod divergence;
 mod follow;
 pub(crate) mod identity;
+pub(crate) mod node_links;
 mod pace;
 pub(crate) mod placement;
 pub(crate) mod propose;
@@ -182,6 +183,8 @@ pub(crate) struct Core {
     pub placement: Placement,
     /// What the others told last.
     pub observed: Observed,
+    /// What this master reports about its links to the nodes.
+    pub node_links: Mutex<node_links::NodeLinks>,
     /// Members without a vote that the cluster was founded with, until they
     /// are in the membership.
     pub planned: Mutex<Vec<Member>>,
@@ -364,6 +367,7 @@ impl RaftStore {
             reads_level: options.reads,
             placement: options.placement,
             observed: Observed::default(),
+            node_links: Mutex::default(),
             planned: Mutex::default(),
             turns: tokio::sync::Mutex::default(),
             beginning,

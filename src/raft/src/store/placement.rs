@@ -26,6 +26,8 @@ pub(crate) struct Facts {
     pub able: bool,
     /// Voters that it reaches, itself included.
     pub reach: usize,
+    /// Most nodes that respond to any master do not respond to it.
+    pub isolated: bool,
     /// How long its synced writes take.
     pub sync: Option<Measured>,
     /// Round trips to other voters.
@@ -53,6 +55,7 @@ impl Facts {
 pub(crate) enum Reason {
     Witness,
     HalfCut,
+    Isolated,
     SlowDisk,
     SlowPeers,
     Zone,
@@ -63,6 +66,7 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Self::Witness => "a witness does not lead",
             Self::HalfCut => "another master reaches more voters",
+            Self::Isolated => "most nodes respond only to other masters",
             Self::SlowDisk => "its disk is slow",
             Self::SlowPeers => "its round trips to a majority are slow",
             Self::Zone => "a preferred zone can lead",
@@ -76,7 +80,12 @@ pub(crate) fn better(leader: &Facts, others: &[Facts], rules: &Placement) -> Opt
         let zones = &rules.preferred_zones;
         zones.iter().position(|zone| *zone == facts.zone).unwrap_or(zones.len())
     };
-    let healthy = |facts: &Facts| facts.sync_time() <= rules.slow_disk && facts.quorum_trip() <= rules.slow_peers;
+    // An isolated master would transfer leadership back.
+    let healthy = |facts: &Facts| {
+        (leader.isolated || !facts.isolated)
+            && facts.sync_time() <= rules.slow_disk
+            && facts.quorum_trip() <= rules.slow_peers
+    };
     // The best of those that fulfil a condition.
     let best = |condition: &dyn Fn(&Facts) -> bool| {
         let candidates = others.iter().filter(|facts| facts.able && !facts.witness && condition(facts));
@@ -89,6 +98,11 @@ pub(crate) fn better(leader: &Facts, others: &[Facts], rules: &Placement) -> Opt
     }
     if let Some(id) = best(&|facts| facts.reach > leader.reach && healthy(facts)) {
         return Some((id, Reason::HalfCut));
+    }
+    if leader.isolated
+        && let Some(id) = best(&|f| !f.isolated && f.reach >= leader.reach && healthy(f))
+    {
+        return Some((id, Reason::Isolated));
     }
     let sync = leader.sync_time();
     if sync > rules.slow_disk

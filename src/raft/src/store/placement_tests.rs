@@ -14,6 +14,7 @@ fn voter(id: u64, zone: &str) -> Facts {
         witness: false,
         able: true,
         reach: 3,
+        isolated: false,
         sync: Some(measured(2)),
         round_trips: vec![measured(1), measured(1)],
     }
@@ -58,6 +59,18 @@ fn a_half_cut_leader_gives_way_to_one_that_reaches_more() {
     // If a voter is down, nobody reaches it.
     let others = [Facts { reach: 2, ..voter(2, "b") }, Facts { able: false, reach: 0, ..voter(3, "a") }];
     assert_eq!(heir(&leader, &others, &[]), None);
+}
+
+#[test]
+fn a_leader_that_is_isolated_from_the_nodes_gives_way_and_does_not_return() {
+    let isolated = |id, zone: &str| Facts { isolated: true, ..voter(id, zone) };
+    assert_eq!(heir(&isolated(1, "a"), &[isolated(2, "a"), voter(3, "c")], &["a"]), Some((3, Reason::Isolated)));
+    assert_eq!(heir(&isolated(1, "a"), &[isolated(2, "b"), isolated(3, "c")], &[]), None);
+    let slow = Facts { reach: 2, sync: Some(measured(1_500)), ..voter(3, "c") };
+    assert_eq!(heir(&slow, &[isolated(1, "a")], &["a"]), None);
+    // An isolated leader still serves relayed sessions, and a witness none.
+    let witness = Facts { witness: true, ..voter(3, "c") };
+    assert_eq!(heir(&witness, &[isolated(1, "a")], &[]), Some((1, Reason::Witness)));
 }
 
 #[test]

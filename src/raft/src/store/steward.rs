@@ -227,6 +227,7 @@ impl Core {
                     && member.lag.is_some_and(|lag| lag <= enough)
                     && described.is_some_and(|told| !told.disk_low),
                 reach: described.map_or(0, |told| told.reaches.iter().filter(|peer| voters.contains(peer)).count()),
+                isolated: described.is_some_and(|told| told.node_links.isolated),
                 sync: described.and_then(|told| told.sync),
                 round_trips: described
                     .into_iter()
