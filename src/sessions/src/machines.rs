@@ -1,10 +1,13 @@
 //! Tells a dead machine from a stopped agent: both miss heartbeats, but only a live
 //! kernel answers probes. Every master probes, so that a new leader already knows
 //! which machines used to answer it.
+//!
+//! Silence may be a broken link, so the other masters are asked to probe too. That
+//! starts before the verdict is due, which therefore never waits for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
@@ -12,6 +15,8 @@ use barque_network::reachability::{Detector, PROBE_TIMEOUT, Target, answers};
 use barque_network::records::CONDITION;
 use barque_runtime::Liveness;
 use barque_store::View;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -29,17 +34,64 @@ const FOLLOWER_SLACK: Duration = Duration::from_secs(2);
 const MAX_TRANSIT: Duration = Duration::from_secs(1);
 /// The Nodes are listed once a second, and less often beyond so many.
 const NODES_PER_SECOND: usize = 1_000;
+/// Other masters are asked after so many misses, which leaves them two ticks until the verdict.
+const INDIRECT_AFTER_MISSES: u32 = 3;
+/// The pause between indirect probes.
+const INDIRECT_PERIOD: Duration = Duration::from_secs(1);
+
+/// Whether the machine at an address responds to any other master.
+pub type IndirectProbe = Box<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// Which of the live machines this master reaches.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Reach {
+    /// How many respond to it.
+    pub responding: usize,
+    /// The nodes that respond only to other masters, sorted.
+    pub unreachable: Vec<String>,
+}
+
+impl Reach {
+    /// Whether it misses most of them. It may always reach some, such as its own machine.
+    pub fn is_isolated(&self) -> bool {
+        self.unreachable.len() > self.responding
+    }
+}
 
 /// Heartbeats, with [`Liveness::down_for`] from probes.
 pub struct MachineMonitor {
     heartbeats: Arc<dyn Liveness>,
     down: Mutex<BTreeMap<String, Duration>>,
+    indirect_probe: OnceLock<IndirectProbe>,
+    addresses: Mutex<BTreeSet<SocketAddr>>,
+    reach: Mutex<Reach>,
 }
 
 impl MachineMonitor {
     /// No machine is down until it runs.
     pub fn new(heartbeats: Arc<dyn Liveness>) -> Arc<Self> {
-        Arc::new(Self { heartbeats, down: Mutex::default() })
+        Arc::new(Self {
+            heartbeats,
+            down: Mutex::default(),
+            indirect_probe: OnceLock::new(),
+            addresses: Mutex::default(),
+            reach: Mutex::default(),
+        })
+    }
+
+    /// Sets how other masters are asked; only the first call counts. Without it, this master decides alone.
+    pub fn probe_indirectly_with(&self, probe: IndirectProbe) {
+        let _ = self.indirect_probe.set(probe);
+    }
+
+    /// As of the last round of probes.
+    pub fn reach(&self) -> Reach {
+        self.reach.lock().clone()
+    }
+
+    /// Whether a node is probed at this address.
+    pub(crate) fn watches(&self, address: SocketAddr) -> bool {
+        self.addresses.lock().contains(&address)
     }
 
     /// Probes for ever. Simulated nodes have no machine, and report no network.
@@ -58,6 +110,7 @@ impl MachineMonitor {
         probe: impl Fn(SocketAddr) -> F,
     ) {
         let (mut detector, mut list_at) = (Detector::default(), Instant::now());
+        let mut indirect = Detector::default();
         loop {
             let nodes = view.snapshot().count("nodes");
             if list_at <= Instant::now() {
@@ -70,9 +123,37 @@ impl MachineMonitor {
                 let is_well = target.has_answered() && self.last_seen(node).is_some_and(|age| age < overdue);
                 if is_well && nodes > SMALL_CLUSTER { ROUTINE_PERIOD } else { SHORT_PERIOD }
             };
-            detector.tick(period, &probe).await;
-            self.judge(&mut detector, overdue);
+            tokio::join!(detector.tick(period, &probe), self.tick_indirect(&mut indirect));
+            self.compare(&mut detector, &mut indirect);
+            self.judge(&mut detector, &mut indirect, overdue);
         }
+    }
+
+    fn tick_indirect<'a>(&'a self, indirect: &'a mut Detector) -> BoxFuture<'a, ()> {
+        match self.indirect_probe.get() {
+            Some(probe) => indirect.tick(|_, _| INDIRECT_PERIOD, probe).boxed(),
+            None => std::future::ready(()).boxed(),
+        }
+    }
+
+    /// Has the machines that miss probes probed indirectly. Once one responds there,
+    /// only its silence towards the other masters counts.
+    fn compare(&self, detector: &mut Detector, indirect: &mut Detector) {
+        let suspects = detector.targets().filter(|(_, target)| target.misses() >= INDIRECT_AFTER_MISSES);
+        indirect.watch(suspects.map(|(node, target)| (node.clone(), target.address())));
+        let responds = |target: &Target| target.has_answered() && target.silent_for().is_none();
+        let elsewhere: BTreeSet<&String> =
+            indirect.targets().filter(|(_, target)| responds(target)).map(|(node, _)| node).collect();
+        let mut reach = Reach::default();
+        for (node, target) in detector.targets_mut() {
+            if responds(target) {
+                reach.responding += 1;
+            } else if target.silent_for().is_some() && elsewhere.contains(node) {
+                target.distrust();
+                reach.unreachable.push(node.clone());
+            }
+        }
+        *self.reach.lock() = reach;
     }
 
     fn list(&self, view: &View, has_machine: fn(&Node) -> bool, detector: &mut Detector) {
@@ -82,14 +163,15 @@ impl MachineMonitor {
             let node = record.typed::<Node>().ok().filter(|node| has_machine(node))?;
             Some((name.to_string(), kubelet_address(&node)?))
         }));
+        *self.addresses.lock() = detector.targets().map(|(_, target)| target.address()).collect();
     }
 
-    fn judge(&self, detector: &mut Detector, overdue: Duration) {
+    fn judge(&self, detector: &mut Detector, indirect: &mut Detector, overdue: Duration) {
         // Then the fault may be on this side. After it, those that return last must not count as dead.
         let silent = detector.targets().filter_map(|(_, target)| target.silent_for()).count();
         let most_are_silent = silent * 2 > detector.targets().len();
         let mut down = BTreeMap::new();
-        for (node, target) in detector.targets_mut() {
+        for (node, target) in detector.targets_mut().chain(indirect.targets_mut()) {
             let Some(silence) = target.down_for() else { continue };
             let age = self.last_seen(node).unwrap_or_default();
             if most_are_silent || age + MAX_TRANSIT < silence {
@@ -126,3 +208,7 @@ impl Liveness for MachineMonitor {
         self.down.lock().get(node).copied()
     }
 }
+
+#[cfg(test)]
+#[path = "machines_tests.rs"]
+mod tests;
