@@ -10,5 +10,6 @@ pub mod masters;
 pub mod options;
 pub mod renewal;
 pub mod tls;
+mod tunnel;
 
 pub use options::Options;

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 use crate::allowed_masters::AllowedMasters;
 use crate::options::Tls;
-use crate::tls;
+use crate::{tls, tunnel};
 
 /// Addresses remembered; clusters have three or five masters.
 const MAX_KNOWN: usize = 32;
@@ -31,6 +31,8 @@ pub type Dial = Arc<dyn Fn(&str) -> Result<Channel, AgentError> + Send + Sync>;
 /// See the module.
 pub struct Masters {
     dial: Dial,
+    /// For tunnels; `None` over connections of another kind.
+    tls: Option<Tls>,
     sessions_per_connection: usize,
     configured: Vec<String>,
     inner: Mutex<Inner>,
@@ -68,6 +70,8 @@ pub struct Lease<'a> {
     masters: &'a Masters,
     /// The master's address.
     pub address: String,
+    /// The master that the connection is tunneled through, if any.
+    pub relay: Option<String>,
     id: u64,
     /// The connection.
     pub channel: Channel,
@@ -76,8 +80,9 @@ pub struct Lease<'a> {
 impl Masters {
     /// Knows the configured addresses to begin with.
     pub fn new(tls: Tls, configured: Vec<String>, sessions_per_connection: usize) -> Self {
+        let for_tunnels = Some(tls.clone());
         let dial = move |address: &str| Ok(tls::endpoint(&tls, address)?.connect_lazy());
-        Self::dialing(Arc::new(dial), configured, sessions_per_connection)
+        Self { tls: for_tunnels, ..Self::dialing(Arc::new(dial), configured, sessions_per_connection) }
     }
 
     /// The same over connections of another kind.
@@ -85,6 +90,7 @@ impl Masters {
         let inner = Inner { known: configured.clone(), ..Inner::default() };
         Self {
             dial,
+            tls: None,
             sessions_per_connection,
             configured,
             inner: Mutex::new(inner),
@@ -180,6 +186,17 @@ impl Masters {
         }
     }
 
+    /// A tunnel has failed or ended. The next master to ask is the one after its
+    /// relay, except for the leader, which would probably time out.
+    pub fn doubt_relay(&self, relay: &str, leader: &str) {
+        let mut inner = self.inner.lock();
+        inner.leader.take_if(|known| known.as_str() == relay || known.as_str() == leader);
+        if let Some(at) = inner.known.iter().position(|known| known == relay) {
+            let next = (at + 1) % inner.known.len();
+            inner.turn = if inner.known[next] == leader { next } else { at };
+        }
+    }
+
     /// A connection of its own to a master, with certificates read anew.
     ///
     /// # Errors
@@ -204,7 +221,17 @@ impl Masters {
             inner.connections.entry(address.to_owned()).or_default().push(connection);
             (id, channel)
         };
-        Ok(Lease { masters: self, address: address.to_owned(), id, channel })
+        Ok(Lease { masters: self, address: address.to_owned(), relay: None, id, channel })
+    }
+
+    /// An unshared connection to the leader through another master. `None` without
+    /// usable certificates, which [`Self::lease`] reports.
+    pub fn lease_through(&self, relay: &str, leader: &str) -> Option<Lease<'_>> {
+        let channel = tunnel::channel(self.tls.as_ref()?, relay, leader).ok()?;
+        let mut inner = self.inner.lock();
+        let id = inner.next_id;
+        inner.next_id += 1;
+        Some(Lease { masters: self, address: leader.to_owned(), relay: Some(relay.to_owned()), id, channel })
     }
 }
 
@@ -252,6 +279,20 @@ impl Memory {
 }
 
 impl Lease<'_> {
+    /// The address of the master that this node is connected to itself.
+    pub fn first_hop(&self) -> &str {
+        self.relay.as_deref().unwrap_or(&self.address)
+    }
+
+    /// Completes when a tunnel is no longer needed; never for a direct connection.
+    pub async fn direct_link(&self) {
+        match &self.masters.tls {
+            // Boxed: thousands of simulated nodes would each hold room for it.
+            Some(tls) if self.relay.is_some() => Box::pin(tunnel::direct_link(tls, &self.address)).await,
+            _ => std::future::pending::<()>().await,
+        }
+    }
+
     /// The connection is of no use: the next lease gets a fresh one, with
     /// certificates read anew.
     pub fn broken(&self) {
@@ -304,6 +345,18 @@ mod tests {
             masters.learn(Some(former), &all);
             masters.doubt(former);
             assert_eq!((0..3).map(|_| masters.pick()).position(|picked| picked == *former), Some(2));
+        }
+    }
+
+    /// Keeps out an agent that asks the same useless relay for ever.
+    #[test]
+    fn after_a_relay_fails_the_other_follower_is_asked() {
+        let all = ["a:1", "b:1", "c:1"].map(String::from);
+        for (relay, other) in [("b:1", "c:1"), ("c:1", "b:1")] {
+            let masters = Masters::new(Tls::default(), all.to_vec(), 10);
+            masters.learn(Some(relay), &all);
+            masters.doubt_relay(relay, "a:1");
+            assert_eq!(masters.pick(), other);
         }
     }
 

@@ -32,6 +32,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_se
 const REFUSED_DELAY: Duration = Duration::from_secs(3);
 /// A session that lasted this long was a good one: no growing delays after it.
 const LASTING: Duration = Duration::from_secs(2);
+/// A node tries a relay only after so long without a session: most elections are over sooner.
+const RELAY_AFTER: Duration = Duration::from_secs(1);
 /// Redirects followed without delay.
 const MAX_REDIRECTS: u32 = 3;
 /// A master that is alive answers `Hello` within this time, even when it has to
@@ -84,6 +86,8 @@ struct Past {
     cut_off_since: Instant,
     /// How long the next master may take to answer `Hello`.
     hello_timeout: Duration,
+    /// The master that redirected the last attempt, and the leader that it named.
+    redirect: Option<(String, String)>,
 }
 
 /// How an attempt ended.
@@ -96,6 +100,10 @@ enum End {
     Lost,
     /// The session was up and the master has stopped answering.
     Silent,
+    /// The session was relayed, and the direct link works again.
+    DirectLink,
+    /// There was no connection to the master.
+    Unreachable,
     /// It did not come up.
     Failed,
     /// The master will not have this node.
@@ -124,7 +132,7 @@ impl Session {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut delay = RETRY.initial;
         let mut redirects = 0;
-        let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT };
+        let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT, redirect: None };
         loop {
             let begun = Instant::now();
             let attempt = self.attempt(&mut past);
@@ -135,13 +143,13 @@ impl Session {
                     redirects += 1;
                     continue;
                 }
-                End::Lost | End::Silent => {
+                End::Lost | End::Silent | End::DirectLink => {
                     if begun.elapsed() > LASTING {
                         delay = RETRY.initial;
                     }
                     jittered(delay)
                 }
-                End::Redirected(_) | End::Failed => jittered(delay),
+                End::Redirected(_) | End::Failed | End::Unreachable => jittered(delay),
                 End::Refused => jittered(REFUSED_DELAY),
             };
             redirects = 0;
@@ -160,7 +168,10 @@ impl Session {
         self.fence_after.map(|grace| cut_off_since + grace)
     }
 
+    /// Tries one master. If that is the leader and is unreachable, tries it again
+    /// through the master that named it, which refuses at once if it has lost it too.
     async fn attempt(&self, past: &mut Past) -> End {
+        let redirect = past.redirect.take();
         let leave = self.masters.leave_to_open().await;
         let address = &*self.masters.pick();
         let lease = match self.masters.lease(address) {
@@ -171,6 +182,26 @@ impl Session {
                 return End::Refused;
             }
         };
+        let end = self.attempt_over(lease, leave, past).await;
+        if let End::Redirected(Some(leader)) = &end {
+            past.redirect = Some((address.to_owned(), leader.clone()));
+        }
+        // Simulated nodes that crowd a new leader would only add to its load.
+        let may_relay = matches!(end, End::Unreachable) && !self.quiet && past.cut_off_since.elapsed() >= RELAY_AFTER;
+        let Some((relay, _)) = redirect.filter(|(_, leader)| may_relay && leader == address) else { return end };
+        let leave = self.masters.leave_to_open().await;
+        let Some(lease) = self.masters.lease_through(&relay, address) else { return end };
+        let end = self.attempt_over(lease, leave, past).await;
+        match &end {
+            End::DirectLink => self.masters.learn(Some(address), &[]),
+            End::Redirected(Some(_)) => {}
+            _ => self.masters.doubt_relay(&relay, address),
+        }
+        end
+    }
+
+    async fn attempt_over(&self, lease: Lease<'_>, leave: SemaphorePermit<'_>, past: &mut Past) -> End {
+        let address = lease.address.as_str();
         let mut absence = Duration::ZERO;
         let end = self.converse(&lease, leave, past, &mut absence).await;
         self.member.outbox.reset();
@@ -181,12 +212,12 @@ impl Session {
         match &end {
             End::Redirected(None) => self.masters.doubt(address),
             End::Redirected(Some(_)) => {}
-            End::Lost | End::Silent | End::Failed => {
+            End::Lost | End::Silent | End::Failed | End::Unreachable => {
                 self.masters.doubt(address);
                 lease.broken();
             }
             End::Refused => self.masters.doubt(address),
-            End::Shutdown => {}
+            End::Shutdown | End::DirectLink => {}
         }
         drop(lease);
         if !absence.is_zero() {
@@ -231,7 +262,7 @@ impl Session {
             Ok(Err(status)) => {
                 tracing::debug!(node = self.member.name, master = lease.address, code = ?status.code(),
                     message = status.message(), "master cannot be reached");
-                return End::Failed;
+                return End::Unreachable;
             }
             Err(_) => {
                 past.hello_timeout = HELLO_TIMEOUT;
@@ -279,18 +310,26 @@ impl Session {
                 return End::Failed;
             }
         }
-        self.masters.learn(Some(&lease.address), &welcome.masters);
+        // Tokens and access reviews go there too, and any master serves them.
+        self.masters.learn(Some(lease.first_hop()), &welcome.masters);
         self.masters.allowed.set(welcome.master_ids).await;
         if self.quiet {
             tracing::debug!(node = self.member.name, master = lease.address, term = welcome.term, "session opened");
         } else {
-            tracing::info!(node = self.member.name, master = lease.address, term = welcome.term, "session opened");
+            let relay = lease.relay.as_deref();
+            tracing::info!(
+                node = self.member.name,
+                master = lease.address,
+                relay,
+                term = welcome.term,
+                "session opened"
+            );
         }
-        let end = self.follow(&lease.address, &mut incoming, &say, &period, &echo).await;
+        let end = self.follow(lease, &mut incoming, &say, &period, &echo).await;
         drop(beats);
         // The next master may fall silent too, and its successor soon takes this node for dead.
         let hello_timeout = (*period.borrow() + MIN_PATIENCE).min(HELLO_TIMEOUT);
-        *past = Past { cut_off_since: Instant::now(), hello_timeout };
+        *past = Past { cut_off_since: Instant::now(), hello_timeout, redirect: None };
         // A silent master is missed by each node in its own time.
         if !matches!(end, End::Silent) {
             *absence = absence_after(*period.borrow());
@@ -305,13 +344,14 @@ impl Session {
 
     async fn follow(
         &self,
-        master: &str,
+        lease: &Lease<'_>,
         incoming: &mut tonic::Streaming<MasterMessage>,
         say: &Out,
         period: &watch::Sender<Duration>,
         echo: &Echo,
     ) -> End {
-        let mut machine_lost = std::pin::pin!(self.masters.machine_lost(master));
+        let mut machine_lost = std::pin::pin!(self.masters.machine_lost(lease.first_hop()));
+        let mut direct_link = std::pin::pin!(lease.direct_link());
         let mut receipt_by: Option<Instant> = None;
         // What there is to tell may be about Pods as an earlier leader had them,
         // and this one, in a restored cluster, has not.
@@ -338,6 +378,7 @@ impl Session {
                 message = incoming.message() => message,
                 () = self.member.outbox.changed(), if receipt_by.is_none() => continue,
                 () = &mut machine_lost => return End::Silent,
+                () = &mut direct_link => return End::DirectLink,
                 () = echo.missed() => {
                     tracing::warn!(node = self.member.name, "master is silent");
                     return End::Silent;

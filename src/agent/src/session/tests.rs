@@ -29,6 +29,9 @@ use crate::runtime::{LogStream, PodRuntime, Update};
 use crate::state::StateFile;
 use crate::test_certificates::{Certificates, certificates};
 
+#[path = "relay_tests.rs"]
+mod relay;
+
 /// Longest wait for anything; a slow disk under load takes its time.
 const PATIENCE: Duration = Duration::from_mins(1);
 
