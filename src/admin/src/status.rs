@@ -42,6 +42,18 @@ pub struct StorageView {
     pub quota_bytes: u64,
 }
 
+/// A master and a live node that do not reach each other: an item of `brokenLinks` in the response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BrokenLink {
+    /// The master's name.
+    pub master: String,
+    /// The node's name.
+    pub node: String,
+    /// The master that relays the node's session, if the link is the leader's.
+    pub relayed_by: Option<String>,
+}
+
 /// A member at a glance.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

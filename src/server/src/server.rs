@@ -138,6 +138,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
+    let machines = barque_sessions::MachineMonitor::new(agents.liveness());
+    let routes = crate::node_links::start(routes, &store, &machines, &certificates, &token);
     let cluster_token = CancellationToken::new();
     let view = Arc::clone(store.view());
     let port =
@@ -159,7 +161,6 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         members.filter(|member| member.connected).map(|member| member.member.name).collect()
     });
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
-    let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;

@@ -80,7 +80,7 @@ async fn listen(store: RaftStore, server: SessionServer, shutdown: CancellationT
 }
 
 /// Where the masters are, as the group's membership says.
-struct Group(RaftStore);
+pub struct Group(pub RaftStore);
 
 impl Masters for Group {
     fn leader_address(&self) -> Option<String> {

@@ -9,9 +9,8 @@ use barque_api::quantity::Quantity;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
 use barque_apiserver::Measurements;
-use barque_pki::MASTER_SERVER_NAME;
 use barque_pki::certificates::Certificates;
-use barque_pki::tls::{TlsError, member_verifier};
+use barque_pki::tls::TlsError;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{ContainerUsage, NodeUsage, PodUsage, UsageRequest};
 use barque_raft::RaftStore;
@@ -22,7 +21,9 @@ use futures::{FutureExt, TryStreamExt};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::Channel;
+
+use crate::member_endpoint::member_endpoint;
 
 /// How long a leader's answer is used again.
 const FRESH: Duration = Duration::from_secs(3);
@@ -78,13 +79,7 @@ impl UsageMetrics {
     }
 
     async fn connect(&self, leader: &barque_raft::Member) -> Result<Channel, TlsError> {
-        let pem = self.certificates.current();
-        let tls = ClientTlsConfig::new()
-            .domain_name(MASTER_SERVER_NAME)
-            .identity(Identity::from_pem(&pem.certificate, &pem.key));
-        let verifier = member_verifier(&pem.authority, leader.id.0)?;
-        let endpoint = Endpoint::from_shared(format!("https://{}", leader.address))?;
-        Ok(endpoint.tls_config_with_verifier(tls, verifier)?.connect().await?)
+        Ok(member_endpoint(&self.certificates, leader)?.connect().await?)
     }
 }
 

@@ -84,8 +84,11 @@ const ROWS: &[(&str, &[Call])] = &[
         "membership commands",
         &[ClusterPort("Peers/Administer", REMOVE_MEMBER), ClusterPort("Peers/Administer", MOVE_MEMBER)],
     ),
-    ("node liveness and usage", &[ClusterPort("Peers/Gossip", &[]), ClusterPort("Sessions/Usage", &[])]),
-    ("agent session", &[ClusterPort("Sessions/Open", &[])]),
+    (
+        "node liveness and usage",
+        &[ClusterPort("Peers/Gossip", &[]), ClusterPort("Sessions/Usage", &[]), ClusterPort("Probes/Probe", &[])],
+    ),
+    ("agent session", &[ClusterPort("Sessions/Open", &[]), ClusterPort("Relay/Tunnel", &[])]),
     ("review access to its own node", &[ClusterPort("NodeAccess/Review", b"\n\x05sim-0")]),
     ("kubelet endpoints", &[Kubelet("/healthz")]),
     ("renew its own certificate", &[ClusterPort("Sessions/Renew", &[])]),

@@ -6,6 +6,7 @@
 mod admit;
 mod authority;
 mod keys;
+mod links;
 mod network;
 mod node;
 mod orders;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
+use barque_admin::status::{BrokenLink, ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::OwnAnswer;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
 use barque_store::{MasterId, Store, StoreError};
 
-use super::ClusterPaths;
 use super::orders::report;
+use super::{ClusterPaths, links};
 
 /// Entries that a member may lack without it being a problem.
 const MUCH: u64 = 10_000;
@@ -154,10 +154,12 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
 }
 
 #[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Response {
     #[serde(flatten)]
     status: ClusterStatus,
     storage: Option<StorageView>,
+    broken_links: Vec<BrokenLink>,
 }
 
 impl ClusterPaths {
@@ -174,14 +176,17 @@ impl ClusterPaths {
     }
 
     pub(super) async fn status(&self) -> Result<OwnAnswer, StatusError> {
-        let status = self.overview().await;
+        let mut status = self.overview().await;
         if self.store.is_expelled() {
             let text = "this master was removed from the cluster: ask another one";
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
         let usage = self.store.storage_usage();
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
-        report(&Response { status, storage })
+        let members: Vec<Description> = self.store.descriptions().into_values().collect();
+        let broken_links = links::broken(&members, status.leader.as_deref());
+        status.problems.extend(links::problems(&broken_links));
+        report(&Response { status, storage, broken_links })
     }
 }
 
