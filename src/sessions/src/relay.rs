@@ -1,7 +1,8 @@
 //! Relays the connection of an agent that reaches this master but not the leader.
 //!
 //! The tunnel carries bytes. The agent's TLS connection ends at the leader, which
-//! checks its identity and revocation as on a direct connection.
+//! checks its identity and revocation as on a direct connection. A deleted node gets
+//! a brief tunnel too: only the leader's refusal makes its agent remove its Pods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +11,15 @@ use std::time::Duration;
 use barque_proto::v1::relay_server::{Relay, RelayServer};
 use barque_proto::v1::tunnel_input::Kind;
 use barque_proto::v1::{TunnelInput, TunnelOutput};
+use barque_revocation::Revoked;
+use barque_revocation::records::RevokedNode;
 use barque_store::View;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -29,6 +32,8 @@ const MAX_RELAYED_NODES: usize = 4_096;
 const MAX_TUNNELS_PER_NODE: usize = 4;
 /// For the first message, and again for the connection to the leader.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a deleted node's tunnel lasts: enough for a handshake and the leader's refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most that is read from the leader at once.
 const CHUNK_BYTES: usize = 16 << 10;
 /// Chunks that wait for a slow agent.
@@ -45,12 +50,15 @@ pub struct RelayService {
     view: Arc<View>,
     leader: watch::Receiver<Option<String>>,
     tunnels: Tunnels,
+    /// Those of deleted nodes, which must not crowd out a machine that has taken the name.
+    refusals: Tunnels,
 }
 
 /// Counts a tunnel until it is dropped.
 struct Slot {
     tunnels: Tunnels,
     node: String,
+    is_deleted: bool,
 }
 
 impl Drop for Slot {
@@ -69,7 +77,7 @@ impl RelayService {
     /// `leader` is the address of the leader's cluster port while this master is
     /// connected to it. Tunnels lead nowhere else.
     pub fn new(view: Arc<View>, leader: watch::Receiver<Option<String>>) -> Self {
-        Self { view, leader, tunnels: Arc::default() }
+        Self { view, leader, tunnels: Arc::default(), refusals: Arc::default() }
     }
 
     /// The gRPC service.
@@ -77,7 +85,7 @@ impl RelayService {
         RelayServer::new(self.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// The nodes that have a tunnel, sorted.
+    /// The nodes that have a tunnel and are not deleted, sorted.
     pub fn nodes(&self) -> Vec<String> {
         self.tunnels.lock().keys().cloned().collect()
     }
@@ -86,14 +94,28 @@ impl RelayService {
         let Identity::Node(node) = Identity::of(request)? else {
             return Err(Status::permission_denied("simulated nodes are not relayed"));
         };
-        Peer::of(request).check(&self.view.snapshot(), &node).map_err(denied)?;
-        let mut tunnels = self.tunnels.lock();
+        let revoked = Peer::of(request).check(&self.view.snapshot(), &node).err();
+        self.reserve(node, revoked)
+    }
+
+    fn reserve(&self, node: String, revoked: Option<Revoked>) -> Result<Slot, Status> {
+        // A join that takes the name may overwrite `deleted`.
+        let may_be_deleted = |record: RevokedNode| record.deleted || !record.admitted_keys.is_empty();
+        let is_deleted = match revoked {
+            None => false,
+            Some(Revoked::Node(_)) if RevokedNode::find(&self.view.snapshot(), &node).is_some_and(may_be_deleted) => {
+                true
+            }
+            Some(revoked) => return Err(denied(revoked)),
+        };
+        let counted = if is_deleted { &self.refusals } else { &self.tunnels };
+        let mut tunnels = counted.lock();
         let count = tunnels.get(&node).copied().unwrap_or_default();
         if count >= MAX_TUNNELS_PER_NODE || (count == 0 && tunnels.len() >= MAX_RELAYED_NODES) {
             return Err(Status::resource_exhausted("too many tunnels are open on this master"));
         }
         tunnels.insert(node.clone(), count + 1);
-        Ok(Slot { tunnels: Arc::clone(&self.tunnels), node })
+        Ok(Slot { tunnels: Arc::clone(counted), node, is_deleted })
     }
 }
 
@@ -119,12 +141,13 @@ impl Relay for RelayService {
         let (output, chunks) = mpsc::channel(QUEUED_CHUNKS);
         let replaced = replaced(self.leader.clone(), address);
         tokio::spawn(async move {
-            let _slot = slot;
             tokio::select! {
                 () = forward(input, socket, &output) => {}
                 () = output.closed() => {}
                 () = replaced => {}
+                () = sleep(REFUSAL_TIMEOUT), if slot.is_deleted => {}
             }
+            drop(slot);
         });
         Ok(Response::new(ReceiverStream::new(chunks)))
     }

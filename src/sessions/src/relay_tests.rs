@@ -1,8 +1,10 @@
 //! Tunnels over loopback, to a listener that stands for the leader.
 
 use barque_proto::v1::relay_client::RelayClient;
+use barque_revocation::records::REVOKED_NODES;
 use barque_store::{MemoryStore, Store};
 use futures::{FutureExt, StreamExt, stream};
+use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -10,7 +12,8 @@ use tonic::Code;
 use tonic::service::interceptor::InterceptedService;
 
 use super::*;
-use crate::fixtures::{DEADLINE, eventually};
+use crate::SessionOptions;
+use crate::fixtures::{DEADLINE, Master, eventually};
 
 struct Follower {
     relay: RelayService,
@@ -99,4 +102,24 @@ fn tunnels_are_for_nodes_and_bounded() {
     assert_eq!(refusal(node(MAX_RELAYED_NODES)), Some(Code::ResourceExhausted));
     drop(slots);
     assert!(relay.nodes().is_empty());
+}
+
+/// Keeps out a deleted node that never hears the leader's refusal, and so keeps its Pods.
+#[tokio::test]
+async fn of_revoked_nodes_only_deleted_ones_get_a_tunnel() {
+    let master = Master::new(SessionOptions::default()).await;
+    let relay = RelayService::new(Arc::clone(master.client.store.view()), watch::channel(None).1);
+    let reserve = |revoked: Option<Revoked>| relay.reserve("n".to_owned(), revoked);
+    let by_name = || Some(Revoked::Node("n".to_owned()));
+    for (deleted, keys, admitted) in [(false, json!([]), false), (false, json!(["new"]), true), (true, json!([]), true)]
+    {
+        let record = json!({"metadata": {"name": "n", "uid": "r"}, "deleted": deleted, "admittedKeys": keys});
+        master.client.put(REVOKED_NODES, record).await;
+        assert_eq!(reserve(by_name()).is_ok_and(|slot| slot.is_deleted), admitted, "{deleted}, {keys}");
+        assert!(reserve(Some(Revoked::Key("n".to_owned()))).is_err());
+    }
+
+    let _slots: Vec<Slot> = (0..MAX_TUNNELS_PER_NODE).map(|_| reserve(by_name()).unwrap()).collect();
+    assert!(reserve(by_name()).is_err() && relay.nodes().is_empty());
+    assert!(reserve(None).is_ok_and(|slot| !slot.is_deleted), "the machine that has taken the name");
 }
