@@ -40,6 +40,7 @@ pub struct OutageGuard {
     /// When spared nodes have had time to reconnect, in the controller's own time.
     recovery_ends: Duration,
     last_pass: Option<Duration>,
+    was_isolated: bool,
 }
 
 /// A node that is late, and not known to be lost.
@@ -104,7 +105,9 @@ impl OutageGuard {
         if was_spared.is_empty() && !self.spared.is_empty() {
             tracing::warn!(nodes = self.spared.len(), "possible control plane outage; Pods of silent nodes stay ready");
         }
-        if has_stalled || self.spared != was_spared {
+        // The first node to be heard again may be one that was lost earlier, or a new one.
+        let has_healed = std::mem::replace(&mut self.was_isolated, is_isolated) && !is_isolated;
+        if has_stalled || has_healed || self.spared != was_spared {
             self.recovery_ends = now + options.monitor_grace * RECOVERY_GRACES;
         }
         if !is_isolated && now >= self.recovery_ends && !self.spared.is_empty() {

@@ -57,6 +57,17 @@ fn pods_stay_ready_while_masters_are_isolated_and_nodes_return_one_by_one() {
     }
 }
 
+#[test]
+fn nodes_get_time_to_reconnect_when_one_that_was_lost_earlier_returns_first() {
+    let mut cluster = running(3, 0);
+    pass(&mut cluster, 11, &NAMES[..2]);
+    pass(&mut cluster, 120, &[]);
+    pass(&mut cluster, 30, &["n3"]);
+    assert_eq!(disturbed(&cluster), "n3");
+    pass(&mut cluster, 1, &["n3"]);
+    assert_eq!(disturbed(&cluster), "n1 n2 n3");
+}
+
 /// The leader sees a majority of late nodes only for a moment, between two rounds.
 #[test]
 fn an_outage_shorter_than_the_grace_spares_the_last_node_to_return() {
