@@ -3,8 +3,8 @@
 //! has thousands.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
@@ -31,8 +31,8 @@ pub struct Member {
     pub outbox: Arc<Outbox>,
     runtime: Arc<dyn PodRuntime>,
     state: Option<StateFile>,
-    /// Set when the machine shuts down.
-    frozen: OnceLock<Frozen>,
+    /// Set when the machine shuts down. It changes only while `inner` is locked.
+    frozen: Mutex<Option<Frozen>>,
     /// Held while something is written to disk: whoever sends heartbeats must not
     /// wait for it.
     inner: Mutex<Inner>,
@@ -116,7 +116,7 @@ impl Member {
             outbox,
             runtime,
             state,
-            frozen: OnceLock::new(),
+            frozen: Mutex::new(None),
             version: AtomicU64::new(assignments.version),
             inner: Mutex::new(Inner {
                 unconfirmed: !assignments.objects.is_empty(),
@@ -343,6 +343,7 @@ impl Member {
         inner.deleted = true;
         inner.want_complete = true;
         inner.assignments.objects.clear();
+        *self.frozen.lock() = None;
         inner.assignments.version = 0;
         self.version.store(0, Ordering::Relaxed);
         // Nothing is stopped that a restart would start again.
@@ -412,12 +413,12 @@ impl Member {
 
     /// The machine shuts down: these Pods, and the objects of other kinds, stay on disk as they are now.
     pub(crate) fn freeze(&self, uids: &BTreeSet<&str>) {
-        let frozen = Frozen::new(&self.inner.lock().assignments, uids);
-        let _ = self.frozen.set(frozen);
+        let inner = self.inner.lock();
+        *self.frozen.lock() = Some(Frozen::new(&inner.assignments, uids));
     }
 
     fn save(&self, number: u64, assignments: &Assignments) {
-        let frozen = self.frozen.get().map(|frozen| frozen.over(assignments));
+        let frozen = self.frozen.lock().as_ref().map(|frozen| frozen.over(assignments));
         if let Some(state) = &self.state
             && let Err(error) = state.save(number, frozen.as_ref().unwrap_or(assignments))
         {

@@ -546,6 +546,8 @@ async fn a_deleted_node_removes_its_pods_for_good() {
     talk.say(refusal(0)).await;
     let (talk, _) = conversation(&mut heard).await;
     assert!(node.recorder.updates.lock().is_empty());
+    // As when the Node is deleted while its machine shuts down.
+    node.member.freeze(&std::collections::BTreeSet::from(["p1"]));
     talk.say(refusal(6)).await;
     node.recorder.until("complete 0").await;
     assert_eq!(*node.recorder.updates.lock(), ["remove p1", "complete 0"]);
