@@ -16,17 +16,16 @@ const MACHINE_ID: [&str; 3] = ["status", "nodeInfo", "machineID"];
 /// rules that out by comparing the revision with those of its Pods.
 pub fn deleted_by(snapshot: &Snapshot, name: &str, agent_node: &[u8]) -> Option<Revision> {
     let record = snapshot.find(REVOKED_NODES, "", name)?;
+    let revoked = RevokedNode::of(record);
+    // A join that takes the name admits a key, and may overwrite `deleted`.
+    let has_joined = !revoked.admitted_keys.is_empty();
     let is_deleted = match snapshot.find(NODES, "", name) {
-        None => {
-            // A join that takes the name may overwrite `deleted`.
-            let revoked = RevokedNode::of(record);
-            revoked.deleted || !revoked.admitted_keys.is_empty()
-        }
+        None => revoked.deleted || has_joined,
         // Another machine has taken the name.
         Some(stored) => {
             let agent = node::parse(agent_node, name).ok()?;
             let (own, current) = (agent.text(&MACHINE_ID), stored.object().text(&MACHINE_ID));
-            !own.is_empty() && !current.is_empty() && own != current
+            has_joined && !own.is_empty() && !current.is_empty() && own != current
         }
     };
     is_deleted.then(|| record.revision())
@@ -52,6 +51,7 @@ mod tests {
             ("another machine is joining", false, json!(["new"]), None, true),
             ("another machine has joined", false, json!(["new"]), Some("other"), true),
             ("revoked", false, json!([]), Some("own"), false),
+            ("revoked, and booted with a new machine id", false, json!([]), Some("other"), false),
             ("revoked by name", false, json!([]), None, false),
             ("restored to before a renewal", true, json!(["old"]), Some("own"), false),
         ] {
