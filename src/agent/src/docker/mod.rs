@@ -417,8 +417,11 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn update(self: Arc<Self>, _node: &str, mut update: Update) {
-        // Removals first: a new Pod looks for those that it replaces.
-        update.changes.sort_by_key(|change| matches!(change, PodChange::Upsert(_)));
+        // New Pods last: each looks at once for removed and ended Pods that it replaces.
+        update.changes.sort_by_cached_key(|change| match change {
+            PodChange::Upsert(desired) => !self.workers.lock().contains_key(desired.uid()),
+            PodChange::Remove(_) => false,
+        });
         for change in update.changes {
             match change {
                 PodChange::Upsert(desired) => self.upsert(desired),

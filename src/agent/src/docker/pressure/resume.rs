@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Control, Manager, POLL};
 use crate::docker::Handle;
@@ -21,6 +21,8 @@ use crate::pods::resume;
 
 /// How long suspended Pods wait for a leader. Masters that boot with the node elect one in less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its grace period a Pod that cannot be killed still holds up its replacement.
+const KILL_SECONDS: u64 = 30;
 
 impl Manager {
     /// Chooses the Pods to suspend, before the cluster hears of the shutdown; returns their uids.
@@ -47,11 +49,42 @@ pub(in crate::docker) async fn wait_for_replaced(
     control: &Control,
     desired: &watch::Receiver<Arc<Desired>>,
 ) {
-    let must_wait = || {
+    let since = Instant::now();
+    loop {
         let pod = Arc::clone(&desired.borrow());
-        workers.lock().iter().any(|(uid, it)| resume::waits_for(&pod, &it.desired.borrow()) && !control.has_ended(uid))
-    };
-    while must_wait() {
+        if !must_wait(workers, control, &pod, since.elapsed()) {
+            return;
+        }
         sleep(POLL).await;
+    }
+}
+
+fn must_wait(workers: &Mutex<HashMap<String, Handle>>, control: &Control, pod: &Desired, waited: Duration) -> bool {
+    workers.lock().iter().any(|(uid, it)| {
+        let other = Arc::clone(&it.desired.borrow());
+        let limit = other.grace_seconds().unsigned_abs().saturating_add(KILL_SECONDS);
+        waited.as_secs() < limit && resume::waits_for(pod, &other) && !control.has_ended(uid)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pods::testing::desired;
+
+    /// Keeps out a node that starts no Pod with a `hostPath`, because one container hangs in the kernel.
+    #[test]
+    fn a_replacement_waits_until_the_pod_has_ended_but_not_for_ever() {
+        let volumes = json!([{"name": "v", "hostPath": {"path": "/v"}}]);
+        let pod = desired(json!({"containers": [], "terminationGracePeriodSeconds": 5, "volumes": volumes}));
+        let removed = watch::Sender::new(Arc::new(Desired { removed: true, ..pod.clone() }));
+        let old = Handle { desired: removed, wake: Arc::default() };
+        let (workers, control) = (Mutex::new(HashMap::from([("old".to_owned(), old)])), Control::default());
+        for (has_ended, seconds, expected) in [(false, 34, true), (false, 35, false), (true, 0, false)] {
+            control.set_ended("old", has_ended, None);
+            assert_eq!(must_wait(&workers, &control, &pod, Duration::from_secs(seconds)), expected, "{seconds}");
+        }
     }
 }
