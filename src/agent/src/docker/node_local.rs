@@ -81,7 +81,8 @@ pub(super) fn ensure(data_dir: &Path, path: &Path, is_new: bool) -> io::Result<(
     let is_accepted = fs::remove_file(&accept).is_ok();
     let recorded = match fs::read_to_string(record_of(data_dir, path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        recorded => Some(recorded?),
+        // A corrupt record matches no directory, and so keeps out only an empty one.
+        recorded => Some(recorded.unwrap_or_default()),
     };
     let found = content(path)?;
     if found != Content::Missing && recorded == Some(identity(path)?) {
@@ -206,6 +207,14 @@ mod tests {
         ensure(dir.path(), &path, false).unwrap();
         fs::remove_file(path.join("rows")).unwrap();
         ensure(dir.path(), &path, false).expect("a Pod may empty its own volume");
+    }
+
+    #[test]
+    fn a_corrupt_record_does_not_hold_up_a_volume_with_data() {
+        let (dir, path) = used_volume();
+        fs::write(record_of(dir.path(), &path), b"\xff").unwrap();
+        ensure(dir.path(), &path, false).unwrap();
+        assert_eq!(fs::read_to_string(record_of(dir.path(), &path)).unwrap(), identity(&path).unwrap());
     }
 
     #[test]
