@@ -66,7 +66,7 @@ pub struct Parts<'a> {
     pub volumes: &'a HashMap<String, Source>,
     /// File that takes its termination message.
     pub termination_log: &'a Path,
-    /// The Pod's hosts file, unless it is on the node's network.
+    /// The Pod's hosts file, unless it is on the node's network and has no aliases.
     pub hosts: Option<&'a Path>,
     /// `imageID` of its status.
     pub image_id: &'a str,
