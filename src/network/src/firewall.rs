@@ -11,11 +11,11 @@ use tracing::{debug, warn};
 
 use crate::NetworkError;
 use crate::dead_peers::DeadPeers;
+use crate::external::ExternalTraffic;
 use crate::kernel::nft::{self, Generation};
 use crate::kernel::{conntrack, iptables, sysctl};
-use crate::rules::access::{self, Access};
 use crate::rules::base::Base;
-use crate::rules::{Fragment, Owner, Ruleset, Site, identifier, listing, services};
+use crate::rules::{Fragment, Owner, Ruleset, Site, access, identifier, listing, services};
 use crate::services::Services;
 use crate::topology::Plan;
 
@@ -32,7 +32,7 @@ pub struct Firewall {
     table: String,
     site: Site,
     base: Base,
-    access: Access,
+    external: ExternalTraffic,
     services: Arc<Services>,
     dead: Arc<DeadPeers>,
     /// Endpoints whose connections are reset once the rules avoid them.
@@ -56,7 +56,7 @@ impl Firewall {
             table: format!("{}{}", table_prefix(cluster), identifier(&site.node)),
             site,
             base: Base::default(),
-            access: Access::default(),
+            external: ExternalTraffic::default(),
             services: Arc::default(),
             dead: Arc::default(),
             to_reset: BTreeSet::new(),
@@ -73,8 +73,8 @@ impl Firewall {
     }
 
     /// Takes effect with the next [`Self::set_base`].
-    pub(crate) fn set_access(&mut self, access: Access) {
-        self.access = access;
+    pub(crate) fn set_external_traffic(&mut self, external: ExternalTraffic) {
+        self.external = external;
     }
 
     /// Whether another program may have changed nftables since the last call.
@@ -86,7 +86,7 @@ impl Firewall {
         let masquerade_bridge = sysctl::get("bridge/bridge-nf-call-iptables") != Some(1);
         let reserved = self.reserved();
         self.base = Base { plan, rejected, masquerade_bridge };
-        self.ruleset.put(Owner::Base, access::fragment(&self.site, &self.base, &self.access));
+        self.ruleset.put(Owner::Base, access::fragment(&self.site, &self.base, &self.external));
         if reserved != self.reserved() {
             let services = std::mem::take(&mut self.services);
             self.set_services(&services);

@@ -21,7 +21,6 @@ use crate::kernel::netlink::Netlink;
 use crate::kernel::{conntrack, routes, sysctl, veth};
 use crate::policy::{self, PodFacts};
 use crate::records::Policy;
-use crate::rules::access::Access;
 use crate::rules::pods::{self, Isolation};
 use crate::rules::{Fragment, Owner, Site};
 use crate::services::Services;
@@ -124,10 +123,9 @@ impl NodeNetwork {
         })
     }
 
-    /// Limits clients outside the cluster, and lets the node's Pods reach the agent's
-    /// port despite the host's firewall. Call it before the first [`Self::sync`].
-    pub fn with_access(mut self, external: ExternalTraffic, agent_port: Option<u16>) -> Self {
-        self.state.get_mut().firewall.set_access(Access { external: external.clone(), agent_port });
+    /// Limits clients outside the cluster. Call it before the first [`Self::sync`].
+    pub fn with_external_traffic(mut self, external: ExternalTraffic) -> Self {
+        self.state.get_mut().firewall.set_external_traffic(external.clone());
         self.external = external;
         self
     }

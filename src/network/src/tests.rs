@@ -14,8 +14,7 @@ use crate::attachments::{Attachment, Attachments};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
 use crate::records::Backend;
-use crate::rules::access::{self, Access};
-use crate::rules::{Owner, Ruleset, Site, base, identifier, listing, services};
+use crate::rules::{Owner, Ruleset, Site, access, base, identifier, listing, services};
 use crate::services::{Offer, Services};
 use crate::topology::{Host, Interface, Plan, Topology};
 
@@ -226,8 +225,7 @@ async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
         let base =
             base::Base { plan: plan(|_, _| ()).ok(), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
         let external = json!({"interfaces": ["eth0", "wg*"], "sources": ["192.0.2.0/24", "fd00::1"]});
-        let access = Access { external: serde_json::from_value(external).unwrap(), agent_port: Some(10_250) };
-        ruleset.put(Owner::Base, access::fragment(&site(), &base, &access));
+        ruleset.put(Owner::Base, access::fragment(&site(), &base, &serde_json::from_value(external).unwrap()));
         ruleset
     };
     let follow = |ruleset: &mut Ruleset, now: &Services, before: &Services| {

@@ -211,9 +211,8 @@ impl Network {
             cni,
             docker_network: self.has_docker_network(),
         };
-        let agent_port = Some(options.logs_listen.port()).filter(|port| *port != 0);
         let node = NodeNetwork::open(config, self.inputs.subscribe(), self.services.subscribe())?
-            .with_access(options.external_traffic.clone(), agent_port);
+            .with_external_traffic(options.external_traffic.clone());
 
         if options.cluster_dns.is_empty() {
             self.site.write().cluster_dns = vec![dns_address.into()];

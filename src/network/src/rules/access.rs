@@ -1,26 +1,14 @@
-//! The rules that the agent's own options add to the node's fragment.
+//! The rules that the agent's option `externalTraffic` adds to the node's fragment.
 
-use super::base::{self, AGENT_PORTS, Base};
+use super::base::{self, Base};
 use super::{ACCEPT, Family, Fragment, Site, identifier};
 use crate::external::ExternalTraffic;
 
-/// Who may reach what on this node.
-#[derive(Debug, Clone, Default)]
-pub struct Access {
-    /// The limits for clients outside the cluster.
-    pub external: ExternalTraffic,
-    /// The agent's port for logs and metrics, if it is fixed.
-    pub agent_port: Option<u16>,
-}
-
-/// [`base::fragment`] with the rules for `access`.
-pub fn fragment(site: &Site, base: &Base, access: &Access) -> Fragment {
+/// [`base::fragment`] with the limits for clients outside the cluster.
+pub fn fragment(site: &Site, base: &Base, external: &ExternalTraffic) -> Fragment {
     let mut out = base::fragment(site, base);
-    if let Some(port) = access.agent_port {
-        out.member(AGENT_PORTS, port.to_string());
-    }
-    if access.external.is_limited() {
-        limit_external(&mut out, site, base, &access.external);
+    if external.is_limited() {
+        limit_external(&mut out, site, base, external);
     }
     out
 }

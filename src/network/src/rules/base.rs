@@ -11,9 +11,6 @@ use crate::probe::PROBE_PORT;
 use crate::records::Protocol;
 use crate::topology::{POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
 
-/// The set of the agent's TCP ports that the node's Pods may reach.
-pub(super) const AGENT_PORTS: &str = "agent-ports";
-
 /// What the base rules depend on, and may change while the agent runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Base {
@@ -40,7 +37,6 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
         out.set(&format!("nodes/{ip}"), format!("type {address}"));
         out.set(&format!("api/{ip}"), format!("type {address} . inet_service"));
     }
-    out.set(AGENT_PORTS, "type inet_service".to_owned());
     for route in base.plan.iter().flat_map(|plan| &plan.routes) {
         out.member(&format!("nodes/{}", Family::of(route.node)), route.node.to_string());
     }
@@ -174,14 +170,11 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
             .push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} ct state untracked {pass} accept"));
         input.push(format!("udp dport {port} counter drop"));
     }
-    // Like the tunnel, probes and the cluster's own servers pass a default-deny policy of the
-    // host's iptables. It sees other nodes' Pods as those nodes, but this node's by their own addresses.
+    // Like the tunnel, DNS, the API and probes pass a default-deny policy of the host's iptables.
+    // It sees other nodes' Pods as those nodes, but this node's by their own addresses.
     let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
-    let mut servers = vec![format!("{dns} {pass}"), format!("tcp dport @{AGENT_PORTS} {pass}")];
-    servers.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {pass}")));
-    out.chain("mark-servers", &servers);
-    input.extend(both(|ip| format!("{ip} saddr @pods/{ip} jump mark-servers")));
-    input.extend(site.bridge.iter().map(|bridge| format!("iifname \"{}\" jump mark-servers", identifier(bridge))));
+    input.push(format!("{dns} ip saddr @pods/ip {pass}"));
+    input.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {ip} saddr @pods/{ip} {pass}")));
     for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {
         input.push(format!("ip daddr {own} tcp dport {PROBE_PORT} {pass}"));
     }
