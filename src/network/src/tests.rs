@@ -61,6 +61,11 @@ fn routes_and_mtu_follow_backend_and_uplink() {
     );
     let on_loopback = plan(|_, host| host.interfaces[0].name = "lo".into());
     assert_eq!(on_loopback.unwrap().pod_mtu, 1450, "the loopback device's MTU says nothing about the network");
+    let configured = plan(|it, host| {
+        it.settings.mtu = Some(8000);
+        host.interfaces[0].name = "lo".into();
+    });
+    assert_eq!(configured.unwrap().pod_mtu, 8000);
     assert_eq!(plan(|it, _| it.peers.truncate(2)).unwrap().tunnel, None);
     assert_eq!(topology().rejected_ranges(&host()), [net("10.96.0.0/16")], "the hosts' own range is not rejected");
 }

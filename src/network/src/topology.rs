@@ -198,12 +198,15 @@ impl Topology {
         if let Some(found) = settings.cluster_cidrs.iter().find_map(|range| host.overlap(range, exempt)) {
             return Err(NetworkError::Overlap(found));
         }
-        let on_loopback = host.interface_with(address).is_some_and(|interface| interface.name == "lo");
-        let uplink = if address.is_loopback() || on_loopback {
+        let mut uplink = if address.is_loopback() {
             Interface { index: 1, name: "lo".to_owned(), mtu: ETHERNET_MTU, addresses: Vec::new() }
         } else {
             host.interface_with(address).ok_or(NetworkError::ForeignAddress(address))?.clone()
         };
+        // The loopback device's MTU says nothing about the network, which may have jumbo frames.
+        if uplink.name == "lo" && settings.mtu.is_none() {
+            uplink.mtu = ETHERNET_MTU;
+        }
 
         let mut routes = Vec::new();
         let mut taken: BTreeSet<IpNet> = pod_cidrs.iter().copied().collect();
