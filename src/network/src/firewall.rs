@@ -25,6 +25,8 @@ pub const VERIFY_PERIOD: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 /// A single failure of iptables may be a timeout on its lock.
 const IPTABLES_ATTEMPTS: u32 = 3;
+/// Least time between listings of other programs' tables. Block lists are large and change often.
+const FOREIGN_PERIOD: Duration = Duration::from_secs(30);
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -47,6 +49,7 @@ pub struct Firewall {
     expected: Option<u32>,
     /// Whether other tables may have changed since [`Self::take_foreign_change`].
     foreign_change: bool,
+    foreign_check_at: Instant,
 }
 
 impl Firewall {
@@ -67,6 +70,7 @@ impl Firewall {
             generation: Generation::open(),
             expected: None,
             foreign_change: true,
+            foreign_check_at: Instant::now(),
         };
         firewall.set_base(None, Vec::new());
         firewall
@@ -77,9 +81,15 @@ impl Firewall {
         self.external = external;
     }
 
-    /// Whether another program may have changed nftables since the last call.
+    /// Whether another program may have changed nftables since this was last true,
+    /// which it is at most once in [`FOREIGN_PERIOD`].
     pub(crate) fn take_foreign_change(&mut self) -> bool {
-        std::mem::take(&mut self.foreign_change)
+        let now = Instant::now();
+        let is_due = now >= self.foreign_check_at && std::mem::take(&mut self.foreign_change);
+        if is_due {
+            self.foreign_check_at = now + FOREIGN_PERIOD;
+        }
+        is_due
     }
 
     pub(crate) fn set_base(&mut self, plan: Option<Plan>, rejected: Vec<ipnet::IpNet>) {
