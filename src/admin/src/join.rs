@@ -56,7 +56,8 @@ pub struct Admitted {
 }
 
 /// The network settings that all masters must share. A joining master declares
-/// that it adopts them with the query parameter `networks=true`.
+/// that it adopts them with the query parameter `networks=true`, and the latest
+/// generation of defaults that it knows with `defaults=N`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterNetworks {

@@ -7,7 +7,7 @@ use barque_admin::bootstrap::{client, post, unreadable};
 use barque_admin::join::{Admitted, Asked, ClusterNetworks};
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::world::World;
-use barque_config::{ApiConfig, ClusterConfig, FrontProxyConfig, ServerConfig, TlsConfig};
+use barque_config::{ApiConfig, ClusterConfig, Defaults, FrontProxyConfig, ServerConfig, TlsConfig};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::files;
@@ -164,7 +164,8 @@ pub async fn join(
         names,
         request,
     };
-    let answer = post(&client(server, token).await?, server, "/barque/v1/join?networks=true", &asked).await?;
+    let path = format!("/barque/v1/join?networks=true&defaults={}", u8::from(Defaults::LATEST));
+    let answer = post(&client(server, token).await?, server, &path, &asked).await?;
     let admitted: Admitted = serde_json::from_value(answer).map_err(|error| unreadable(server, &error))?;
 
     let directory = place.dir.join(PKI);

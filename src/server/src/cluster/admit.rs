@@ -6,6 +6,7 @@ use std::path::Path;
 use barque_admin::join::{Admitted, Asked, ClusterNetworks, FrontProxyFiles};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::OwnAnswer;
+use barque_config::Defaults;
 use barque_pki::certificates::authority_key;
 use barque_pki::{Authority, Subject};
 use barque_process::files;
@@ -22,6 +23,22 @@ fn read(path: &Path) -> Result<String, StatusError> {
     files::read_text(path).map_err(|error| StatusError::internal(format!("{error}: {}", error.source)))
 }
 
+/// The defaults for a joining member that knows the generations up to `known`, or else
+/// up to 2. It could not read a later one, and would fail after its admission.
+fn defaults_for(cluster: Defaults, known: Option<u8>, role: MemberRole) -> Result<Defaults, StatusError> {
+    let number = u8::from(cluster);
+    if number <= known.unwrap_or(u8::from(Defaults::V2)) {
+        Ok(cluster)
+    } else if role == MemberRole::Witness {
+        // It runs no controllers.
+        Ok(Defaults::V2)
+    } else {
+        Err(StatusError::bad_request(format!(
+            "this cluster has `defaults: {number}`, which the joining version of barque cannot run: upgrade it"
+        )))
+    }
+}
+
 impl ClusterPaths {
     /// The authority, if this master has its key.
     pub(super) fn signing_authority(&self) -> Result<Authority, StatusError> {
@@ -34,7 +51,12 @@ impl ClusterPaths {
             .map_err(|error| StatusError::internal(format!("cannot load the CA: {error}")))
     }
 
-    pub(super) async fn admit(&self, asked: Asked, adopts_networks: bool) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn admit(
+        &self,
+        asked: Asked,
+        adopts_networks: bool,
+        known_defaults: Option<u8>,
+    ) -> Result<OwnAnswer, StatusError> {
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let now = self.world.now();
@@ -54,12 +76,14 @@ impl ClusterPaths {
         // A first look, before an id is spent on it.
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
+        let own = self.config.defaults;
+        let defaults = if adopts_networks { defaults_for(own, known_defaults, role)? } else { own };
         let networks = ClusterNetworks {
             pod_networks: self.config.pod_networks.clone(),
             services: self.config.services.clone(),
             load_balancers: self.config.load_balancers.clone(),
             vip: self.config.vip.filter(|_| role != MemberRole::Witness),
-            defaults: self.config.defaults,
+            defaults,
             ingress: self.config.ingress.clone(),
             failover: self.config.failover.clone(),
         };
@@ -140,5 +164,22 @@ fn nothing() -> Admitted {
         encryption_keys: None,
         front_proxy: None,
         networks: ClusterNetworks::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_gets_only_defaults_that_it_can_read() {
+        for (cluster, known, role, expected) in [
+            (Defaults::V3, Some(3), MemberRole::Learner, Some(Defaults::V3)),
+            (Defaults::V2, None, MemberRole::Learner, Some(Defaults::V2)),
+            (Defaults::V3, None, MemberRole::Witness, Some(Defaults::V2)),
+            (Defaults::V3, None, MemberRole::Learner, None),
+        ] {
+            assert_eq!(defaults_for(cluster, known, role).ok(), expected, "{cluster:?} {known:?} {role}");
+        }
     }
 }

@@ -113,7 +113,10 @@ impl ClusterPaths {
         let delete = request.method == Method::DELETE;
         match path.as_slice() {
             ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
-            ["v1", "join"] if post => self.admit(body(&request)?, request.flag("networks")?).await,
+            ["v1", "join"] if post => {
+                let known_defaults = request.parameter("defaults").and_then(|number| number.parse::<u8>().ok());
+                self.admit(body(&request)?, request.flag("networks")?, known_defaults).await
+            }
             ["v1", "join", "node"] if post => self.admit_node(body(&request)?).await,
             ["v1", "revocations"] if get => self.revocations().await,
             ["v1", "revocations"] if post => self.revoke(&request.user, body(&request)?).await,
