@@ -191,6 +191,10 @@ impl Nemesis {
 
     /// Whether every master votes, has caught up, and has no corruption left to report.
     async fn is_intact(&mut self, cluster: &Cluster) -> bool {
+        // A master that is being replaced still votes if its removal got no response, and will be killed.
+        if !self.joining.is_empty() || self.active.iter().any(|active| active.fault == Fault::Replace) {
+            return false;
+        }
         for _ in 0..2 {
             if !cluster.is_whole().await {
                 return false;
