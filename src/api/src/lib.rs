@@ -11,6 +11,7 @@ pub mod cron;
 #[cfg(test)]
 mod decoders_tests;
 pub mod discovery;
+pub mod fencing;
 pub mod kinds;
 pub mod managed;
 pub mod manifest;
