@@ -159,4 +159,6 @@ bugs! {
     TornTail = "torn-tail": "Whatever is wrong with the end of the log is cut off silently.", "RocksDB's default recovery";
     SyncErrorIgnored = "sync-error-ignored": "A failed sync counts as done.", "PostgreSQL and fsync, 2018";
     SplitBatch = "split-batch": "The applied index is stored apart from the data.", "etcd 13766";
+    FenceTooEarly = "fence-too-early": "The leader releases a node's Pods without waiting for its lease to end.", "Kubernetes' warning against forced deletion of a StatefulSet's Pods";
+    LeaseNeverEnds = "lease-never-ends": "A node whose lease has ended neither stops its Pods nor lets the watchdog fire.", "lease holders that go on writing: Jepsen on etcd 3.4.3";
 }

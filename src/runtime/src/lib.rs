@@ -8,6 +8,7 @@ pub mod client;
 pub mod controller;
 pub mod duty;
 pub mod events;
+pub mod fencing;
 pub mod index;
 pub mod liveness;
 pub mod metrics;

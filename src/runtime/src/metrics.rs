@@ -27,6 +27,8 @@ struct Metrics {
     waited: Durations,
     worked: Durations,
     panics: Counter,
+    fenced_pods: Counter,
+    fence_command_failures: Counter,
 }
 
 fn durations() -> Histogram {
@@ -42,6 +44,8 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     waited: Family::new_with_constructor(durations),
     worked: Family::new_with_constructor(durations),
     panics: Counter::default(),
+    fenced_pods: Counter::default(),
+    fence_command_failures: Counter::default(),
 });
 
 /// Shows the metrics.
@@ -58,6 +62,19 @@ pub fn register(registry: &mut Registry) {
     registry.register(name, "Time of work on a key, writes included", metrics.worked.clone());
     let name = "barque_duty_panics";
     registry.register(name, "Times that work of a duty on one object ended in a bug", metrics.panics.clone());
+    registry.register("barque_fenced_pods", "Pods released by fencing their node", metrics.fenced_pods.clone());
+    let name = "barque_fence_command_failures";
+    registry.register(name, "Runs of the fence command that failed", metrics.fence_command_failures.clone());
+}
+
+/// Counts Pods that were released by fencing their node.
+pub fn count_fenced_pods(pods: u64) {
+    METRICS.fenced_pods.inc_by(pods);
+}
+
+/// Counts a failed run of the fence command.
+pub fn count_fence_command_failure() {
+    METRICS.fence_command_failures.inc();
 }
 
 /// Work of a duty on one object has panicked.
