@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_network::records::Settings;
-use barque_raft::{MemberRole, RaftStore};
+use barque_raft::{Epoch, MemberRole, RaftStore};
 use barque_runtime::Client;
 use barque_sessions::{Masters, SessionOptions, SessionServer};
 use barque_store::Store;
@@ -96,6 +96,11 @@ impl Masters for Group {
     fn ids(&self) -> Vec<u64> {
         let members = self.0.members().into_iter().filter(|member| member.role != MemberRole::Witness);
         members.map(|member| member.id.0).collect()
+    }
+
+    fn epoch(&self) -> u32 {
+        let leadership = *self.0.leadership().borrow();
+        Epoch::of(leadership.term.0).0
     }
 }
 

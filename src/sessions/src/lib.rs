@@ -14,6 +14,7 @@ mod certificates;
 mod deleted_node;
 mod identity;
 mod index;
+mod leases;
 mod liveness;
 mod machines;
 mod metrics;

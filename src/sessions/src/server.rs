@@ -9,7 +9,8 @@ use barque_api::world::World;
 use barque_faults::Place;
 use barque_proto::v1::sessions_server::{Sessions, SessionsServer};
 use barque_proto::v1::{
-    AgentMessage, MasterMessage, NodeUsage, PodToken, PodTokenRequest, RenewReply, RenewRequest, UsageRequest,
+    AgentMessage, LeaseRequest, LeaseResponse, MasterMessage, NodeUsage, PodToken, PodTokenRequest, RenewReply,
+    RenewRequest, UsageRequest,
 };
 use barque_runtime::{Client, Duty, DutyContext, Liveness};
 use barque_store::Store;
@@ -26,6 +27,7 @@ use tracing::info;
 use crate::active::{Active, NODES};
 use crate::certificates::{CertificateIssuer, ShownCertificate, ShownCertificates};
 use crate::identity::{self, Identity};
+use crate::leases;
 use crate::liveness::LivenessTable;
 use crate::metrics::SessionMetrics;
 use crate::node::AGENT_LABELS;
@@ -44,6 +46,10 @@ pub trait Masters: Send + Sync + 'static {
     /// The ids of the current masters, without witnesses; empty if unknown.
     fn ids(&self) -> Vec<u64> {
         Vec::new()
+    }
+    /// The cluster's epoch, which rises with each restore or recovery.
+    fn epoch(&self) -> u32 {
+        0
     }
 }
 
@@ -284,6 +290,13 @@ impl Sessions for SessionService {
         let shown = if Identity::of(&request).is_ok() { &self.inner.shown } else { &self.inner.asking };
         shown.note(&request, Some(&request.get_ref().authorities_pem));
         Ok(Response::new(answer))
+    }
+
+    async fn renew_lease(&self, request: Request<LeaseRequest>) -> Result<Response<LeaseResponse>, Status> {
+        let (identity, peer) = (Identity::of(&request)?, Peer::of(&request));
+        let request = leases::check(&identity, &self.inner.options.cluster_id, request.into_inner())?;
+        // Not in the sessions' runtime: a burst of controllers must not make a lease run out.
+        leases::renew(&*self.store, &self.world, &*self.inner.masters, &peer, &request).await.map(Response::new)
     }
 }
 
