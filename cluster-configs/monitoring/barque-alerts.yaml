@@ -148,6 +148,18 @@ groups:
         annotations:
           summary: "{{ $value }} nodes are not connected with the masters"
           action: "`kubectl get nodes` says which. See whether the machine runs, and its agent: `journalctl -u barque-agent`."
+      - alert: BarquePodsFenced
+        expr: sum(increase(barque_fenced_pods_total{job="barque"}[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A node was fenced, and its stateful Pods were released"
+          action: "`kubectl get events -A --field-selector reason=Fenced` names them. Check that their replacements run, then repair the node."
+      - alert: BarqueFenceCommandFails
+        expr: sum(increase(barque_fence_command_failures_total{job="barque"}[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The fence command fails: stateful Pods of a dead node may be waiting"
+          action: "The leader's log has its output; see docs/fence-command.md."
       - alert: BarquePodsWait
         expr: max(scheduler_pending_pods{job="barque",queue="unschedulable"}) > 0
         for: 15m

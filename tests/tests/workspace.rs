@@ -185,9 +185,9 @@ const README_LINES: usize = 80;
 /// Duties that scenarios do not show: the first objects are there before they
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
-/// Simulated nodes serve no load balancers and run no Traefik.
+/// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases.
 const NOT_IN_SCENARIOS: &[&str] =
-    &["bootstrap", "apiservice", "ingress", "leader-events", "service-lb-controller", "sessions"];
+    &["bootstrap", "apiservice", "fencing", "ingress", "leader-events", "service-lb-controller", "sessions"];
 
 fn metadata() -> Value {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

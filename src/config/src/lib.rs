@@ -24,8 +24,8 @@ pub use barque_input::{Problem, from_value};
 pub use barque_settings::duties::switched_off;
 pub use barque_settings::{
     AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig,
-    BackupConfig, ClusterConfig, ConfigError, Defaults, FailoverConfig, FrontProxyConfig, IngressConfig,
-    InvalidAddressRange, LoadBalancersConfig, LogConfig, MemberConfig, OidcConfig, PodNetworkBackend,
+    BackupConfig, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig,
+    IngressConfig, InvalidAddressRange, LoadBalancersConfig, LogConfig, MemberConfig, OidcConfig, PodNetworkBackend,
     PodNetworksConfig, PoolConfig, RequestHeaderConfig, ReviewVersion, ServiceAccountsConfig, ServicesConfig, Source,
     StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig, advertised, check_vip_segment,
     document, duties, source,

@@ -8,9 +8,9 @@ use barque_raft::{FEATURE_LEVEL, MemberRole};
 use barque_settings::duties::{all_duties, switched_off};
 use barque_settings::{
     ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
-    ClusterConfig, ConfigError, Defaults, FailoverConfig, FrontProxyConfig, IngressConfig, LoadBalancersConfig,
-    LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig,
-    TlsConfig, TracingConfig,
+    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
+    LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
+    StorageConfig, TimingsConfig, TlsConfig, TracingConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +91,9 @@ pub struct ServerConfig {
     /// How traffic and Pods leave a dead node.
     #[serde(default, skip_serializing_if = "FailoverConfig::is_unset")]
     pub failover: FailoverConfig,
+    /// The command that powers a failed node off.
+    #[serde(default, skip_serializing_if = "FenceCommandConfig::is_unset")]
+    pub fencing: FenceCommandConfig,
     /// Addresses that Services get.
     #[serde(default)]
     pub services: ServicesConfig,
@@ -153,6 +156,7 @@ impl ServerConfig {
             timings: TimingsConfig::default(),
             defaults: Defaults::default(),
             failover: FailoverConfig::default(),
+            fencing: FenceCommandConfig::default(),
             services: ServicesConfig::default(),
             pod_networks: PodNetworksConfig::default(),
             load_balancers: LoadBalancersConfig::default(),
@@ -321,6 +325,7 @@ impl ServerConfig {
         switched_off(&self.duties)?;
         self.scheduler.options()?;
         self.failover.check()?;
+        self.fencing.check()?;
         self.ingress.check()?;
         let network = self.pod_networks.settings(&self.services)?;
         let advertise = self.cluster.advertise.as_deref().unwrap_or_default();

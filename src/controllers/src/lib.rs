@@ -72,6 +72,6 @@ pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, ingress_duty};
 pub use ingress::IngressController;
 pub use namespace::SYSTEM_NAMESPACES;
-pub use node::NodeLifecycleOptions;
+pub use node::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};
 pub use podgc::PodGcOptions;
 pub use root_ca::CaSource;

@@ -65,10 +65,13 @@ pub fn all(
     options.sign_token = Some(Arc::new(move |namespace: &str, account: &str, uid: &str, secret: &str| {
         tokens.legacy(namespace, account, uid, secret)
     }));
+    options.nodes.has_fence_command = !config.fencing.command.is_empty();
+    let fencing = crate::fencing::duty(config, options.nodes.clone(), Arc::clone(&options.liveness));
     let mut duties = barque_controllers::duties(options);
     // They begin in this order, each with a look at all that concerns it, and
     // Pods wait for this one.
     duties.insert(0, barque_scheduler::duty(config.scheduler.options()?));
+    duties.push(fencing);
     duties.push(Arc::new(Bootstrap {
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },

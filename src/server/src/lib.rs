@@ -9,6 +9,7 @@ mod cluster;
 mod cluster_port;
 mod duties;
 mod error;
+mod fencing;
 mod leadership;
 mod master_names;
 mod member_endpoint;

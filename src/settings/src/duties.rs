@@ -28,6 +28,7 @@ pub const NAMES: &[&str] = &[
     "disruption",
     "nodelifecycle",
     "node-lease",
+    "fencing",
     "taint-eviction-controller",
     "device-taint-eviction-controller",
     "ttl",

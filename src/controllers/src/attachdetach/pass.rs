@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::validation::Fields as _;
+use barque_runtime::fencing::Lease;
 use barque_runtime::{Batch, EventNote, EventType, Reconcile, ReconcileContext, Record, Write, WriteKind};
 use serde_json::{Value, json};
 
@@ -79,7 +80,7 @@ impl Pass<'_> {
                     continue;
                 }
                 let left = UNMOUNT_GRACE.saturating_sub(now.saturating_sub(since));
-                if !left.is_zero() {
+                if !left.is_zero() && !self.is_fenced(attachment) {
                     wait = Some(wait.map_or(left, |other: Duration| other.min(left)));
                     continue;
                 }
@@ -87,6 +88,12 @@ impl Pass<'_> {
             unneeded.push(Arc::clone(attachment));
         }
         (unneeded, wait)
+    }
+
+    /// Whether only Pods that have since been fenced used an attachment.
+    fn is_fenced(&self, attachment: &Record) -> bool {
+        let lease = Lease::find(&self.context.snapshot, attachment.object().text(&["spec", "nodeName"]));
+        lease.is_some_and(|lease| lease.fenced_attachments.contains(attachment.uid()))
     }
 
     fn may_be_mounted(&self, attachment: &str) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use barque_api::Object;
 use barque_api::validation::Fields as _;
 use barque_runtime::DeleteOptions;
+use barque_runtime::fencing::Lease;
 use serde_json::{Value, json};
 
 use super::*;
@@ -238,6 +239,25 @@ fn a_node_that_is_out_of_service_loses_them_at_once() {
     cluster.patch(NODES, "", "n1", json!({"spec": {"taints": [taint]}}));
     settle(&mut cluster);
     assert!(attached_to(&cluster).is_empty());
+}
+
+#[test]
+fn the_volume_of_a_fenced_pod_moves_at_once() {
+    let mut cluster = cluster();
+    pod(&mut cluster, "a", "n1", "v");
+    settle(&mut cluster);
+    use_volumes(&mut cluster, "n1", &[IN_USE]);
+    cluster.patch_status(NODES, "", "n1", json!({"conditions": [{"type": "Ready", "status": "Unknown"}]}));
+    let fenced_attachments = cluster.objects(ATTACHMENTS).iter().map(|it| it.uid().to_owned()).collect();
+    cluster.put_lease("n1", &Lease { fenced_attachments, ..Lease::default() });
+    settle(&mut cluster);
+    assert_eq!(attached_to(&cluster), ["n1"], "a Pod still needs it");
+    end_pod(&mut cluster, "a");
+    pod(&mut cluster, "a", "n2", "v");
+    settle(&mut cluster);
+    cluster.advance(Duration::from_secs(1));
+    settle(&mut cluster);
+    assert_eq!(attached_to(&cluster), ["n2"]);
 }
 
 #[test]

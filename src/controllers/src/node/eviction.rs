@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use barque_runtime::fencing::{LEASES, PodRef};
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, Liveness, ObjectName, Outline, Picture, Planned,
     Reconcile, ReconcileContext, Revision, Snapshot,
 };
 use parking_lot::Mutex;
 
+use super::fencing::awaiting_fence;
 use super::replacement::is_replaceable;
 use super::taints::{Patience, patience};
 use super::zones::{Zones, zone_of};
@@ -62,13 +64,16 @@ impl TaintEvictionController {
         let replacement = if held_back { None } else { self.replacement(context, node) };
         let (mut due, mut ahead, mut next) = (Vec::new(), BTreeSet::new(), None::<Duration>);
         let on_node = self.indexes.pods_on(context, name);
+        let covered = awaiting_fence(&context.snapshot, &node.record, self.options.has_fence_command);
         for pod in &on_node {
             if pod.value.metadata.deletion_timestamp.is_some() {
                 continue;
             }
-            let Some(mut left) = time_left(&pod.value, &taints, held_back, context) else { continue };
+            let awaits_fence = !covered.is_empty() && covered.contains(&PodRef::of(&pod.record));
+            let Some(mut left) = time_left(&pod.value, &taints, held_back || awaits_fence, context) else { continue };
             // A Pod that is still ready was spared: the masters may be the isolated ones.
             if let Some((taint, wait)) = replacement
+                && !awaits_fence
                 && !pods::is_ready(&pod.value)
                 && is_replaceable(&pod.value, taint, &context.snapshot)
             {
@@ -216,7 +221,7 @@ impl Controller for TaintEvictionController {
     }
 
     fn watches(&self) -> &'static [&'static str] {
-        &[NODES, "pods"]
+        &[NODES, "pods", LEASES]
     }
 
     fn surveys(&self) -> &'static [&'static str] {
@@ -225,7 +230,7 @@ impl Controller for TaintEvictionController {
 
     fn keys(&self, event: &Event, snapshot: &Picture) -> Vec<ObjectName> {
         let key = event.record.key();
-        if &*key.resource == NODES {
+        if matches!(&*key.resource, NODES | LEASES) {
             return vec![key.object.clone()];
         }
         if event.kind == EventKind::Deleted {

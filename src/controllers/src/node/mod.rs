@@ -10,6 +10,7 @@
 
 mod conditions;
 mod eviction;
+mod fencing;
 mod health;
 mod leases;
 mod outage;
@@ -28,6 +29,7 @@ use crate::clock;
 use crate::indexes::{Typed, decode};
 
 pub use eviction::TaintEvictionController;
+pub use fencing::{FenceCommand, FenceError, Fencing, FencingOptions};
 pub use health::NodeLifecycleController;
 pub use leases::NodeLeaseController;
 
@@ -71,6 +73,8 @@ pub struct NodeLifecycleOptions {
     /// Replaceable Pods are evicted once their machine has been down for this long.
     /// With `None`, only tolerations decide.
     pub replace_after: Option<Duration>,
+    /// A fence command is configured, so Pods under a lease without a wait are fenced too.
+    pub has_fence_command: bool,
 }
 
 impl Default for NodeLifecycleOptions {
@@ -85,6 +89,7 @@ impl Default for NodeLifecycleOptions {
             large_zone_nodes: 50,
             unhealthy_zone_threshold: 0.55,
             replace_after: None,
+            has_fence_command: false,
         }
     }
 }

@@ -15,12 +15,13 @@ use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
 use barque_api::typed::Decode;
 use barque_api::world::{Clock, Entropy, World, format_time};
 use barque_api::{Object, Reason};
+use barque_runtime::fencing::Lease;
 use barque_runtime::runner::{carry_out, surveyed};
 use barque_runtime::{
     Client, Controller, DeleteOptions, Event, EventKind, EventNote, Liveness, ObjectName, Picture, ReconcileContext,
     Record, Revision, Snapshot, Term, Write, WriteKind,
 };
-use barque_store::{Draft, Key, Limits, MemoryStore, Store};
+use barque_store::{Draft, Key, Limits, MemoryStore, RequestId, Store, Txn};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -295,6 +296,13 @@ impl Cluster {
         let object = Object::from_value(value).unwrap();
         let write = crate::patch::create(resource, object);
         self.client.apply(&write).unwrap();
+    }
+
+    /// Stores a node's fencing lease.
+    pub fn put_lease(&self, node: &str, lease: &Lease) {
+        let request_id = RequestId(self.world.new_request_id());
+        let txn = Txn { request_id, actor_term: None, preconditions: Vec::new(), ops: vec![lease.put(node)] };
+        self.client.store.propose(txn, Duration::from_secs(1)).now_or_never().unwrap().unwrap();
     }
 
     fn user(&mut self, resource: &'static str, namespace: &str, name: &str, kind: WriteKind) {

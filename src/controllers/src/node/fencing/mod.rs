@@ -1,0 +1,253 @@
+//! The leader's part of fencing: suspends the leases of nodes that seem to have failed, and
+//! releases their Pods once those have certainly stopped. [`barque_runtime::fencing`] decides;
+//! this module supplies the clock and makes the writes.
+//!
+//! Leases are not API objects, so they are written to the store directly, under the term.
+//! Their Pods are deleted through the pipeline, by the controller in `fenced_pods.rs`.
+
+mod command;
+mod fenced_pods;
+mod suspensions;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use barque_runtime::fencing::{self, Facts, LEASES, Lease, Observations, PodRef, Step};
+use barque_runtime::{
+    Duty, DutyContext, Liveness, Picture, ReconcileContext, Record, Revision, Snapshot, Term, View, metrics,
+    run_controller,
+};
+use barque_store::{Op, RequestId, StoreError, Txn, TxnOutcome};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use self::command::{Target, is_unreachable};
+use self::fenced_pods::{FencedPods, attachments_to_release};
+use self::suspensions::Suspensions;
+use super::outage::OutageGuard;
+use super::{Ears, NODES, NodeLifecycleOptions};
+use crate::indexes::Indexes;
+
+pub use command::{FenceCommand, FenceError};
+
+/// The source of events and writes.
+const SOURCE: &str = "fencing-controller";
+/// The pause between passes while a lease has Pods, and while none has.
+const PERIOD: Duration = Duration::from_millis(250);
+const IDLE_PERIOD: Duration = Duration::from_secs(10);
+/// A lease is suspended after so many heartbeat periods of silence, and no sooner than [`MIN_SILENCE`].
+const MISSED_HEARTBEATS: u32 = 3;
+const MIN_SILENCE: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a write has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the duty `fencing` needs besides the controllers' options.
+pub struct FencingOptions {
+    /// The heartbeat period in a cluster of so many nodes.
+    pub heartbeat_period: Box<dyn Fn(usize) -> Duration + Send + Sync>,
+    /// The epoch that a term belongs to.
+    pub epoch_of: fn(Term) -> u32,
+    /// The operator's fence command.
+    pub command: Option<Arc<dyn FenceCommand>>,
+}
+
+/// See the module's documentation.
+pub struct Fencing {
+    options: FencingOptions,
+    nodes: NodeLifecycleOptions,
+    liveness: Arc<dyn Liveness>,
+    indexes: Indexes,
+    /// Kept across terms, and by followers too.
+    suspensions: Mutex<Suspensions>,
+}
+
+/// The result of a pass over all leases.
+#[derive(Default)]
+struct Pass {
+    writes: Vec<LeaseWrite>,
+    /// Nodes for the fence command.
+    targets: Vec<Target>,
+}
+
+struct LeaseWrite {
+    node: Arc<str>,
+    revision: Revision,
+    step: Step,
+    /// The covered Pods that may still run.
+    pods: usize,
+}
+
+impl Fencing {
+    /// The duty `fencing`.
+    pub fn new(options: FencingOptions, nodes: NodeLifecycleOptions, liveness: Arc<dyn Liveness>) -> Self {
+        Self { options, nodes, liveness, indexes: Indexes::default(), suspensions: Mutex::default() }
+    }
+
+    /// The newest picture, with its suspensions noted.
+    fn observe(&self, view: &Arc<View>) -> Picture {
+        let picture = Picture::of(view);
+        self.suspensions.lock().observe(&picture, Instant::now());
+        picture
+    }
+
+    /// `outage` is `None` without a fence command.
+    fn plan(&self, picture: &Picture, epoch: u32, outage: Option<&OutageGuard>, now: Instant) -> Pass {
+        let period = (self.options.heartbeat_period)(picture.count(NODES));
+        let late_after = MIN_SILENCE.max(period * MISSED_HEARTBEATS);
+        let has_ready_node = picture.list(NODES, None).any(|node| fencing::is_ready(node));
+        let mut pass = Pass::default();
+        for record in picture.list(LEASES, None) {
+            let Some(lease) = Lease::of(record) else { continue };
+            let (node, revision) = (&record.key().object.name, record.revision());
+            let facts = Facts::read(picture, node, epoch, lease.pods());
+            let suspension = self.suspensions.lock().get(node, revision);
+            let observed = Observations {
+                is_late: self.liveness.last_seen(node).unwrap_or_else(|| self.liveness.leading_for()) > late_after,
+                suspended_for: suspension.map_or(Duration::ZERO, |it| now.saturating_duration_since(it.since)),
+                is_powered_off: suspension.is_some_and(|it| it.is_powered_off),
+                has_ready_node,
+            };
+            if let Some(mut step) = fencing::next_step(&lease, &facts, &observed) {
+                if let Step::Release(next) = &mut step {
+                    next.fenced_attachments = attachments_to_release(picture, &self.indexes, node, next);
+                }
+                let pods = lease.running(&facts).len();
+                pass.writes.push(LeaseWrite { node: Arc::clone(node), revision, step, pods });
+            } else if lease.suspended
+                && has_ready_node
+                && !observed.is_powered_off
+                && outage.is_some_and(|outage| outage.is_lost(node))
+                && lease.belongs_to(&facts)
+                && !lease.running(&facts).is_empty()
+                && is_unreachable(picture, node, &lease, &self.nodes, self.liveness.as_ref())
+            {
+                pass.targets.push(Target { node: Arc::clone(node), revision });
+            }
+        }
+        pass
+    }
+
+    async fn watch_leases(&self, context: &DutyContext, targets: watch::Sender<Vec<Target>>) {
+        let (view, started) = (context.store.view(), Instant::now());
+        let epoch = (self.options.epoch_of)(context.token.term());
+        let mut changes = view.subscribe_to(&[LEASES]);
+        let (mut outage, mut outage_due) = (None::<OutageGuard>, started);
+        loop {
+            changes.mark_unchanged();
+            let picture = self.observe(view);
+            if picture.count(LEASES) == 0 {
+                drop(picture);
+                targets.send_replace(Vec::new());
+                outage = None;
+                if changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let now = Instant::now();
+            let has_pods = |record: &Arc<Record>| Lease::of(record).is_some_and(|it| !it.terms.pods.is_empty());
+            let is_active = picture.list(LEASES, None).any(has_pods);
+            if !is_active || self.options.command.is_none() {
+                outage = None;
+            } else if now >= outage_due {
+                // The same input as the node lifecycle controller's guard, and so the same verdict.
+                outage_due = now + self.nodes.monitor_period;
+                let input = ReconcileContext {
+                    picture: picture.clone(),
+                    now: context.world.now(),
+                    running_for: now - started,
+                    world: context.world.clone(),
+                };
+                let ears = Ears::new(&self.nodes, self.liveness.as_ref(), &input);
+                outage.get_or_insert_default().observe(&ears, &input, &self.indexes, true);
+            }
+            let pass = self.plan(&picture, epoch, outage.as_ref(), now);
+            drop(picture);
+            targets.send_replace(pass.targets);
+            let results = join_all(pass.writes.iter().map(|write| commit(context, write))).await;
+            if results.contains(&false) {
+                self.observe(view);
+                sleep(RETRY_PAUSE).await;
+            } else if let Ok(Err(_)) = timeout(if is_active { PERIOD } else { IDLE_PERIOD }, changes.changed()).await {
+                return;
+            }
+        }
+    }
+}
+
+/// Commits `ops` under the leader's term; false if the lease has changed or the term is over.
+async fn propose(context: &DutyContext, node: &str, revision: Revision, ops: Vec<Op>) -> Result<bool, StoreError> {
+    let txn = Txn {
+        request_id: RequestId(context.world.new_request_id()),
+        actor_term: Some(context.token.term()),
+        preconditions: vec![fencing::unchanged(node, Some(revision))],
+        ops,
+    };
+    Ok(matches!(context.store.propose(txn, WRITE_TIMEOUT).await?, TxnOutcome::Committed { .. }))
+}
+
+/// Whether the write committed.
+async fn commit(context: &DutyContext, write: &LeaseWrite) -> bool {
+    let (node, pods) = (&*write.node, write.pods);
+    let op = match &write.step {
+        Step::Suspend(lease) | Step::Release(lease) | Step::Expire(lease) => lease.put(node),
+        Step::Remove => Op::Delete(fencing::key(node)),
+    };
+    let committed = propose(context, node, write.revision, vec![op]).await.unwrap_or_else(|error| {
+        warn!(node, %error, "writing a fencing lease failed; retrying");
+        false
+    });
+    match write.step {
+        Step::Suspend(_) if committed => info!(node, pods, "fencing lease suspended"),
+        Step::Release(_) if committed => {
+            warn!(node, pods, "node fenced; releasing its Pods");
+            metrics::count_fenced_pods(pods as u64);
+        }
+        _ => {}
+    }
+    committed
+}
+
+/// The Pods that only fencing may take from a node that is not ready. An eviction would
+/// let a ReplicaSet start their replacements while they still run.
+pub(super) fn awaiting_fence(snapshot: &Snapshot, node: &Record, has_command: bool) -> BTreeSet<PodRef> {
+    let lease = Lease::find(snapshot, &node.key().object.name);
+    let lease = lease.filter(|lease| lease.node_uid == node.uid() && (has_command || lease.terms.wait_ms.is_some()));
+    lease.map(|lease| lease.terms.pods.clone()).unwrap_or_default()
+}
+
+#[async_trait]
+impl Duty for Fencing {
+    fn name(&self) -> &'static str {
+        "fencing"
+    }
+
+    async fn run(&self, context: DutyContext) {
+        let (targets, pending) = watch::channel(Vec::new());
+        tokio::select! {
+            () = self.watch_leases(&context, targets) => {}
+            () = self.run_commands(&context, pending) => {}
+            () = run_controller(Arc::new(FencedPods), context.clone()) => {}
+        }
+    }
+
+    async fn stand_by(&self, view: &View) {
+        let mut changes = view.subscribe_to(&[LEASES]);
+        loop {
+            let snapshot = view.snapshot();
+            self.suspensions.lock().observe(&snapshot, Instant::now());
+            drop(snapshot);
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
