@@ -9,6 +9,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::{Fields, Path};
+use crate::fencing;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
@@ -72,10 +73,11 @@ fn is_changed(object: &Object, old: Option<&Object>) -> bool {
     old.is_none_or(|old| differ_beyond_status(object, old))
 }
 
-/// About a Pod; changes of Pods are too frequent to be looked at.
+/// About a Pod; changes of Pods are too frequent to be looked at, except for the failover annotation.
 pub(crate) fn pod(pod: &Object, old: Option<&Object>) -> Warnings {
-    if old.is_some() {
-        return Vec::new();
+    if let Some(old) = old {
+        let is_new = |value: &&str| old.annotation(fencing::ANNOTATION) != Some(*value);
+        return failover_value(pod.annotation(fencing::ANNOTATION).filter(is_new), &Path::root("metadata"));
     }
     let mut found = pod_names(pod, old, "the Pod's hostname");
     found.extend(pod_spec(pod.at("spec"), pod.at("metadata"), None));
@@ -107,6 +109,7 @@ fn name_and_template(object: &Object, old: Option<&Object>, is_new_generation: b
         let spec = Path::root("spec");
         found.extend(template(object.at("spec").at("template"), &spec.child("template")));
     }
+    found.extend(misplaced_failover(object));
     found
 }
 
@@ -128,6 +131,7 @@ pub(crate) fn stateful_set(object: &Object, old: Option<&Object>) -> Warnings {
         let text = "a negative value retains all historical revisions; a value >= 0 is recommended";
         found.push(format!("spec.revisionHistoryLimit: {text}"));
     }
+    found.extend(misplaced_failover(object));
     found
 }
 
@@ -448,7 +452,27 @@ fn pod_spec(spec: &Value, metadata: &Value, of: Option<&Path>) -> Warnings {
     affinity(&mut found, spec, &spec_path);
     pod_addresses(&mut found, spec, &spec_path);
     found.extend(unsupported(spec, of));
+    found.extend(failover_value(annotations.at(fencing::ANNOTATION).as_str(), &metadata_path));
     found
+}
+
+/// Barque's own: a value that does not opt in. It is no error, because a ReplicaSet that was
+/// stored with one could no longer create its Pods.
+fn failover_value(value: Option<&str>, metadata_path: &Path) -> Warnings {
+    if value.is_none_or(|value| value == fencing::FENCE) {
+        return Vec::new();
+    }
+    let path = metadata_path.child("annotations");
+    let text = "unknown value, so the Pod does not fail over; the only value is";
+    vec![format!("{}: {text} {:?}", path.key(fencing::ANNOTATION), fencing::FENCE)]
+}
+
+/// Barque's own: the annotation on a workload, instead of on its Pods.
+fn misplaced_failover(object: &Object) -> Option<String> {
+    let template = object.at("spec").at("template").at("metadata").at("annotations");
+    let text = "has no effect here; set it in spec.template.metadata.annotations";
+    (object.annotation(fencing::ANNOTATION).is_some() && template.given(fencing::ANNOTATION).is_none())
+        .then(|| format!("metadata.annotations[{}]: {text}", fencing::ANNOTATION))
 }
 
 /// Barque's own: fields that its nodes cannot run.
@@ -741,6 +765,18 @@ mod tests {
             ]
         );
         assert!(pod(&old, Some(&fine)).is_empty(), "changes of Pods are not looked at");
+    }
+
+    #[test]
+    fn a_failover_annotation_without_effect_is_warned_of() {
+        let annotated = |value: &str| json!({"metadata": {"name": "a", "annotations": {fencing::ANNOTATION: value}}});
+        let (right, wrong) = (object(annotated("fence")), object(annotated("true")));
+        assert!(pod(&right, None).is_empty() && pod(&wrong, Some(&wrong)).is_empty());
+        assert!(pod(&wrong, None)[0].starts_with("metadata.annotations[barque.dev/failover]: unknown value"));
+        assert_eq!(pod(&wrong, Some(&right)), pod(&wrong, None));
+        let set = object(json!({"spec": {"template": annotated("Fence")}}));
+        assert!(stateful_set(&set, None)[0].starts_with("spec.template.metadata.annotations[barque.dev/failover]"));
+        assert!(stateful_set(&right, None)[0].contains("has no effect here"));
     }
 
     #[test]
