@@ -18,6 +18,47 @@ pub struct SurvivalReport {
     /// What clients would suffer even if the cluster survives.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The Pods that belong to a StatefulSet or have opted in to fencing; those that wait come first.
+    #[serde(default)]
+    pub stateful_pods: Vec<StatefulPodReport>,
+}
+
+/// What becomes of a stateful Pod when its machine dies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StatefulPodReport {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its node.
+    pub node: String,
+    /// It is fenced and replaced without an operator.
+    pub fails_over: bool,
+    /// What prevents that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<FailoverObstacle>,
+    /// The same in words, "" if nothing does.
+    pub why: String,
+}
+
+/// Why a Pod does not fail over by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum FailoverObstacle {
+    /// No other node can reach one of its volumes.
+    VolumeTiedToNode,
+    /// It lacks the annotation.
+    NotOptedIn,
+    /// Nothing would recreate it.
+    NoController,
+    /// Its node has no usable watchdog, and no fence command stands in.
+    NoWatchdog,
+    /// Its node has a watchdog, but no lease with a wait covers it at present.
+    NoLease,
+    /// One that only a later version knows.
+    #[serde(other)]
+    Other,
 }
 
 /// What the loss of one zone would mean.

@@ -13,6 +13,7 @@ mod orders;
 mod revoke;
 mod status;
 mod survive;
+mod survive_failover;
 mod survive_resources;
 mod token;
 

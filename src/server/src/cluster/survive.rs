@@ -9,7 +9,7 @@ use barque_admin::survival::{Fate, QuorumReport, SurvivalReport, WorkloadReport,
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::{Object, StatusError};
 use barque_apiserver::OwnAnswer;
-use barque_raft::{MemberRole, MemberStatus, majority};
+use barque_raft::{Epoch, MemberRole, MemberStatus, majority};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
@@ -18,6 +18,7 @@ use barque_store::{Event, EventKind, Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
+use super::survive_failover::stateful_pods;
 use super::survive_resources::{Loss, VirtualIps};
 
 /// Who keeps Pods alive.
@@ -131,6 +132,7 @@ pub(crate) fn report(
         zones,
         members_without_zone,
         nodes_without_zone,
+        stateful_pods: Vec::new(),
     }
 }
 
@@ -267,7 +269,12 @@ impl ClusterPaths {
         let snapshot = self.store.view().snapshot();
         let (members, profiles) = (status.members, Arc::clone(&self.profiles));
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
-        let report = move || report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips);
+        let leadership = *self.store.leadership().borrow();
+        let (epoch, has_fence_command) = (Epoch::of(leadership.term.0).0, !self.config.fencing.command.is_empty());
+        let report = move || SurvivalReport {
+            stateful_pods: stateful_pods(&snapshot, epoch, has_fence_command),
+            ..report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips)
+        };
         let report = tokio::task::spawn_blocking(report).await;
         let report = report.map_err(|error| StatusError::internal(error.to_string()))?;
         super::orders::report(&report)

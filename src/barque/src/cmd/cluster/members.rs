@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::survive::{resources_text, single_endpoint};
+use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use crate::cmd::cluster::network;
 use crate::cmd::output::Output;
@@ -416,6 +416,7 @@ fn survival_text(report: &SurvivalReport) -> String {
     for zone in &report.zones {
         zone_text(&mut out, zone);
     }
+    stateful_pods_text(&mut out, &report.stateful_pods, MAX_SHOWN);
     if !report.members_without_zone.is_empty() {
         let _ = writeln!(out, "! masters without a zone: {}", report.members_without_zone.join(", "));
     }
@@ -581,6 +582,7 @@ mod tests {
             members_without_zone: vec!["m9".to_owned()],
             nodes_without_zone: 0,
             warnings: vec![],
+            stateful_pods: vec![],
         };
         let text = survival_text(&report);
         assert!(text.contains("QUORUM LOST: 1 of 3 voters would be left\n  nodes: 1 lost, 1 left"), "{text}");

@@ -1,11 +1,11 @@
-//! The part of `barque cluster survive` about addresses and volumes.
+//! The part of `barque cluster survive` about addresses, volumes and stateful Pods.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use barque_admin::survival::{Fate, ResourceReport};
+use barque_admin::survival::{Fate, ResourceReport, StatefulPodReport};
 use serde_json::Value;
 
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,5 +46,23 @@ pub fn resources_text(out: &mut String, resources: &[ResourceReport], limit: usi
     }
     if resources.len() > limit {
         let _ = writeln!(out, "  ... and {} more; -o json lists all", resources.len() - limit);
+    }
+}
+
+/// Appends the first `limit` Pods that fail over by themselves, and as many that do not.
+pub fn stateful_pods_text(out: &mut String, pods: &[StatefulPodReport], limit: usize) {
+    for (fails_over, title) in [(true, "fail over by themselves"), (false, "wait for their node or an operator")] {
+        let all: Vec<_> = pods.iter().filter(|pod| pod.fails_over == fails_over).collect();
+        if all.is_empty() {
+            continue;
+        }
+        let _ = writeln!(out, "Stateful Pods that {title} ({}):", all.len());
+        for StatefulPodReport { namespace, name, node, why, .. } in all.iter().copied().take(limit) {
+            let colon = if why.is_empty() { "" } else { ": " };
+            let _ = writeln!(out, "  {namespace}/{name} on {node}{colon}{why}");
+        }
+        if all.len() > limit {
+            let _ = writeln!(out, "  ... and {} more; -o json lists all", all.len() - limit);
+        }
     }
 }
