@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use barque_model::member::MemberRole;
 use barque_settings::{
     ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
+    VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,9 @@ pub struct ClusterNetworks {
     /// The `ingress` section.
     #[serde(default)]
     pub ingress: IngressConfig,
+    /// The `volumes` section.
+    #[serde(default, skip_serializing_if = "VolumesConfig::is_default")]
+    pub volumes: VolumesConfig,
     /// The `failover` section.
     #[serde(default)]
     pub failover: FailoverConfig,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use barque_settings::{
     AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig,
-    LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig,
+    LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig, VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,8 @@ pub struct Overlay {
     pub autoscaling: Option<AutoscalingConfig>,
     /// See [`ServerConfig::storage`].
     pub storage: Option<StorageConfig>,
+    /// See [`ServerConfig::volumes`].
+    pub volumes: Option<VolumesConfig>,
     /// See [`ServerConfig::audit`]; each master logs into its own directory
     /// when the path is relative.
     pub audit: Option<AuditConfig>,
@@ -121,6 +123,7 @@ impl Overlay {
         set(&mut config.load_balancers, self.load_balancers.as_ref());
         set(&mut config.autoscaling, self.autoscaling.as_ref());
         set(&mut config.storage, self.storage.as_ref());
+        set(&mut config.volumes, self.volumes.as_ref());
         if let Some(audit) = &self.audit {
             let log_file = config.data_dir.join(&audit.log_file);
             config.audit = Some(AuditConfig { log_file, ..audit.clone() });

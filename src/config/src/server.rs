@@ -8,9 +8,7 @@ use barque_raft::{FEATURE_LEVEL, MemberRole};
 use barque_settings::duties::{all_duties, switched_off};
 use barque_settings::{
     ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
-    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
-    LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
-    StorageConfig, TimingsConfig, TlsConfig, TracingConfig,
+    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -109,6 +107,9 @@ pub struct ServerConfig {
     /// The Traefik add-on.
     #[serde(default, skip_serializing_if = "IngressConfig::is_default")]
     pub ingress: IngressConfig,
+    /// The StorageClass `nfs`.
+    #[serde(default, skip_serializing_if = "VolumesConfig::is_default")]
+    pub volumes: VolumesConfig,
     /// How horizontal autoscalers judge.
     #[serde(default)]
     pub autoscaling: AutoscalingConfig,
@@ -162,6 +163,7 @@ impl ServerConfig {
             load_balancers: LoadBalancersConfig::default(),
             vip: None,
             ingress: IngressConfig::default(),
+            volumes: VolumesConfig::default(),
             autoscaling: AutoscalingConfig::default(),
             storage: StorageConfig::default(),
             audit: None,

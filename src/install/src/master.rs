@@ -258,6 +258,7 @@ fn configuration(place: &Place, master: Newcomer<'_>) -> Result<ServerConfig, Er
     config.vip = master.networks.vip;
     config.defaults = master.networks.defaults;
     config.ingress = master.networks.ingress;
+    config.volumes = master.networks.volumes;
     config.failover = master.networks.failover;
     if master.has_front_proxy {
         let ca = pki.join(FRONT_PROXY_AUTHORITY).join("ca.crt");

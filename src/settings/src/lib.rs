@@ -28,6 +28,7 @@ mod storage;
 mod telemetry;
 mod timings;
 mod tls;
+mod volumes;
 
 pub use agent_error::AgentError;
 pub use api::ApiConfig;
@@ -55,3 +56,4 @@ pub use storage::StorageConfig;
 pub use telemetry::{LogConfig, TracingConfig};
 pub use timings::TimingsConfig;
 pub use tls::{FrontProxyConfig, TlsConfig};
+pub use volumes::{InvalidNfsExport, NfsExport, VolumesConfig};

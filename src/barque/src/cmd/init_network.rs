@@ -1,7 +1,10 @@
 //! The network flags of `barque init`.
 
 use barque_admin::join::ClusterNetworks;
-use barque_config::{Defaults, FailoverConfig, IngressConfig, PodNetworkBackend, PodNetworksConfig, ServicesConfig};
+use barque_config::{
+    Defaults, FailoverConfig, IngressConfig, NfsExport, PodNetworkBackend, PodNetworksConfig, ServicesConfig,
+    VolumesConfig,
+};
 use barque_devtools::addons::AddonArgs;
 use clap::{Args, ValueEnum};
 
@@ -24,6 +27,9 @@ pub struct NetworkArgs {
     virtual_ips: VirtualIpArgs,
     #[command(flatten)]
     addons: AddonArgs,
+    /// An NFS export for the StorageClass `nfs`, which gives each claim a directory there.
+    #[arg(long, value_name = "SERVER:/EXPORT")]
+    nfs: Option<NfsExport>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -56,6 +62,7 @@ impl NetworkArgs {
             vip: self.virtual_ips.vip,
             load_balancers,
             ingress,
+            volumes: VolumesConfig { nfs: self.nfs.clone() },
             failover: FailoverConfig::default(),
             services,
         }

@@ -85,6 +85,7 @@ impl ClusterPaths {
             vip: self.config.vip.filter(|_| role != MemberRole::Witness),
             defaults,
             ingress: self.config.ingress.clone(),
+            volumes: self.config.volumes.clone(),
             failover: self.config.failover.clone(),
         };
         if networks.pod_networks.has_backend() && !adopts_networks && role != MemberRole::Witness {
