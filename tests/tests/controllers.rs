@@ -15,13 +15,15 @@ const MIGRATIONS: &str = "/apis/storagemigration.k8s.io/v1beta1/storageversionmi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_simulated_nodes() {
-    let config = "podNetworks: {clusterCidrs: [10.244.0.0/16, 'fd00:10:244::/48']}\n";
+    let config =
+        "podNetworks: {clusterCidrs: [10.244.0.0/16, 'fd00:10:244::/48']}\nvolumes: {nfs: 'files.invalid:/srv'}\n";
     let cluster = Cluster::start(Options::simulated(NODES as u32).config(config)).await;
     cluster.await_nodes(NODES).await;
     let mut suite = Suite::new();
     suite.case("nodes get addresses for Pods, and advice", nodes(&cluster)).await;
     suite.case("a volume is attached while a Pod needs it", attached(&cluster)).await;
     suite.case("objects are stored in the new version", migrated(&cluster)).await;
+    suite.case("a claim of the class nfs is bound, and reclaimed by a node", nfs_claim(&cluster)).await;
     suite.finish();
 }
 
@@ -52,6 +54,31 @@ async fn nodes(cluster: &Cluster) {
         let right =
             blocks.len() == 2 * NODES && blocks.contains("10.244.0.0/24") && blocks.contains("fd00:10:244::/64");
         if right && advised { Ok(()) } else { Err(list["items"].to_string()) }
+    })
+    .await;
+}
+
+/// Simulated nodes contact no server.
+async fn nfs_claim(cluster: &Cluster) {
+    let (client, namespace) = (cluster.client(), cluster.namespace("nfs").await);
+    let claims = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
+    let spec = json!({
+        "storageClassName": "nfs", "accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}},
+    });
+    let created = create(&client, &claims, &json!({"metadata": {"name": "shared"}, "spec": spec})).await;
+    let name = format!("pvc-{}", created["metadata"]["uid"].as_str().unwrap());
+    let (claim, volume) = (format!("{claims}/shared"), format!("/api/v1/persistentvolumes/{name}"));
+    eventually("the claim is bound", || async {
+        let status = read(&client, &claim).await["status"].clone();
+        if status["phase"] == "Bound" { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    let source = json!({"server": "files.invalid", "path": format!("/srv/{namespace}_shared_{name}")});
+    assert_eq!(read(&client, &volume).await["spec"]["nfs"], source);
+    let _ = client.delete(&claim).await.unwrap().expect(200);
+    eventually("the volume is gone", || async {
+        let response = client.get(&volume).await.unwrap();
+        if response.status == 404 { Ok(()) } else { Err(response.text()) }
     })
     .await;
 }

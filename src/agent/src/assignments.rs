@@ -374,8 +374,9 @@ impl Views {
     /// reason while they are being deleted and nobody else holds them.
     pub fn to_be_emptied(&self) -> impl Iterator<Item = &Arc<PersistentVolume>> {
         self.volumes.values().map(|(_, _, volume)| volume).filter(|volume| {
-            volume.metadata.deletion_timestamp.is_some()
-                && volume.metadata.finalizers.as_ref().is_some_and(|all| *all == [FINALIZER])
+            let is_node_local = volume.metadata.deletion_timestamp.is_some()
+                && volume.metadata.finalizers.as_ref().is_some_and(|all| *all == [FINALIZER]);
+            is_node_local || barque_api::nfs_volumes::is_to_be_emptied(volume)
         })
     }
 

@@ -127,7 +127,10 @@ pub fn node(
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
             labels: Some(labels),
-            annotations: Some(BTreeMap::from([(node_volumes::DIRECTORY.to_owned(), volumes)])),
+            annotations: Some(BTreeMap::from([
+                (node_volumes::DIRECTORY.to_owned(), volumes),
+                (barque_api::nfs_volumes::SUPPORTED.to_owned(), "true".to_owned()),
+            ])),
             ..ObjectMeta::default()
         },
         spec: Some(NodeSpec::default()),

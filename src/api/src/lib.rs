@@ -15,6 +15,7 @@ pub mod fencing;
 pub mod kinds;
 pub mod managed;
 pub mod manifest;
+pub mod nfs_volumes;
 pub mod node_volumes;
 pub mod openapi;
 pub mod patch;

@@ -23,12 +23,14 @@ pub fn node(volume: &Object) -> Option<&str> {
 }
 
 /// The node whose agent is to delete the volume's data now: it is being
-/// deleted, that is its policy, and nobody else holds it back.
+/// deleted, that is its policy, and nobody else holds it back. Also for [NFS volumes](crate::nfs_volumes).
 #[must_use]
 pub fn to_be_emptied(volume: &Object) -> Option<&str> {
     let deletes = volume.text(&["spec", "persistentVolumeReclaimPolicy"]) == "Delete";
     let free = volume.text(&["status", "phase"]) != "Bound" && volume.finalizers() == [FINALIZER];
-    node(volume).filter(|_| volume.is_terminating() && deletes && free)
+    node(volume)
+        .filter(|_| volume.is_terminating() && deletes && free)
+        .or_else(|| crate::nfs_volumes::to_be_emptied(volume))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use barque_api::Registry;
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
-use barque_settings::{IngressAddon, NodeIpamOptions};
+use barque_settings::{IngressAddon, NfsExport, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};
@@ -39,6 +39,7 @@ use crate::namespace::NamespaceController;
 use crate::node::{NodeLeaseController, NodeLifecycleController, NodeLifecycleOptions, TaintEvictionController};
 use crate::node_ttl::NodeTtlController;
 use crate::node_volumes::NodeVolumes;
+use crate::node_volumes::nfs::NfsVolumes;
 use crate::nodeipam::NodeIpamController;
 use crate::podgc::{PodGarbageCollector, PodGcOptions};
 use crate::policy_status::PolicyStatusController;
@@ -71,6 +72,8 @@ pub struct Options {
     pub nodes: NodeLifecycleOptions,
     /// Which addresses the Pods of nodes get.
     pub nodeipam: NodeIpamOptions,
+    /// The export of the StorageClass `nfs`; without it that class is not created.
+    pub nfs: Option<NfsExport>,
     /// When Pods are removed that nobody else removes.
     pub pod_gc: PodGcOptions,
     /// How long Event objects are kept after their last write.
@@ -106,6 +109,7 @@ impl Options {
             registry: Arc::new(move || Arc::clone(&builtin)),
             nodes: NodeLifecycleOptions::default(),
             nodeipam: NodeIpamOptions::default(),
+            nfs: None,
             pod_gc: PodGcOptions::default(),
             event_ttl: Duration::from_hours(1),
             live_masters: Arc::new(Vec::new),
@@ -160,7 +164,7 @@ impl Duty for ControllerDuty {
 /// `endpointslice`, `endpointslicemirroring`, `endpoints`,
 /// `customresourcedefinition`, `apiserver-endpoints`,
 /// `resourceclaim-controller`, `resourcequota`, `persistentvolume-binder`,
-/// `persistentvolume-expander`, `node-volumes`,
+/// `persistentvolume-expander`, `node-volumes`, `nfs-volumes`,
 /// `ephemeral-volume`, `attachdetach`, `persistentvolumeclaim-protection`,
 /// `persistentvolume-protection`, `volumeattributesclass-protection`,
 /// `validatingadmissionpolicy-status`, `horizontalpodautoscaling`,
@@ -288,6 +292,10 @@ pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
     add("persistentvolume-binder", sharing(&indexes, |indexes| vec![Arc::new(VolumeBinder::new(indexes))]));
     add("persistentvolume-expander", Box::new(|| vec![Arc::new(ExpansionController)]));
     add("node-volumes", sharing(&indexes, |indexes| vec![Arc::new(NodeVolumes::new(indexes))]));
+    {
+        let (export, indexes) = (options.nfs, Arc::clone(&indexes));
+        add("nfs-volumes", Box::new(move || vec![Arc::new(NfsVolumes::new(Arc::clone(&indexes), export.clone()))]));
+    }
     add("ephemeral-volume", Box::new(|| vec![Arc::new(EphemeralVolumeController)]));
     add("persistentvolumeclaim-protection", sharing(&indexes, |indexes| vec![Arc::new(ClaimProtection::new(indexes))]));
     add("persistentvolume-protection", Box::new(|| vec![Arc::new(VolumeProtection)]));
@@ -442,6 +450,7 @@ mod tests {
                 "persistentvolume-binder",
                 "persistentvolume-expander",
                 "node-volumes",
+                "nfs-volumes",
                 "ephemeral-volume",
                 "persistentvolumeclaim-protection",
                 "persistentvolume-protection",

@@ -5,8 +5,8 @@
 //! themselves; see [`crate::node_volumes`].
 
 use barque_api::Object;
-use barque_api::node_volumes;
 use barque_api::quantity::Quantity;
+use barque_api::{nfs_volumes, node_volumes};
 use barque_runtime::{Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext};
 
 use crate::binder::{CLAIMS, VOLUMES};
@@ -53,7 +53,9 @@ impl Controller for ExpansionController {
         let volume = context.snapshot.find(VOLUMES, "", claim.text(&["spec", "volumeName"]));
         let is_foreign = volume.is_some_and(|volume| {
             let volume = volume.object();
-            volume.text(&["spec", "claimRef", "uid"]) == record.uid() && node_volumes::node(volume).is_none()
+            volume.text(&["spec", "claimRef", "uid"]) == record.uid()
+                && node_volumes::node(volume).is_none()
+                && !nfs_volumes::is_provisioned(volume)
         });
         if !waits || !is_foreign {
             return Reconcile::done();

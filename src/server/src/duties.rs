@@ -55,6 +55,7 @@ pub fn all(
     options.outside_namespaces = Arc::new(AskedNamespaces::new(Arc::clone(pipeline), front_proxy.clone()));
     options.outside_owners = Arc::new(AskedOwners::new(Arc::clone(pipeline), front_proxy));
     options.autoscaler = config.autoscaling.options();
+    options.nfs.clone_from(&config.volumes.nfs);
     options.nodeipam = config.pod_networks.options(&config.services)?;
     options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
     options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);

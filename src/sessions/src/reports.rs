@@ -270,7 +270,9 @@ fn note(snapshot: &Snapshot, node: &str, event: AgentEvent) -> Option<EventNote>
         }
         "PersistentVolume" => {
             let volume = snapshot.find(VOLUMES, "", &event.name)?;
-            node_volumes::node(volume.object()).filter(|other| *other == node)?;
+            node_volumes::node(volume.object())
+                .or_else(|| to_be_emptied(volume.object()))
+                .filter(|other| *other == node)?;
             (VOLUMES, volume.key().object.clone(), volume.uid().to_owned())
         }
         other => {

@@ -49,6 +49,7 @@ pub const NAMES: &[&str] = &[
     "persistentvolume-binder",
     "persistentvolume-expander",
     "node-volumes",
+    "nfs-volumes",
     "ephemeral-volume",
     "attachdetach",
     "persistentvolumeclaim-protection",

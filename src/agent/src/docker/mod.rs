@@ -19,6 +19,7 @@ pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
+mod nfs_volumes;
 pub(crate) mod node_local;
 mod oom;
 mod open_files;
@@ -335,6 +336,9 @@ impl DockerRuntime {
 
     /// Deletes a volume's data once no Pod here uses it any more.
     async fn empty(&self, volume: &Arc<PersistentVolume>) {
+        if barque_api::nfs_volumes::is_to_be_emptied(volume) {
+            return nfs_volumes::delete(&self.shared, volume).await;
+        }
         let (name, uid) = (volume.metadata.name.clone(), volume.metadata.uid.clone());
         let (name, uid) = (name.unwrap_or_default(), uid.unwrap_or_default());
         let mut told = false;

@@ -155,7 +155,7 @@ pub(super) fn has_unreported_use(desired: &Desired) -> bool {
     desired.volumes.values().any(|volume| is_unused(volume)) && !shows_use(&desired.pod)
 }
 
-fn is_unused(volume: &PersistentVolume) -> bool {
+pub(super) fn is_unused(volume: &PersistentVolume) -> bool {
     volume.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(UNUSED))
 }
 

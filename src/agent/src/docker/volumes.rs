@@ -204,6 +204,7 @@ pub(crate) fn release(data_dir: &Path, uid: &str) -> io::Result<()> {
 /// For a node whose containers are removed: volumes in memory lose their content.
 pub fn unmount_all(data_dir: &Path) -> io::Result<()> {
     barque_mounts::unmount(&data_dir.join(PROBE))?;
+    barque_mounts::unmount_beneath(&data_dir.join(nfs::directory::REMOVALS))?;
     let unpublished = kubelet_dir::unpublish_all(data_dir);
     barque_mounts::unmount_beneath(&data_dir.join(PODS)).and(unpublished)
 }

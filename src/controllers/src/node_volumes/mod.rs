@@ -7,6 +7,7 @@
 //! external provisioner and resizer.
 
 mod first_use;
+pub mod nfs;
 mod provision;
 
 use std::sync::Arc;
@@ -131,7 +132,8 @@ fn serve(context: &ReconcileContext, claim: &Claim) -> Reconcile {
 /// A directory has all the room that its node has: only the numbers change.
 /// The binder tells the claim.
 fn grow(context: &ReconcileContext, claim: &Claim, volume: &str) -> Reconcile {
-    let volume = context.snapshot.find(VOLUMES, "", volume).filter(|v| node_volumes::node(v.object()).is_some());
+    let is_directory = |v: &Object| node_volumes::node(v).is_some() || barque_api::nfs_volumes::is_provisioned(v);
+    let volume = context.snapshot.find(VOLUMES, "", volume).filter(|v| is_directory(v.object()));
     let Some(volume) = volume else { return Reconcile::done() };
     let amount = |value: Option<&Value>| value.and_then(|value| Quantity::from_json(value).ok());
     let wanted = claim.record.object().get(&["spec", "resources", "requests", "storage"]);

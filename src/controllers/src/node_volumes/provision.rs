@@ -20,14 +20,10 @@ pub fn provision(
     spec: &PersistentVolumeClaimSpec,
     class: &Typed<StorageClass>,
 ) -> Reconcile {
-    let name = format!("pvc-{}", claim.record.uid());
-    if context.snapshot.find(VOLUMES, "", &name).is_some() {
+    if !is_due(context, claim, &class.value) {
         return Reconcile::done();
     }
     let selected = claim.record.object().annotation(SELECTED_NODE);
-    if selected.is_none() && class.value.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer") {
-        return Reconcile::done();
-    }
     if let Some(why) = unsupported(spec, &class.value) {
         return failed(claim, class, &why);
     }
@@ -49,13 +45,42 @@ pub fn provision(
         return reconcile;
     };
     let hostname = place.object().label("kubernetes.io/hostname").unwrap_or(node);
+    let mut volume = new_volume(claim, spec, class, PROVISIONER, FINALIZER);
+    let path = format!("{}/{}", directory.trim_end_matches('/'), volume.name());
+    volume.set(&["metadata", "annotations", NODE], json!(node));
+    volume.set(&["spec", "local"], json!({"path": path}));
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]});
+    let terms = json!([{"matchExpressions": [on_node]}]);
+    volume.set(&["spec", "nodeAffinity"], json!({"required": {"nodeSelectorTerms": terms}}));
+    create(claim, volume)
+}
+
+fn volume_name(claim: &Claim) -> String {
+    format!("pvc-{}", claim.record.uid())
+}
+
+/// Whether the claim has no volume yet, and does not wait for its first Pod.
+pub fn is_due(context: &ReconcileContext, claim: &Claim, class: &StorageClass) -> bool {
+    let waits = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
+        && claim.record.object().annotation(SELECTED_NODE).is_none();
+    !waits && context.snapshot.find(VOLUMES, "", &volume_name(claim)).is_none()
+}
+
+/// An unused volume for the claim, still without a source.
+pub fn new_volume(
+    claim: &Claim,
+    spec: &PersistentVolumeClaimSpec,
+    class: &Typed<StorageClass>,
+    provisioner: &str,
+    finalizer: &str,
+) -> Object {
     let object = claim.record.object();
     let key = &claim.record.key().object;
     let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {
-            "name": name, "finalizers": [FINALIZER],
-            "annotations": {PROVISIONED_BY: PROVISIONER, NODE: node, UNUSED: "true"},
+            "name": volume_name(claim), "finalizers": [finalizer],
+            "annotations": {PROVISIONED_BY: provisioner, UNUSED: "true"},
         },
         "spec": {
             "capacity": {"storage": object.get(&["spec", "resources", "requests", "storage"])},
@@ -63,19 +88,20 @@ pub fn provision(
             "persistentVolumeReclaimPolicy": class.value.reclaim_policy.as_deref().unwrap_or("Delete"),
             "storageClassName": &*class.record.key().object.name,
             "volumeMode": "Filesystem",
-            "local": {"path": format!("{}/{name}", directory.trim_end_matches('/'))},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
-                {"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]},
-            ]}]}},
             "claimRef": {
                 "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": &*key.namespace, "name": &*key.name,
                 "uid": claim.record.uid(), "resourceVersion": claim.record.revision().to_string(),
             },
         },
     });
-    let text = format!("Successfully provisioned volume {name}");
+    Object::from_value(volume).unwrap_or_default()
+}
+
+/// Creates the claim's volume, with an event.
+pub fn create(claim: &Claim, volume: Object) -> Reconcile {
+    let text = format!("Successfully provisioned volume {}", volume.name());
     Reconcile {
-        writes: vec![patch::create(VOLUMES, Object::from_value(volume).unwrap_or_default())],
+        writes: vec![patch::create(VOLUMES, volume)],
         events: vec![note(claim, EventType::Normal, "ProvisioningSucceeded", text)],
         ..Reconcile::default()
     }
@@ -88,14 +114,8 @@ fn unsupported(spec: &PersistentVolumeClaimSpec, class: &StorageClass) -> Option
     if let Some(mode) = shared {
         return Some(format!("access mode {mode} is not supported: the volume is a directory of one node"));
     }
-    let problem = if spec.volume_mode.as_deref() == Some("Block") {
-        "block volumes are not supported"
-    } else if spec.selector.is_some() {
-        "claim.spec.selector is not supported"
-    } else if spec.data_source.is_some() || spec.data_source_ref.is_some() {
-        "volumes cannot be made from another source"
-    } else if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
-        "volume attributes classes are not supported"
+    let problem = if let Some(problem) = unsupported_claim(spec) {
+        problem
     } else if class.mount_options.as_ref().is_some_and(|options| !options.is_empty()) {
         "mount options are not supported"
     } else if class.parameters.as_ref().is_some_and(|parameters| !parameters.is_empty()) {
@@ -106,7 +126,23 @@ fn unsupported(spec: &PersistentVolumeClaimSpec, class: &StorageClass) -> Option
     Some(problem.to_owned())
 }
 
-fn failed(claim: &Claim, class: &Typed<StorageClass>, why: &str) -> Reconcile {
+/// What a claim asks for that no directory can be, wherever it is.
+pub fn unsupported_claim(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
+    if spec.volume_mode.as_deref() == Some("Block") {
+        Some("block volumes are not supported")
+    } else if spec.selector.is_some() {
+        Some("claim.spec.selector is not supported")
+    } else if spec.data_source.is_some() || spec.data_source_ref.is_some() {
+        Some("volumes cannot be made from another source")
+    } else if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        Some("volume attributes classes are not supported")
+    } else {
+        None
+    }
+}
+
+/// The event of a claim that gets no volume.
+pub fn failed(claim: &Claim, class: &Typed<StorageClass>, why: &str) -> Reconcile {
     let class: Value = json!(&*class.record.key().object.name);
     let text = format!("failed to provision volume with StorageClass {class}: {why}");
     Reconcile { events: vec![note(claim, EventType::Warning, "ProvisioningFailed", text)], ..Reconcile::default() }

@@ -3,6 +3,8 @@
 //! trying each in turn, and then creates the engine's volume with the one that worked.
 //! For backup tools it also keeps a mount of its own, which no container depends on.
 
+pub(crate) mod directory;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;

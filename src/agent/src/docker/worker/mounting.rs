@@ -1,7 +1,7 @@
 //! Keeps a Pod's volumes and tokens up to date.
 
 use super::*;
-use crate::docker::{claims, node_local};
+use crate::docker::{claims, nfs_volumes, node_local};
 
 impl Worker {
     pub(super) async fn refresh_tokens(&mut self, desired: &Desired) -> Result<(), String> {
@@ -111,7 +111,8 @@ impl Worker {
             let created = if let Some(export) = volumes::nfs::Export::of(desired, volume) {
                 let can_mount = self.shared.mount_support.get().is_some_and(|support| support.mounts);
                 let is_new = !self.memory.volumes.usable() && self.seen.live_sandbox().is_none();
-                let created = self.nfs.create_volume(engine, uid, &volume.name, &export, can_mount, is_new).await;
+                let created =
+                    nfs_volumes::set_up(&mut self.nfs, engine, desired, volume, &export, can_mount, is_new).await;
                 if created.is_ok()
                     && let Some(target) = volumes::nfs_target(&engine.data_dir, desired, volume)
                     && let Err(error) =

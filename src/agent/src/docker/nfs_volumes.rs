@@ -1,0 +1,132 @@
+//! A node's part in the NFS StorageClass: it creates a volume's directory before
+//! the first use, and deletes it when the leader asks. See [`barque_api::nfs_volumes`].
+
+use std::pin::pin;
+use std::time::Duration;
+
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use barque_api::nfs_volumes::is_provisioned_typed;
+use barque_proto::v1::{AgentEvent, ObjectRef};
+use nix::errno::Errno;
+
+use super::engine::Engine;
+use super::node_local;
+use super::volumes::nfs::{Export, Negotiations, directory};
+use super::volumes::pod_dir;
+use super::worker::Shared;
+use crate::pods::model::{Desired, claim};
+
+/// A deletion that takes longer gets an event, and goes on.
+const SLOW_DELETION: Duration = Duration::from_secs(30);
+/// Pause after a failed deletion.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The PersistentVolume behind a Pod's volume, if it is one of the NFS provisioner.
+fn provisioned<'a>(desired: &'a Desired, volume: &Volume) -> Option<&'a PersistentVolume> {
+    let (claim, _) = claim(&desired.pod, volume)?;
+    let behind: &PersistentVolume = desired.volumes.get(&claim)?;
+    is_provisioned_typed(behind).then_some(behind)
+}
+
+/// Whether no Pod has used the volume. Otherwise a missing directory is lost data, which an empty one would hide.
+fn may_create(desired: &Desired, volume: &PersistentVolume) -> bool {
+    node_local::is_unused(volume) && node_local::has_unreported_use(desired)
+}
+
+/// [`Negotiations::create_volume`], after the directory of an unused volume has been created.
+pub(super) async fn set_up(
+    nfs: &mut Negotiations,
+    engine: &Engine,
+    desired: &Desired,
+    volume: &Volume,
+    export: &Export,
+    can_mount: bool,
+    is_new: bool,
+) -> Result<(), String> {
+    let creates = provisioned(desired, volume).map(|behind| may_create(desired, behind));
+    if is_new && creates == Some(true) {
+        nfs.create_directory(export, &pod_dir(&engine.data_dir, desired.uid()), &volume.name).await?;
+    }
+    let created = nfs.create_volume(engine, desired.uid(), &volume.name, export, can_mount, is_new).await;
+    created.map_err(|problem| {
+        if creates == Some(false) && problem.contains(Errno::ENOENT.desc()) {
+            format!(
+                "{problem}; the volume has been used, so its directory is not created again: restore it on the server"
+            )
+        } else {
+            problem
+        }
+    })
+}
+
+/// Deletes a volume's directory and reports that. It tries until it is dropped.
+pub(super) async fn delete(shared: &Shared, volume: &PersistentVolume) {
+    let name = volume.metadata.name.clone().unwrap_or_default();
+    let uid = volume.metadata.uid.clone().unwrap_or_default();
+    let mut reported = String::new();
+    let mut report = |problem: String| {
+        if problem != reported {
+            tracing::warn!(volume = name, problem, "cannot delete the directory of an NFS volume yet");
+            reported.clone_from(&problem);
+            shared.outbox.event(AgentEvent {
+                name: name.clone(),
+                uid: uid.clone(),
+                kind: "PersistentVolume".to_owned(),
+                r#type: "Warning".to_owned(),
+                reason: "VolumeFailedDelete".to_owned(),
+                message: problem,
+                ..AgentEvent::default()
+            });
+        }
+    };
+    loop {
+        let mut attempt = pin!(directory::remove(&shared.engine.data_dir, volume));
+        let result = match tokio::time::timeout(SLOW_DELETION, &mut attempt).await {
+            Ok(result) => result,
+            Err(_) => {
+                let seconds = SLOW_DELETION.as_secs();
+                report(format!("still deleting after {seconds}s: the volume is large, or the NFS server is down"));
+                attempt.await
+            }
+        };
+        let Err(problem) = result else { break };
+        report(problem);
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    tracing::info!(volume = name, "deleted the directory of an NFS volume");
+    let resource = "persistentvolumes".to_owned();
+    shared.outbox.emptied(ObjectRef { resource, name, uid, ..ObjectRef::default() });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use barque_api::nfs_volumes::PROVISIONER;
+    use barque_api::typed;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::pods::testing::desired;
+
+    /// Keeps out a database that starts blank after its server has lost the directory.
+    #[test]
+    fn only_an_unused_volume_of_the_provisioner_gets_a_directory() {
+        let creates = |annotations: Value, set_up: &str| {
+            let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+            let status = json!({"conditions": [{"type": "PodReadyToStartContainers", "status": set_up}]});
+            let object = json!({"metadata": {}, "spec": {"containers": [], "volumes": volumes}, "status": status});
+            let mut pod = desired(json!({"containers": []}));
+            pod.pod = Arc::new(typed::from_value(object).unwrap());
+            let spec = json!({"nfs": {"server": "files", "path": "/srv/ns_c_pvc-1"}});
+            let behind = json!({"metadata": {"name": "pvc-1", "annotations": annotations}, "spec": spec});
+            pod.volumes.insert("c".to_owned(), Arc::new(typed::from_value(behind).unwrap()));
+            provisioned(&pod, &pod.spec().volumes.as_ref().unwrap()[0]).map(|behind| may_create(&pod, behind))
+        };
+        let (by, unused) = ("pv.kubernetes.io/provisioned-by", "barque.dev/unused");
+        assert_eq!(creates(json!({by: PROVISIONER, unused: "true"}), "False"), Some(true));
+        assert_eq!(creates(json!({by: PROVISIONER, unused: "true"}), "True"), Some(false));
+        assert_eq!(creates(json!({by: PROVISIONER}), "False"), Some(false));
+        assert_eq!(creates(json!({unused: "true"}), "False"), None);
+    }
+}
