@@ -8,9 +8,10 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
+use std::time::Duration;
 
 pub use barque_netns::bed::NetworkNamespace;
-use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, SYSTEMD};
+use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, SYSTEMD, WATCHDOG, WATCHDOG_TIMEOUT};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -25,6 +26,12 @@ use crate::{docker, process};
 pub const NO_EVICTION: &str = "--set=eviction.enabled=false,imageGc.enabled=false";
 /// Lines of each log shown when a test fails.
 const LOG_LINES: usize = 40;
+
+/// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Earlier releases reject it.
+pub fn fencing_config(lease: Duration) -> String {
+    let (lease, timeout) = (lease.as_secs(), WATCHDOG_TIMEOUT.as_secs());
+    format!("fencing: {{watchdog: {WATCHDOG}, watchdogTimeoutSeconds: {timeout}, leaseSeconds: {lease}}}")
+}
 
 /// What is installed on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +91,8 @@ pub struct Plan {
     pub agent_config: Option<String>,
     /// Another program than the one under test, such as [`process::previous_barque`].
     pub program: Option<PathBuf>,
+    /// Environment variables of all masters and agents.
+    pub environment: Vec<(&'static str, &'static str)>,
 }
 
 impl Plan {
@@ -271,6 +280,7 @@ impl Hosts {
         assert_eq!(self.pid(host, daemon), None, "{daemon:?} of {host} is already running");
         let mut command = Command::new(self.program(host));
         command.args([daemon.subcommand(), "--config"]).arg(Path::new("/").join(daemon.config()));
+        command.envs(self.plan.environment.iter().copied());
         let config = std::fs::read_to_string(self.disk(host).join(daemon.config())).unwrap_or_default();
         let lacks_eviction =
             process::previous_barque().is_some_and(|old| old == self.program(host) && process::is_first_release(&old));

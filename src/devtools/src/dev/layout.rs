@@ -13,11 +13,12 @@ use barque_config::{
     ServicesConfig, TlsConfig,
 };
 use barque_netns::Network;
-use barque_netns::bed::Bed;
+use barque_netns::bed::{Bed, WATCHDOG, WATCHDOG_TIMEOUT};
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::files;
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_raft::MemberRole;
+use serde_json::{Value, json};
 
 use super::exposure::Exposure;
 use super::hosts::{self, DevHost};
@@ -214,7 +215,13 @@ impl Layout {
                     let first = (index - 1) % args.hosts.unwrap_or(1) + 1;
                     docker.images.records_dir = (first != index).then(|| dir.join(format!("node-{first}")));
                 }
-                members.push(prepare_agent(config, &authority, &overlay, on, vec![name], now)?);
+                // A host has one watchdog, and the machine's own would reset the developer's machine.
+                let fencing = if usize::from(index) <= hosts.len() {
+                    json!({"watchdog": WATCHDOG, "watchdogTimeoutSeconds": WATCHDOG_TIMEOUT.as_secs()})
+                } else {
+                    json!({"watchdog": "off"})
+                };
+                members.push(prepare_agent(config, Some(fencing), &authority, &overlay, on, vec![name], now)?);
             }
         }
         let stand_in = if with_docker { 0 } else { u32::from(args.agents()) };
@@ -227,7 +234,7 @@ impl Layout {
             config.max_pods = args.simulated_max_pods;
             config.sessions_per_connection = args.simulated_sharing.into();
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
-            members.push(prepare_agent(config, &authority, &overlay, on, nodes, now)?);
+            members.push(prepare_agent(config, None, &authority, &overlay, on, nodes, now)?);
         }
 
         let administrator = CertificatePaths::new(&directory, "admin");
@@ -411,6 +418,7 @@ fn simulated(count: u32, process: u8) -> RuntimeOptions {
 
 fn prepare_agent(
     options: Options,
+    fencing: Option<Value>,
     authority: &Authority,
     overlay: &Overlay,
     on: Option<&DevHost>,
@@ -429,7 +437,11 @@ fn prepare_agent(
     let zone = options.zones.first().cloned().unwrap_or_default();
     let config = AgentConfig { options, log: overlay.log.clone().unwrap_or_default() };
     let path = data_dir.join("agent.yaml");
-    write_yaml(&path, &config.to_document())?;
+    let mut document = config.to_document();
+    if let Some(fencing) = fencing {
+        document["fencing"] = fencing;
+    }
+    write_yaml(&path, &document)?;
     Ok(Member {
         name,
         program: Program::Agent,

@@ -220,6 +220,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     };
     let result: Result<(), DevError> = tokio::select! {
         result = outcome => result,
+        () = power::reboot_after_resets(&layout, &processes) => Ok(()),
         _ = interrupts.recv() => Ok(()),
         _ = terminations.recv() => Ok(()),
     };
@@ -305,6 +306,9 @@ fn introduce_hosts(layout: &Layout) {
     }
     let dir = layout.dir.display();
     println!();
+    if let Some(bed) = &layout.bed {
+        println!("Storage that all hosts share: {}", bed.shared_dir().display());
+    }
     println!("The hosts reach no registry. As root:");
     println!("  barque dev load --dir {dir} IMAGE...           # copy images from this machine's Docker");
     println!("  barque dev exec --dir {dir} h1 -- docker ps    # run a command on a host");

@@ -10,6 +10,11 @@ read -r pid _ </proc/self/stat
 mount -t proc proc /proc
 mount -t tmpfs -o mode=755 tmpfs /run
 echo "$name" >/proc/sys/kernel/hostname
+# The kernel's boot ID is the machine's, and would not show a power cycle.
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+# See watchdog.rs.
+mkfifo -m 600 /run/watchdog
 
 # Overlays, so that not even a mount point is created on the machine.
 private="/etc /var/lib" layers=/run/overlay

@@ -13,7 +13,9 @@
 //!
 //! Hosts share the machine's files, except `/etc`, `/run`, `/var/lib` and `/var/log`. Of
 //! these, `/var/log` and the directories of Barque and Docker are kept over a reboot, on the
-//! host's [disk](Bed::disk); other changes there are lost.
+//! host's [disk](Bed::disk); other changes there are lost. Each boot has its own boot ID.
+//!
+//! Each host has an emulated [watchdog](WATCHDOG), which powers it off.
 //!
 //! Nothing outlives the process that owns the bed, even if that is killed.
 //! All calls block.
@@ -27,11 +29,13 @@ mod switch;
 mod systemd;
 #[cfg(test)]
 mod tests;
+mod watchdog;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
@@ -43,10 +47,14 @@ pub use self::host::{Host, NetworkNamespace};
 use self::process::Holder;
 use self::switch::Switch;
 pub use self::systemd::SYSTEMD;
+use self::watchdog::Watchdog;
+pub use self::watchdog::{WATCHDOG, WATCHDOG_TIMEOUT, WatchdogStatus};
 
 const PROGRAMS: [&str; 8] = ["unshare", "nsenter", "setsid", "flock", "ip", "nft", "iptables", "ip6tables"];
 /// What hosts do not share with the machine.
 const PRIVATE: [&str; 4] = ["/etc", "/run", "/var/lib", "/var/log"];
+/// The name of [`Bed::shared_dir`].
+const SHARED: &str = "shared";
 
 /// A host to create.
 #[derive(Debug, Clone)]
@@ -76,7 +84,8 @@ pub struct BedOptions {
 struct Slot {
     spec: HostSpec,
     port: Port,
-    init: Mutex<Option<Holder>>,
+    init: Arc<Mutex<Option<Holder>>>,
+    watchdog: Arc<Mutex<WatchdogStatus>>,
 }
 
 /// A running test bed. Dropping it removes it.
@@ -129,9 +138,17 @@ impl Bed {
             return Err(BedError::PrivateDirectory(dir));
         }
         let switch = Switch::start(&dir, temporary, &cgroup, options.range, &ports)?;
+        let shared = dir.join(SHARED);
+        std::fs::create_dir_all(&shared).map_err(BedError::io(&shared))?;
+        // Pods run as any user. The bed's directory keeps the machine's users out.
+        std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o777)).map_err(BedError::io(&shared))?;
         let groups = Mutex::new(vec![0; ports.len()]);
-        let slots =
-            options.hosts.into_iter().zip(ports).map(|(spec, port)| Slot { spec, port, init: Mutex::default() });
+        let slots = options.hosts.into_iter().zip(ports).map(|(spec, port)| Slot {
+            spec,
+            port,
+            init: Arc::default(),
+            watchdog: Arc::default(),
+        });
         let bed = Self { slots: slots.collect(), switch, groups, dir, cgroup, with_systemd };
         std::thread::scope(|scope| {
             let bed = &bed;
@@ -154,6 +171,16 @@ impl Bed {
     /// The bed's directory, which the machine and all hosts see.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// A directory that stands for shared storage: all hosts can write to it, even when partitioned.
+    pub fn shared_dir(&self) -> PathBuf {
+        self.dir.join(SHARED)
+    }
+
+    /// The state of a host's watchdog. A host that it has powered off stays off until [`Bed::boot`].
+    pub fn watchdog(&self, name: &str) -> Result<WatchdogStatus, BedError> {
+        Ok(*self.slot(name)?.watchdog.lock())
     }
 
     /// The directory with a host's logs and persistent files, such as `etc/barque`.
@@ -200,6 +227,7 @@ impl Bed {
         command.arg(slot.port.gateway().ipv4(self.range()).to_string());
         let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
         let host = Host::attach(init.pid);
+        let watchdog = Watchdog::open(&host)?;
         self.switch.connect(slot.port, &host)?;
         if self.with_systemd {
             systemd::wait_for_boot(&host, &disk)?;
@@ -207,6 +235,9 @@ impl Bed {
             docker::start(&host, &disk, &format!("/{}/{name}", self.cgroup))?;
         }
         *running = Some(init);
+        let (power, status) = (Arc::downgrade(&slot.init), Arc::clone(&slot.watchdog));
+        let disconnect = self.switch.disconnect_command(slot.port);
+        std::thread::spawn(move || watchdog.watch(&power, &status, disconnect));
         Ok(())
     }
 

@@ -93,7 +93,13 @@ impl Switch {
     }
 
     pub fn disconnect(&self, port: Port) -> Result<(), BedError> {
-        ip(self.command("ip"), &format!("link delete {}\n", port.link()))
+        output(&mut self.disconnect_command(port), "").map(drop)
+    }
+
+    pub fn disconnect_command(&self, port: Port) -> Command {
+        let mut command = self.command("ip");
+        command.args(["link", "delete", &port.link()]);
+        command
     }
 
     /// Lets packets pass only between ports of one group; the machine is in group 0.

@@ -17,6 +17,8 @@ echo "$trees" | while read -r path type options; do
 done
 # systemd itself raises limits of the whole kernel if it can.
 for path in /proc/sys/fs /proc/sys/kernel /proc/sys/vm; do mount --bind -o ro $path $path; done
+# That has hidden the host's own boot ID.
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 touch "$disk/console.log"
 [ ! -e /dev/console ] || mount --bind "$disk/console.log" /dev/console
 

@@ -57,12 +57,22 @@ fn hosts_are_separate_and_can_be_partitioned_and_rebooted() {
     let (on_a, on_b, short) = (daemon("a", "1000"), daemon("b", "1000"), daemon("b", "0"));
     assert!(bed.host("a").unwrap().runs(on_a) && !bed.host("a").unwrap().runs(on_b));
     assert!(wait_until(DEADLINE, || !exists(short)), "orphans are reaped");
+    let boot_id = || sh("a", "cat /proc/sys/kernel/random/boot_id");
+    let first_boot = boot_id();
     bed.power_off("a").unwrap();
     assert!(!exists(on_a) && exists(on_b));
     assert!(matches!(bed.host("a"), Err(BedError::PoweredOff(_))));
     bed.boot("a").unwrap();
     assert_eq!(sh("a", "test ! -e /run/lost; ls /etc/barque"), "kept\n");
     assert!(connected("c", "a"));
+    assert_ne!(boot_id(), first_boot);
+
+    sh("b", &format!("printf xV >{WATCHDOG}"));
+    sh("a", &format!("printf x >{WATCHDOG}"));
+    assert!(wait_until(DEADLINE, || bed.host("a").is_err()), "a watchdog without pings powers its host off");
+    assert_eq!(["a", "b"].map(|name| bed.watchdog(name).unwrap().resets), [1, 0]);
+    bed.boot("a").unwrap();
+    assert!(connected("b", "a"));
 
     let dir = bed.dir().to_owned();
     drop(bed);
