@@ -12,12 +12,14 @@
 //! * [`watches`]: what each watcher was told, against what was written;
 //! * [`cycles`]: dependency cycles between transactions over several objects;
 //! * [`bank`]: atomic transfers between accounts;
+//! * [`appends`]: one writer at a time on a shared volume, and no lost append;
 //! * [`gaps`]: how long clients had to wait.
 //!
 //! [`edn`] exports histories for Jepsen's own checkers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+pub mod appends;
 pub mod bank;
 pub mod cycles;
 pub mod edn;

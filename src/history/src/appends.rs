@@ -1,0 +1,200 @@
+//! One writer appends numbered records to a file on a shared volume. Was there ever a second
+//! writer, and is every acknowledged record in the file?
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::Violation;
+
+/// The writer, a script for `busybox sh`. About ten times a second it appends a record to the
+/// file `$LOG`, syncs it, and then acknowledges it by replacing the file `$ACK` with a copy.
+/// `$POD_UID` and `$NODE` identify it.
+///
+/// A record is `POD_UID NODE INCARNATION SEQUENCE .`; the dot tells a whole one from a torn one.
+pub const SCRIPT: &str = r#"set -e
+trap 'exit 0' TERM
+incarnation=$(busybox cut -c1-8 /proc/sys/kernel/random/uuid)
+echo >>"$LOG"
+busybox sync "${LOG%/*}"
+sequence=0
+while :; do
+  sequence=$((sequence + 1))
+  record="$POD_UID $NODE $incarnation $sequence ."
+  echo "$record" >>"$LOG"
+  busybox sync "$LOG"
+  echo "$record" >"$ACK.$incarnation"
+  busybox mv -f "$ACK.$incarnation" "$ACK"
+  busybox usleep 100000
+done
+"#;
+
+/// The kind of violation in which a writer wrote after its successor had begun.
+pub const TWO_WRITERS: &str = "two-writers";
+/// The kind of violation in which an acknowledged record is not in the file.
+pub const LOST_APPEND: &str = "lost-append";
+
+/// One run of [`SCRIPT`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Writer {
+    /// The UID of its Pod.
+    pub pod: String,
+    /// Its node.
+    pub node: String,
+    /// Differs for each start of the container.
+    pub incarnation: String,
+}
+
+impl fmt::Display for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "incarnation {} of Pod {} on {}", self.incarnation, self.pod, self.node)
+    }
+}
+
+/// A record's writer and sequence number.
+fn parse(line: &str) -> Option<(Writer, u64)> {
+    let words: Vec<&str> = line.split_ascii_whitespace().collect();
+    let [pod, node, incarnation, sequence, "."] = words[..] else { return None };
+    let writer = Writer { pod: pod.to_owned(), node: node.to_owned(), incarnation: incarnation.to_owned() };
+    Some((writer, sequence.parse().ok()?))
+}
+
+/// What one writer has acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    /// When its first acknowledgement was seen.
+    pub first: u64,
+    /// When its last one was seen.
+    pub last: u64,
+    /// Its records up to this number are acknowledged.
+    pub sequence: u64,
+}
+
+/// The acknowledgements that a client has seen.
+#[derive(Debug, Clone, Default)]
+pub struct Acknowledgements {
+    writers: BTreeMap<Writer, Progress>,
+    times: Vec<u64>,
+}
+
+impl Acknowledgements {
+    /// Notes the content of `$ACK`, unless it is old news or no record. Times must not decrease.
+    pub fn observe(&mut self, at: u64, content: &str) {
+        let Some((writer, sequence)) = parse(content) else { return };
+        let progress = self.writers.entry(writer).or_insert(Progress { first: at, last: at, sequence: 0 });
+        if sequence > progress.sequence {
+            progress.last = at;
+            progress.sequence = sequence;
+            self.times.push(at);
+        }
+    }
+
+    /// The writer that began last.
+    pub fn newest(&self) -> Option<(Writer, Progress)> {
+        let newest = self.writers.iter().max_by_key(|(_, progress)| progress.first);
+        newest.map(|(writer, progress)| (writer.clone(), *progress))
+    }
+
+    /// The number of acknowledged records.
+    pub fn count(&self) -> u64 {
+        self.writers.values().map(|progress| progress.sequence).sum()
+    }
+
+    /// The longest time without an acknowledgement between two moments.
+    pub fn longest_gap(&self, from: u64, to: u64) -> u64 {
+        let (mut previous, mut longest) = (from, 0);
+        for at in self.times.iter().copied().filter(|at| (from..=to).contains(at)).chain([to]) {
+            longest = at.saturating_sub(previous).max(longest);
+            previous = at;
+        }
+        longest
+    }
+
+    /// Checks the content of `$LOG`, which must have been read after the last acknowledgement.
+    pub fn check(&self, log: &str) -> Vec<Violation> {
+        let mut written: BTreeMap<Writer, BTreeSet<u64>> = BTreeMap::new();
+        // Each writer that came too late, with the first evidence.
+        let mut late: BTreeMap<Writer, String> = BTreeMap::new();
+        let mut previous: Option<Writer> = None;
+        for (index, line) in log.lines().enumerate() {
+            let Some((writer, sequence)) = parse(line) else { continue };
+            if let Some(other) = previous.as_ref().filter(|other| **other != writer) {
+                // A Pod may restart its container, but not once another Pod has taken over.
+                let superseded = written.contains_key(&writer)
+                    || (other.pod != writer.pod && written.keys().any(|earlier| earlier.pod == writer.pod));
+                if superseded && !late.contains_key(other) {
+                    let evidence = || format!("{writer} wrote line {} after {other} had begun", index + 1);
+                    late.entry(writer.clone()).or_insert_with(evidence);
+                }
+            }
+            written.entry(writer.clone()).or_default().insert(sequence);
+            previous = Some(writer);
+        }
+        let mut found: Vec<Violation> = late.into_values().map(|detail| Violation::new(TWO_WRITERS, detail)).collect();
+        for (writer, progress) in &self.writers {
+            let (present, acknowledged) = (written.remove(writer).unwrap_or_default(), progress.sequence);
+            if let Some(lost) = (1..=acknowledged).find(|sequence| !present.contains(sequence)) {
+                let detail = format!("{writer} acknowledged {acknowledged} records, but record {lost} is missing");
+                found.push(Violation::new(LOST_APPEND, detail));
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `ax1` is record 1 of incarnation `x` of Pod `a`.
+    fn record(short: &str) -> String {
+        format!("{} node {} {} .\n", &short[..1], &short[1..2], &short[2..])
+    }
+
+    fn acknowledgements(records: &str) -> Acknowledgements {
+        let mut seen = Acknowledgements::default();
+        for (short, at) in records.split(' ').zip(0..) {
+            seen.observe(at, &record(short));
+        }
+        seen
+    }
+
+    fn kinds(log: &str, acknowledged: &str) -> Vec<&'static str> {
+        let log: String = log.split(' ').map(record).collect();
+        acknowledgements(acknowledged).check(&log).iter().map(|violation| violation.kind).collect()
+    }
+
+    #[test]
+    fn restarts_failovers_and_unacknowledged_records_are_allowed() {
+        assert_eq!(kinds("ax1 ax2 ax3 ay1 bz1 bz2", "ax2 ay1 bz1"), [""; 0]);
+    }
+
+    #[test]
+    fn a_second_writer_is_reported_once() {
+        assert_eq!(kinds("ax1 by1 ax2 by2 ax3 by3", "by3"), [TWO_WRITERS], "interleaved Pods");
+        assert_eq!(kinds("ax1 ay1 ax2", "ax1"), [TWO_WRITERS], "two containers of one Pod");
+        assert_eq!(kinds("ax1 by1 az1", "ax1"), [TWO_WRITERS], "a replaced Pod that starts again");
+    }
+
+    #[test]
+    fn an_acknowledgement_covers_all_earlier_records() {
+        assert_eq!(kinds("ax1 ax3", "ax3"), [LOST_APPEND]);
+        assert_eq!(kinds("ax1 by1", "ax2 by1"), [LOST_APPEND]);
+        assert_eq!(kinds("by1", "ax1 by1"), [LOST_APPEND]);
+    }
+
+    #[test]
+    fn a_torn_record_counts_as_missing() {
+        let log = "\na node x 1 .\na node x 2\0\0\nb node y 1 .\n";
+        assert_eq!(acknowledgements("ax1 by1").check(log), []);
+        assert_eq!(acknowledgements("ax2").check(log)[0].kind, LOST_APPEND);
+    }
+
+    #[test]
+    fn repeated_and_overtaken_acknowledgements_end_no_gap() {
+        let seen = acknowledgements("ax1 ax3 ax3 ax2 ax3 by1 by2");
+        assert_eq!((seen.longest_gap(0, 6), seen.longest_gap(3, 6), seen.longest_gap(0, 20)), (4, 2, 14));
+        let (writer, progress) = seen.newest().unwrap();
+        assert_eq!((writer.pod.as_str(), progress), ("b", Progress { first: 5, last: 6, sequence: 2 }));
+        assert_eq!(seen.count(), 5);
+    }
+}
