@@ -3,6 +3,7 @@
 mod cgroups;
 mod checkpoint;
 mod csi;
+mod failover;
 mod images;
 mod lifecycle;
 mod monitoring;
