@@ -6,16 +6,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use barque_faults::Bug;
+use barque_history::appends::TWO_WRITERS;
 use clap::Args;
 use tokio::time::Instant;
 
 use crate::cluster::{self, Harness};
 use crate::nemesis::{Fault, Forgetting, Tempo};
 use crate::plan::Plan;
-use crate::run;
 use crate::table::Table;
 use crate::verdict::Summary;
 use crate::workload::Workload;
+use crate::{fencing, run};
 
 /// Options of `barque-jepsen bugs`.
 #[derive(Debug, Args)]
@@ -97,6 +98,7 @@ fn scenario(bug: Bug) -> Plan {
         Bug::OldCopy => amnesia(&[Forgetting::OldCopy]),
         Bug::TornTail => amnesia(&[Forgetting::TornLog]),
         Bug::Unfenced => with_nodes(of(&[Fault::PauseLeader], [1000, 2000], 30)),
+        Bug::FenceTooEarly | Bug::LeaseNeverEnds => unreachable!("{bug:?} has a plan in `fencing`"),
         Bug::Overcommitted => with_nodes(of(&[], [0, 0], 5)),
         Bug::MassEviction => {
             // Nodes count as dead after ten seconds of silence, and have to be there
@@ -198,6 +200,7 @@ fn proofs(bug: Bug) -> &'static [&'static [&'static str]] {
         Bug::AllocatedTwice => &[&["allocated-twice"]],
         Bug::Overcommitted => &[&["overcommitted"]],
         Bug::MassEviction => &[&["evicted"]],
+        Bug::FenceTooEarly | Bug::LeaseNeverEnds => &[&[TWO_WRITERS]],
     }
 }
 
@@ -222,6 +225,14 @@ fn kinds(summary: &Summary) -> BTreeSet<&'static str> {
 /// What is seen under the faults of a bug when it is switched off: where
 /// nothing works, every bug would seem to be caught.
 async fn control(bug: Bug, options: &Options, controls: &mut Controls) -> Harness<BTreeSet<&'static str>> {
+    if fencing::BUGS.contains(&bug) {
+        println!("== no bug, the faults of {}", bug.name());
+        let summary = fencing::recorded(&fencing::Plan::exposing(bug, false, 1), &options.store).await?;
+        if let Some(why) = &summary.broken {
+            return Err(format!("a run without any bug came to no verdict: {why}").into());
+        }
+        return Ok(summary.kinds());
+    }
     let healthy = Plan { seed: 1, forgetting: Forgetting::ALL, ..scenario(bug) };
     let faults: Vec<_> = healthy.faults.iter().flatten().map(|fault| fault.name()).collect();
     let name = format!("[{}], {} nodes", faults.join(", "), healthy.nodes);
@@ -241,6 +252,14 @@ async fn control(bug: Bug, options: &Options, controls: &mut Controls) -> Harnes
     Ok(seen)
 }
 
+/// The kinds of violations in one run with a bug.
+async fn violations_with(bug: Bug, seed: u64, options: &Options) -> Harness<BTreeSet<&'static str>> {
+    if fencing::BUGS.contains(&bug) {
+        return Ok(fencing::recorded(&fencing::Plan::exposing(bug, true, seed), &options.store).await?.kinds());
+    }
+    Ok(kinds(&run::recorded(&plan(bug, seed), &options.store).await?.0))
+}
+
 /// Runs with a bug until something proves it that is not seen `without` it.
 async fn hunt(bug: Bug, options: &Options, without: &BTreeSet<&'static str>) -> Harness<Caught> {
     let began = Instant::now();
@@ -248,8 +267,8 @@ async fn hunt(bug: Bug, options: &Options, without: &BTreeSet<&'static str>) -> 
         println!("== {}: {}", bug.name(), bug.what());
         // A cluster with a bug may be in no state to be asked anything. That
         // alone proves nothing.
-        let seen = match run::recorded(&plan(bug, seed), &options.store).await {
-            Ok((summary, _)) => kinds(&summary),
+        let seen = match violations_with(bug, seed, options).await {
+            Ok(seen) => seen,
             Err(error) => {
                 println!("the run could not begin: {error}");
                 continue;

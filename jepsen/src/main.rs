@@ -7,6 +7,7 @@ mod cluster;
 mod containers;
 mod coverage;
 mod disk;
+mod fencing;
 mod interruption;
 mod lost_majority;
 mod nemesis;
@@ -49,6 +50,8 @@ struct Options {
 enum Command {
     /// Switches on one known bug after another and sees that it is caught.
     Bugs(bugs::Options),
+    /// Injects faults into the host of a fenced Pod, and looks for two writers and lost appends.
+    Fencing(fencing::Options),
     /// Runs the batches that docs/correctness.md is about.
     Record(record::Options),
 }
@@ -157,6 +160,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
     let of_all_runs = |passed: bool| if passed { Verdict::Passed } else { Verdict::Failed };
     match options.command {
         Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
+        Some(Command::Fencing(options)) => return fencing::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
         None => {}
     }

@@ -1,0 +1,95 @@
+//! Judges one round by the cluster's state before and after it. No I/O.
+
+use barque_history::Violation;
+use barque_history::appends::Writer;
+
+use super::fault::{Expected, Fault};
+use crate::verdict::violation;
+
+/// A healthy cluster at one moment.
+#[derive(Debug, Clone)]
+pub struct State {
+    pub writer: Writer,
+    pub hosts: Vec<HostState>,
+}
+
+#[derive(Debug, Clone)]
+pub struct HostState {
+    pub name: &'static str,
+    /// The ID and start time of the container of a Pod that did not opt in.
+    pub bystander: String,
+    /// How often the watchdog has fired.
+    pub resets: u32,
+}
+
+/// `replaced` says whether another container took over while the fault lasted. `after` is the
+/// state after the repair, or why the cluster did not become healthy.
+pub fn check(fault: Fault, before: &State, replaced: bool, after: &Result<State, String>) -> Vec<Violation> {
+    let mut found = Vec::new();
+    let mut report = |kind: &'static str, detail: String| {
+        found.push(violation(kind, format!("{} with the writer on {}: {detail}", fault.name(), before.writer.node)));
+    };
+    if fault.expected() == Expected::Replaced && !replaced {
+        report("no-recovery", "the writer was not replaced in time".to_owned());
+    }
+    match after {
+        Err(why) => report("no-recovery", format!("after the repair, {why}")),
+        Ok(after) => {
+            if fault.expected() == Expected::Undisturbed && after.writer != before.writer {
+                report("needless-fence", format!("{} gave way to {}", before.writer, after.writer));
+            }
+            for (old, new) in before.hosts.iter().zip(&after.hosts) {
+                let spared = fault.spares_host() || old.name != before.writer.node;
+                if spared && new.resets != old.resets {
+                    report("needless-reset", format!("the watchdog reset {}", old.name));
+                } else if spared && new.bystander != old.bystander {
+                    report("bystander-restarted", format!("a Pod on {} that did not opt in was restarted", old.name));
+                }
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(change: impl FnOnce(&mut State)) -> State {
+        let writer = Writer { pod: "a".to_owned(), node: "h1".to_owned(), incarnation: "x".to_owned() };
+        let hosts = ["h1", "h2"].map(|name| HostState { name, bystander: "c".to_owned(), resets: 0 });
+        let mut state = State { writer, hosts: hosts.to_vec() };
+        change(&mut state);
+        state
+    }
+
+    fn kinds(fault: Fault, replaced: bool, change: impl FnOnce(&mut State)) -> Vec<&'static str> {
+        check(fault, &state(|_| ()), replaced, &Ok(state(change))).iter().map(|found| found.kind).collect()
+    }
+
+    #[test]
+    fn a_writer_must_be_replaced_only_if_its_host_is_lost() {
+        let restart = |state: &mut State| state.writer.incarnation.push('y');
+        assert_eq!(kinds(Fault::PowerOff, true, restart), [""; 0]);
+        assert_eq!(kinds(Fault::PowerOff, false, restart), ["no-recovery"]);
+        assert_eq!(kinds(Fault::QuorumLoss, false, restart), [""; 0]);
+        assert_eq!(kinds(Fault::AgentRestart, false, restart), ["needless-fence"]);
+        assert_eq!(kinds(Fault::LeaderChange, false, |_| ()), [""; 0]);
+    }
+
+    #[test]
+    fn only_a_broken_host_may_be_reset() {
+        assert_eq!(kinds(Fault::AgentHung, true, |state| state.hosts[0].resets = 1), [""; 0]);
+        assert_eq!(kinds(Fault::AgentHung, true, |state| state.hosts[1].resets = 1), ["needless-reset"]);
+        assert_eq!(kinds(Fault::Partition, true, |state| state.hosts[0].resets = 1), ["needless-reset"]);
+        let restart = |state: &mut State| state.hosts[0].bystander.push('d');
+        assert_eq!(kinds(Fault::QuorumLoss, false, restart), ["bystander-restarted"]);
+        assert_eq!(kinds(Fault::DockerKilled, false, restart), [""; 0]);
+    }
+
+    #[test]
+    fn a_cluster_that_stays_unhealthy_is_a_violation() {
+        let found = check(Fault::QuorumLoss, &state(|_| ()), false, &Err("h2 is not ready".to_owned()));
+        assert_eq!(found[0].detail, "quorum-loss with the writer on h1: after the repair, h2 is not ready");
+    }
+}

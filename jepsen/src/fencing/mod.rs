@@ -1,0 +1,204 @@
+//! `barque-jepsen fencing`: one writer with a StatefulSet identity appends to a shared volume
+//! while its host fails, on test hosts with Docker and an emulated watchdog.
+
+mod check;
+mod fault;
+mod nemesis;
+mod site;
+mod summary;
+
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use barque_faults::Bug;
+use barque_history::appends::TWO_WRITERS;
+use barque_tests::wait::DEADLINE;
+use clap::Args;
+use futures::FutureExt;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use tokio::time::sleep;
+
+use self::fault::Fault;
+use self::nemesis::Nemesis;
+use self::site::{HOSTS, Site};
+use self::summary::{Round, Summary};
+use crate::cluster::{self, Harness};
+use crate::verdict::Verdict;
+
+/// The planted bugs that only this kind of run can catch.
+pub const BUGS: [Bug; 2] = [Bug::FenceTooEarly, Bug::LeaseNeverEnds];
+const SHORT_LEASE: Duration = Duration::from_secs(8);
+/// Long enough for a replacement to start before it ends, if the leader does not wait.
+const LONG_LEASE: Duration = Duration::from_secs(40);
+/// How long a cluster must be healthy after a repair, so that late effects count for their round.
+const STEADY: Duration = Duration::from_secs(5);
+const MILLISECOND: u64 = 1_000_000;
+
+/// Options of `barque-jepsen fencing`.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Chooses the order of faults, the leader's host and when hosts reboot; a random one is printed.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Faults to inject (default: all but `busy`; with --bug, `partition`).
+    #[arg(long, value_enum, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// Rounds of each fault.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// The agents' `fencing.leaseSeconds` (default: 8; with --bug fence-too-early, 40).
+    #[arg(long, value_parser = clap::value_parser!(u64).range(5..=120))]
+    lease_seconds: Option<u64>,
+    /// Plants `fence-too-early` or `lease-never-ends`. The run then passes only if it finds two writers.
+    #[arg(long, value_parser = fencing_bug)]
+    bug: Option<Bug>,
+    /// How long the fault `busy` lasts.
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    busy_seconds: u64,
+    /// Writes must resume within this time after the leader's wait, and after a repair (s).
+    #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    recovery: u64,
+    /// Where the verdict goes; a directory for this run is made in it.
+    #[arg(long, default_value = "jepsen/store")]
+    store: PathBuf,
+}
+
+fn fencing_bug(name: &str) -> Result<Bug, String> {
+    let found = Bug::find(name).filter(|bug| BUGS.contains(bug));
+    found.ok_or_else(|| format!("expected {}", BUGS.map(Bug::name).join(" or ")))
+}
+
+/// What a run does.
+#[derive(Debug)]
+pub struct Plan {
+    seed: u64,
+    faults: Vec<Fault>,
+    rounds: u16,
+    lease: Duration,
+    bug: Option<Bug>,
+    busy: Duration,
+    recovery: Duration,
+}
+
+impl Plan {
+    /// The run that exposes one of [`BUGS`]. Unless `planted`, it is the control run without the bug.
+    pub fn exposing(bug: Bug, planted: bool, seed: u64) -> Self {
+        Self {
+            seed,
+            faults: vec![Fault::Partition],
+            rounds: 1,
+            lease: if bug == Bug::FenceTooEarly { LONG_LEASE } else { SHORT_LEASE },
+            bug: planted.then_some(bug),
+            busy: Duration::ZERO,
+            recovery: DEADLINE,
+        }
+    }
+
+    fn from_options(options: &Options) -> Self {
+        let seed = options.seed.unwrap_or_else(rand::random);
+        let exposing = options.bug.map(|bug| Self::exposing(bug, true, seed));
+        let (faults, lease) = exposing.map_or((Fault::defaults(), SHORT_LEASE), |plan| (plan.faults, plan.lease));
+        Self {
+            seed,
+            faults: if options.faults.is_empty() { faults } else { options.faults.clone() },
+            rounds: options.rounds,
+            lease: options.lease_seconds.map_or(lease, Duration::from_secs),
+            bug: options.bug,
+            busy: Duration::from_secs(options.busy_seconds),
+            recovery: Duration::from_secs(options.recovery),
+        }
+    }
+}
+
+/// Runs the command.
+pub async fn execute(options: &Options) -> Harness<Verdict> {
+    if options.bug.is_some() && !cluster::is_armed() {
+        return Err("--bug needs a binary built with `--features faults`, as by `make jepsen`".into());
+    }
+    let summary = recorded(&Plan::from_options(options), &options.store).await?;
+    let Some(bug) = options.bug else { return Ok(summary.verdict()) };
+    let caught = summary.kinds().contains(TWO_WRITERS);
+    println!("{} was {}", bug.name(), if caught { "caught" } else { "NOT caught" });
+    Ok(match (caught, &summary.broken) {
+        (true, _) => Verdict::Passed,
+        (false, None) => Verdict::Failed,
+        (false, Some(_)) => Verdict::Inconclusive,
+    })
+}
+
+/// Executes a plan, prints its summary, and keeps that and the logs in a new directory of `all`.
+pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
+    let store = crate::report::directory(all, plan.seed)?;
+    println!("seed {}; {}", plan.seed, store.display());
+    let site = without_panic(Site::launch(plan.lease, plan.bug)).await?;
+    let mut summary = Summary { seed: plan.seed, lease_seconds: plan.lease.as_secs(), ..Summary::default() };
+    let outcome = without_panic(rounds(plan, &site, &mut summary)).await;
+    summary.broken = outcome.err().map(|error| error.to_string());
+    summary.violations.extend(site.check_appends());
+    summary.acknowledged = site.acknowledgements().count();
+    println!("\n{}", summary.text());
+    std::fs::write(store.join("summary.json"), serde_json::to_vec_pretty(&summary)?)?;
+    site.keep_logs(&store)?;
+    Ok(summary)
+}
+
+/// The tests' host helpers panic when they fail.
+async fn without_panic<T>(work: impl Future<Output = Harness<T>>) -> Harness<T> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| Err("the harness failed; see above".into()))
+}
+
+/// Runs all rounds, or until the first violation.
+async fn rounds(plan: &Plan, site: &Site, summary: &mut Summary) -> Harness<()> {
+    let mut random = StdRng::seed_from_u64(plan.seed);
+    let mut faults = plan.faults.repeat(usize::from(plan.rounds));
+    faults.shuffle(&mut random);
+    for fault in faults {
+        round(plan, site, fault, &mut random, summary).await?;
+        if !summary.violations.is_empty() || !site.check_appends().is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn round(plan: &Plan, site: &Site, fault: Fault, random: &mut StdRng, summary: &mut Summary) -> Harness<()> {
+    let unfit = |why: String| format!("before {}: {why}", fault.name());
+    let node = site.settle(DEADLINE).await?.map_err(unfit)?.writer.node;
+    // The leader is the first, second or third host, counting from the writer's.
+    let offset: usize = random.random_range(usize::from(fault == Fault::LeaderChangeInWait)..HOSTS.len());
+    let position = HOSTS.iter().position(|host| *host == node).unwrap_or(0);
+    let leader = site.lead_from(HOSTS[(position + offset) % HOSTS.len()]).await;
+    sleep(STEADY).await;
+    let before = site.settle(DEADLINE).await?.map_err(unfit)?;
+
+    let (survivor, reboots) = (HOSTS[random.random_range(0..HOSTS.len())], random.random_bool(0.5));
+    let hit = site.now();
+    let replaced =
+        Nemesis { site, plan, fault, writer: &before.writer, leader: &leader, survivor, reboots }.run().await?;
+    let mut after = site.settle(plan.recovery).await?;
+    if after.is_ok() {
+        sleep(STEADY).await;
+        after = site.settle(plan.recovery).await?;
+    }
+    summary.violations.extend(check::check(fault, &before, replaced, &after));
+
+    let host = before.writer.node.clone();
+    let resets = site.hosts.bed().watchdog(&host)?.resets;
+    let successor = site.acknowledgements().newest().filter(|(writer, _)| *writer != before.writer);
+    let gap = site.acknowledgements().longest_gap(hit, site.now());
+    let round = Round {
+        fault,
+        gap_ms: gap / MILLISECOND,
+        takeover_ms: successor.as_ref().map(|(_, progress)| progress.first.saturating_sub(hit) / MILLISECOND),
+        moved: successor.is_some_and(|(writer, _)| writer.node != host),
+        reset: before.hosts.iter().any(|old| old.name == host && old.resets != resets),
+        host,
+        leader,
+    };
+    println!("{}", round.line());
+    summary.rounds.push(round);
+    Ok(())
+}
