@@ -28,7 +28,7 @@ const PORT: u16 = 18_080;
 /// There is a replica for each node, up to this number. It also limits the addresses of a route.
 const MAX_NODES: usize = 12;
 /// For Pods to start and nodes to return.
-const START_TIMEOUT: Duration = Duration::from_mins(3);
+pub const START_TIMEOUT: Duration = Duration::from_mins(3);
 /// For a route to work once the Pods are ready.
 const ROUTE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Between two looks at the cluster.
@@ -46,7 +46,7 @@ pub struct Application {
 }
 
 /// Repeats a check until it passes; after the timeout, its last error.
-async fn wait_for<T>(timeout: Duration, check: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+pub async fn wait_for<T>(timeout: Duration, check: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let deadline = Instant::now() + timeout;
     loop {
         match check().await {
@@ -256,7 +256,8 @@ fn belongs_to(nodes: &[Node], address: IpAddr) -> bool {
     nodes.iter().any(|node| node.addresses.contains(&address))
 }
 
-fn pull_failure(pods: &Value) -> Option<String> {
+/// Says which image a Pod of a list cannot pull.
+pub fn pull_failure(pods: &Value) -> Option<String> {
     let mut containers = pods.list("items").iter().flat_map(|pod| pod["status"].list("containerStatuses"));
     let reasons = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
     let failed = containers.find(|container| reasons.contains(&container["state"]["waiting"].text("reason")))?;

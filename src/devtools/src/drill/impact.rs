@@ -51,6 +51,10 @@ pub struct Impact {
     pub wanted: usize,
     /// Each change of the number of ready replicas, which starts at `wanted`.
     pub ready: Vec<(u64, usize)>,
+    /// The stateful writer's longest time without an acknowledged append.
+    pub append_gap: Option<u64>,
+    /// Whether the stateful writer was restarted although the fault spared its node.
+    pub writer_disturbed: bool,
 }
 
 /// The figures of one route in one round.

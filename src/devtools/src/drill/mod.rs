@@ -13,6 +13,7 @@ mod page;
 mod recording;
 mod report;
 mod round;
+mod stateful;
 mod traffic;
 mod victims;
 mod workload;
@@ -29,10 +30,11 @@ use clap::{Args, ValueEnum};
 use faults::Injector;
 use load::Load;
 use nodes::Node;
-use report::Report;
+use report::{Appends, Report};
 use reqwest::Method;
 use round::{Runner, unless_interrupted};
 use serde_json::{Value, json};
+use stateful::Stateful;
 use tokio::task::JoinSet;
 use victims::{Cluster, Means};
 
@@ -137,6 +139,18 @@ pub struct DrillArgs {
     /// How long a machine stays powered off at most while its Pods are not replaced.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub replacement_timeout: u64,
+    /// Also run a fenced StatefulSet Pod that appends to a claim of this StorageClass, and report its write
+    /// gap, lost appends and second writers. It uses the web application's image.
+    #[arg(long, value_name = "CLASS")]
+    pub stateful: Option<String>,
+    /// As --stateful, on a directory that all nodes share and any user can write to, such as hosts/shared
+    /// of `barque dev --hosts`.
+    #[arg(long, value_name = "PATH", conflicts_with = "stateful", value_parser = absolute_path)]
+    pub stateful_dir: Option<String>,
+}
+
+fn absolute_path(path: &str) -> Result<String, &'static str> {
+    if path.starts_with('/') { Ok(path.to_owned()) } else { Err("expected an absolute path on the nodes") }
 }
 
 /// Why a drill cannot be done.
@@ -206,8 +220,12 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     let outcome = rounds(&args, &entry, masters, &namespace, &injector, load::revision(&created)).await;
     let path = format!("/api/v1/namespaces/{namespace}");
     // On a new connection: after an aborted round the old one may lead to a machine that lost power.
-    if let Err(error) = Remote::open(&args.remote).unwrap_or(entry).json(Method::DELETE, &path, None).await {
+    let entry = Remote::open(&args.remote).unwrap_or(entry);
+    if let Err(error) = entry.json(Method::DELETE, &path, None).await {
         eprintln!("the namespace {namespace} is left behind: {error}");
+    }
+    if args.stateful_dir.is_some() {
+        stateful::remove_volume(&entry, &namespace).await;
     }
     let report = outcome?;
     if args.json {
@@ -237,6 +255,7 @@ async fn rounds(
     let nodes = nodes::ready(&entry.json(Method::GET, "/api/v1/nodes", None).await?);
     let mut notes = Vec::new();
     let application = unless_interrupted(start_application(args, entry, &load, namespace, &nodes, &mut notes)).await?;
+    let stateful = unless_interrupted(Stateful::start(args, entry, &load, namespace, &nodes)).await?;
     let mut pods_before = pods(entry, namespace).await?;
     let mut tasks = JoinSet::new();
     for own in 0..usize::from(args.clients) {
@@ -245,7 +264,7 @@ async fn rounds(
     let watchers: Vec<_> =
         (0..load.masters.len()).map(|first| tokio::spawn(load::watch(Arc::clone(&load), first, from))).collect();
 
-    let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application };
+    let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application, stateful: stateful.as_ref() };
     let (mut rounds, mut disturbed_pods) = (Vec::new(), Vec::new());
     for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
         let (round, hit) = runner.run(fault, number).await?;
@@ -260,6 +279,9 @@ async fn rounds(
             }
             disturbed_pods.extend(disturbed(&pods_before, &now));
             pods_before = now;
+        }
+        if round.impact.writer_disturbed {
+            disturbed_pods.push(format!("{namespace}/{}-0", stateful::NAME));
         }
         let unrecovered = round.unrecovered.is_some();
         rounds.push(round);
@@ -297,9 +319,19 @@ async fn rounds(
     let written: Vec<_> = changes.iter().filter(|change| change.key.starts_with('d')).cloned().collect();
     found.extend(revisions::check(&operations, &[], &written));
     found.extend(seen.iter().flat_map(|watcher| watches::check(watcher, &changes, &|_, _| true)));
+    let mut appends = None;
+    if let Some(stateful) = &stateful {
+        match stateful.check().await {
+            Ok((acknowledged, wrong)) => {
+                appends = Some(Appends::new(acknowledged, &wrong));
+                found.extend(wrong);
+            }
+            Err(why) => violations.push(why),
+        }
+    }
     violations.extend(found.iter().map(|violation| format!("{}: {}", violation.kind, violation.detail)));
     disturbed_pods.extend(disturbed(&pods_before, &pods(entry, namespace).await?));
-    Ok(Report::new(rounds, &operations, violations, disturbed_pods).without(notes))
+    Ok(Report::new(rounds, &operations, violations, disturbed_pods).without(notes).with_appends(appends))
 }
 
 /// Starts the web application. Unless the user named its image, the drill goes on without it if need be.
@@ -328,11 +360,12 @@ async fn start_application(
 /// What a Pod must keep: its node, and the containers that ran.
 type Running = BTreeMap<String, (String, BTreeSet<String>)>;
 
-/// All but the web application's, which the drill itself moves between rounds.
+/// All but the web application's, which the drill itself moves between rounds, and the stateful
+/// writer, which each round checks.
 async fn pods(entry: &Remote, namespace: &str) -> Result<Running, RemoteError> {
     let mut pods = running(&entry.json(Method::GET, "/api/v1/pods", None).await?);
-    let own = format!("{namespace}/{}-", application::NAME);
-    pods.retain(|name, _| !name.starts_with(&own));
+    let own = [application::NAME, stateful::NAME].map(|name| format!("{namespace}/{name}-"));
+    pods.retain(|name, _| !own.iter().any(|prefix| name.starts_with(prefix)));
     Ok(pods)
 }
 

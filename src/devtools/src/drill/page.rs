@@ -38,6 +38,12 @@ pub fn render(report: &Report) -> String {
         page +=
             &table(["Fault", "Through", "Failed requests", "Longest outage", "Last failure", "Full strength"], &rows);
     }
+    let rows = report.stateful_rows();
+    if !rows.is_empty() {
+        page += "<h2>Stateful writer</h2><p class=hint>The longest time without an acknowledged append, \
+            median / worst of all rounds.</p>\n";
+        page += &table(["Fault", "Write gap"], &rows);
+    }
     page += "<h2>Control plane</h2><p class=hint>Time until the next success, median / 99th percentile.</p>\n";
     page += &table(["Fault", "Rounds", "Write", "Read", "Watch", "New leader (median)"], &report.api_rows());
     page += "<h2>Timeline</h2><p class=hint>Seconds since the fault. Point at a failure for its cause.\
@@ -55,7 +61,7 @@ pub fn render(report: &Report) -> String {
     page + "</html>\n"
 }
 
-fn table(head: [&str; 6], rows: &[[String; 6]]) -> String {
+fn table<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {
     let mut html = format!("<div class=scroll><table><tr><th>{}\n", head.join("<th>"));
     for row in rows {
         html += &format!("<tr><td>{}\n", row.each_ref().map(|cell| escape(cell)).join("<td>"));

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use barque_history::{Operation, Outcome, gaps};
+use barque_history::appends::{LOST_APPEND, TWO_WRITERS};
+use barque_history::{Operation, Outcome, Violation, gaps};
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -46,6 +47,23 @@ pub struct Report {
     unknown: usize,
     violations: Vec<String>,
     disturbed: Vec<String>,
+    appends: Option<Appends>,
+}
+
+/// What the stateful writer's file showed.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Appends {
+    acknowledged: u64,
+    any_lost: bool,
+    second_writer: bool,
+}
+
+impl Appends {
+    pub fn new(acknowledged: u64, violations: &[Violation]) -> Self {
+        let found = |kind: &str| violations.iter().any(|violation| violation.kind == kind);
+        Self { acknowledged, any_lost: found(LOST_APPEND), second_writer: found(TWO_WRITERS) }
+    }
 }
 
 /// Quantiles of a gap over all rounds of a fault, in milliseconds.
@@ -70,6 +88,8 @@ struct Line {
     longest_write_pause: Option<Gap>,
     full_strength: Option<Gap>,
     traffic: Vec<Traffic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stateful_write_gap: Option<Gap>,
 }
 
 /// One route over all rounds of a fault.
@@ -131,6 +151,9 @@ impl Round {
         if !failed.is_empty() {
             line += &format!("; failed requests: {}; {}", failed.join(", "), self.strength());
         }
+        if let Some(time) = self.impact.append_gap {
+            line += &format!("; stateful write gap {}", seconds(time));
+        }
         line
     }
 
@@ -160,12 +183,18 @@ impl Report {
             violations,
             disturbed,
             not_measured: Vec::new(),
+            appends: None,
         }
     }
 
     /// Names the routes that were not measured, each with the reason.
     pub fn without(self, not_measured: Vec<String>) -> Self {
         Self { not_measured, ..self }
+    }
+
+    /// Adds the findings about the stateful writer, if there was one.
+    pub fn with_appends(self, appends: Option<Appends>) -> Self {
+        Self { appends, ..self }
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -188,6 +217,7 @@ impl Report {
                         .filter(|round| round.impact.wanted > 0)
                         .map(|round| round.impact.full_strength())),
                     traffic: Route::ALL.into_iter().filter_map(|route| traffic(route, of())).collect(),
+                    stateful_write_gap: gap(of().map(|round| round.impact.append_gap)),
                 }
             })
             .collect()
@@ -195,7 +225,7 @@ impl Report {
 
     /// For machines.
     pub fn json(&self) -> String {
-        let value = serde_json::json!({
+        let mut value = serde_json::json!({
             "faults": self.lines(),
             "answered": self.answered,
             "unknown": self.unknown,
@@ -204,6 +234,9 @@ impl Report {
             "notMeasured": self.not_measured,
             "notRecovered": self.unrecovered(),
         });
+        if let Some(appends) = &self.appends {
+            value["stateful"] = serde_json::json!(appends);
+        }
         format!("{value:#}")
     }
 
@@ -225,7 +258,23 @@ impl Report {
                 let _ = writeln!(text, "{fault:<18} {route:<11} {failed:<14} {outage:<15} {last:<15} {strength}");
             }
         }
+        let rows = self.stateful_rows();
+        if !rows.is_empty() {
+            text.push_str("\nFAULT              STATEFUL WRITE GAP (median / worst)\n");
+            for [fault, times] in rows {
+                let _ = writeln!(text, "{fault:<18} {times}");
+            }
+        }
         format!("{text}\n{}", self.findings())
+    }
+
+    /// For each fault: its name, and the stateful writer's write gap. Empty without that writer.
+    pub fn stateful_rows(&self) -> Vec<[String; 2]> {
+        let row = |line: Line| {
+            let times = line.stateful_write_gap?;
+            Some([line.fault, format!("{:.1} / {:.1} s", times.median_ms / 1e3, times.longest_ms / 1e3)])
+        };
+        self.lines().into_iter().filter_map(row).collect()
     }
 
     /// For each fault: name, rounds, the gaps of writes, reads and watches, and the time to a new leader.
@@ -272,6 +321,11 @@ impl Report {
             let _ = writeln!(text, "The drill stopped because the application did not recover: {why}");
         }
         let _ = writeln!(text, "{} calls answered, {} with unknown outcome", self.answered, self.unknown);
+        if let Some(Appends { acknowledged, any_lost, second_writer }) = &self.appends {
+            let lost = if *any_lost { "SOME LOST" } else { "none lost" };
+            let second = if *second_writer { "TWO WRITERS AT ONCE" } else { "no second writer" };
+            let _ = writeln!(text, "Stateful writer: {acknowledged} appends acknowledged, {lost}, {second}");
+        }
         let disturbed = if self.disturbed.is_empty() { "none".to_owned() } else { self.disturbed.join(", ") };
         let _ = writeln!(text, "Pods disturbed: {disturbed}");
         match self.violations.len() {

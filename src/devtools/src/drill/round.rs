@@ -7,7 +7,7 @@ use barque_admin::remote::Remote;
 use barque_history::gaps;
 use reqwest::Method;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::Application;
 use super::faults::Injector;
@@ -16,6 +16,7 @@ use super::load::Load;
 use super::nodes::{self, Node};
 use super::recording::Recording;
 use super::report::Round;
+use super::stateful::Stateful;
 use super::victims::{Cluster, Means, Target};
 use super::{DrillArgs, DrillError, Fault, ROUND_DEADLINE};
 
@@ -34,6 +35,7 @@ pub struct Runner<'a> {
     pub load: &'a Arc<Load>,
     pub nodes: &'a [Node],
     pub application: Option<Arc<Application>>,
+    pub stateful: Option<&'a Stateful>,
 }
 
 impl Runner<'_> {
@@ -47,6 +49,9 @@ impl Runner<'_> {
         // A command may do anything to the leader's machine.
         let avoided = if means == Means::Command { nodes.as_slice() } else { lost };
         let recording = self.application.as_ref().map(|application| Recording::start(application, avoided));
+        let writer = self.stateful.and_then(Stateful::writer);
+        let hits_writer = (takes_machine(means) || fault.target() == Target::Zone)
+            && writer.as_ref().is_some_and(|writer| nodes.iter().any(|node| node.name == writer.node));
 
         load.mark();
         let at = load.now();
@@ -59,9 +64,16 @@ impl Runner<'_> {
             }
             let lasts = Duration::from_millis(self.args.lasts);
             let observed = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts).await;
+            let deadline = Instant::now() + Duration::from_secs(self.args.replacement_timeout);
             if let Some(recording) = recording.as_ref().filter(|_| means == Means::PowerOff) {
                 // Otherwise the replicas come back with their machine, which the report shows.
-                let _ = timeout(Duration::from_secs(self.args.replacement_timeout), recording.full_strength()).await;
+                let _ = timeout_at(deadline, recording.full_strength()).await;
+            }
+            if let Some((stateful, writer)) = self.stateful.zip(writer.as_ref())
+                && hits_writer
+                && means == Means::PowerOff
+            {
+                let _ = timeout_at(deadline, stateful.replaced(writer)).await;
             }
             Ok(observed)
         };
@@ -78,7 +90,7 @@ impl Runner<'_> {
         let watch_gap = load.delivery_after(hit).await;
         let unrecovered = unless_interrupted(self.recover(means)).await?;
         let operations = load.operations_since(at);
-        let round = Round {
+        let mut round = Round {
             fault,
             number,
             victims: victims.iter().map(|victim| victim.name.clone()).collect(),
@@ -93,6 +105,10 @@ impl Runner<'_> {
             },
             unrecovered,
         };
+        if let Some(stateful) = self.stateful {
+            round.impact.append_gap = Some(stateful.longest_gap_since(at));
+            round.impact.writer_disturbed = !hits_writer && stateful.writer() != writer;
+        }
         Ok((round, nodes))
     }
 
@@ -101,10 +117,18 @@ impl Runner<'_> {
             application.rebalance(self.entry).await?;
             if fault.means() == Means::PowerOff
                 && fault.target() != Target::Follower
+                && self.stateful.is_none()
                 && let Some(holder) = application.virtual_ip_holder().await
             {
                 self.lead_from(holder, fault).await?;
             }
+        }
+        if takes_machine(fault.means())
+            && fault.target() != Target::Follower
+            && let Some(writer) = self.stateful.and_then(Stateful::writer)
+            && let Some(node) = self.nodes.iter().find(|node| node.name == writer.node)
+        {
+            self.lead_from(node, fault).await?;
         }
         tokio::time::sleep(STEADY).await;
         Cluster::settled(self.entry, ROUND_DEADLINE).await
@@ -121,7 +145,7 @@ impl Runner<'_> {
             if cluster.leader.as_ref() != Some(&master.name)
                 && let Err(error) = self.entry.json(Method::POST, "/barque/v1/cluster/leader", Some(&body)).await
             {
-                eprintln!("warning: the next fault may miss the virtual IP: {error}");
+                eprintln!("warning: the next fault may miss node {}: {error}", node.name);
             }
             break;
         }
@@ -131,11 +155,21 @@ impl Runner<'_> {
     /// Waits for the masters and the application. Returns what the application still lacks.
     async fn recover(&self, means: Means) -> Result<Option<String>, DrillError> {
         Cluster::settled(self.entry, if means == Means::PowerOff { BOOT_TIMEOUT } else { ROUND_DEADLINE }).await?;
+        if let Some(stateful) = self.stateful
+            && let Err(why) = stateful.writes().await
+        {
+            return Ok(Some(why));
+        }
         let Some(application) = &self.application else { return Ok(None) };
         // Members that have just returned may still disrupt traffic.
         tokio::time::sleep(STEADY).await;
         Ok(application.recovered().await.err())
     }
+}
+
+/// Whether a fault may hit the node on its victim's machine too.
+fn takes_machine(means: Means) -> bool {
+    matches!(means, Means::Cut | Means::PowerOff | Means::Command)
 }
 
 /// Ctrl-C ends the work, and nothing else.

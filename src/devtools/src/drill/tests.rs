@@ -116,6 +116,32 @@ fn the_report_counts_what_failed() {
     assert_eq!(error, "1 violations; 1 Pods disturbed; 1 rounds without recovery");
 }
 
+#[test]
+fn the_report_shows_the_stateful_writer_only_if_there_was_one() {
+    let report = |append_gap: Option<u64>| {
+        let round = Round {
+            fault: Fault::PowerOffLeader,
+            number: 1,
+            victims: Vec::new(),
+            write_gap: Some(1),
+            read_gap: None,
+            longest_write_pause: 0,
+            watch_gap: None,
+            detection: None,
+            impact: Impact { append_gap, ..Impact::default() },
+            unrecovered: None,
+        };
+        Report::new(vec![round], &[], Vec::new(), Vec::new()).with_appends(append_gap.map(|_| Appends::new(7, &[])))
+    };
+    assert!(!report(None).json().contains("stateful") && !report(None).text().contains("STATEFUL"));
+    let with = report(Some(41_500_000_000));
+    assert_eq!(with.stateful_rows(), [["power-off-leader", "41.5 / 41.5 s"]]);
+    assert!(with.text().contains("7 appends acknowledged, none lost, no second writer"), "{}", with.text());
+    let json: Value = serde_json::from_str(&with.json()).unwrap();
+    assert_eq!(json["stateful"], json!({"acknowledged": 7, "anyLost": false, "secondWriter": false}));
+    assert_eq!(json["faults"][0]["statefulWriteGap"]["medianMs"], 41_500.0);
+}
+
 /// Keeps out gaps that are the time-outs of clients who all wait for one master.
 #[test]
 fn clients_keep_to_their_masters_until_a_call_fails() {

@@ -61,6 +61,14 @@ impl Prober {
         if body == self.namespace { Ok(()) } else { Err(format!("{address} answered with an unexpected body")) }
     }
 
+    /// Reads a file from a web server. The error says why that failed.
+    pub async fn fetch(&self, address: SocketAddr, file: &str, timeout: Duration) -> Result<String, String> {
+        let describe = |error: reqwest::Error| errors::chain(&error);
+        let sent = self.client.get(format!("http://{address}/{file}")).timeout(timeout).send().await;
+        let response = sent.and_then(reqwest::Response::error_for_status).map_err(describe)?;
+        Ok(String::from_utf8_lossy(&response.bytes().await.map_err(describe)?).into_owned())
+    }
+
     /// Sends requests until `stop`, and waits for the last of them.
     pub async fn run(self, frontends: Vec<Frontend>, clock: Arc<Load>, stop: CancellationToken) -> Vec<Sample> {
         let mut ticks = tokio::time::interval(PERIOD);
