@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::hex;
+use barque_api::iscsi::{self, Sharing};
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::validation::Fields as _;
 use barque_runtime::{Record, Snapshot};
@@ -61,6 +62,9 @@ impl Need {
     /// `None` if the volume is not one that gets attached.
     fn new(snapshot: &Snapshot, volume: &Object, node: &str) -> Option<Self> {
         let spec = volume.at("spec");
+        if spec.given("iscsi").is_some() {
+            return Some(Self::iscsi(volume, node));
+        }
         let csi = spec.given("csi")?;
         let (driver, handle) = (csi.text("driver"), csi.text("volumeHandle"));
         // Drivers that do not describe themselves want attachments.
@@ -79,6 +83,24 @@ impl Need {
             driver: driver.to_owned(),
             node: node.to_owned(),
         })
+    }
+
+    /// An `iscsi` volume goes by the names of a CSI volume, with a built-in attacher.
+    fn iscsi(volume: &Object, node: &str) -> Self {
+        let spec = volume.at("spec");
+        let source = spec.at("iscsi");
+        let handle = iscsi::handle(source.text("iqn"), source.int("lun").unwrap_or_default());
+        let modes: Vec<&str> = spec.texts("accessModes").collect();
+        let sharing = Sharing::of(&modes, source.flag("readOnly"), spec.text("volumeMode") == "Block");
+        Self {
+            attachment: attachment_name(iscsi::ATTACHER, &handle, node),
+            volume: volume.name().to_owned(),
+            reported_as: format!("{CSI}{}^{handle}", iscsi::ATTACHER),
+            is_exclusive: sharing == Sharing::Exclusive,
+            pods: Vec::new(),
+            driver: iscsi::ATTACHER.to_owned(),
+            node: node.to_owned(),
+        }
     }
 
     /// The object that asks for it.

@@ -43,6 +43,7 @@ impl Pass<'_> {
         let (report, mut events) = self.report(&unneeded);
         let mut writes: Vec<Write> = report.into_iter().collect();
         writes.extend(unneeded.iter().map(|attachment| patch::delete(ATTACHMENTS, attachment)));
+        writes.extend(self.complete_built_in());
         // A pass that writes is followed by another one, which tells.
         let is_quiet = writes.is_empty() && missing.is_empty();
         let is_blocked = self.needs.incomplete || !failures.is_empty();
@@ -136,6 +137,18 @@ impl Pass<'_> {
         let metadata = json!({"uid": node.uid(), "resourceVersion": node.revision().to_string()});
         let patch = json!({"metadata": metadata, "status": {"volumesAttached": volumes}});
         (Some(patch::write_to(NODES, node, WriteKind::PatchStatus(patch))), events)
+    }
+
+    /// An `iscsi` volume has no external attacher, and is attached as soon as it has its attachment.
+    fn complete_built_in(&self) -> Vec<Write> {
+        let is_due = |attachment: &Record| {
+            let object = attachment.object();
+            object.text(&["spec", "attacher"]) == barque_api::iscsi::ATTACHER
+                && !object.at("status").flag("attached")
+                && self.needs.volumes.iter().any(|need| need.attachment == object.name())
+        };
+        let due = self.attachments.iter().filter(|attachment| is_due(attachment));
+        due.filter_map(|attachment| patch::status(ATTACHMENTS, attachment, &json!({"attached": true}))).collect()
     }
 
     /// The attachments to make, and why others do not come about.

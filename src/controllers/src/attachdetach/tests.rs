@@ -139,6 +139,31 @@ fn a_node_hears_that_a_volume_goes_before_it_is_detached() {
 }
 
 #[test]
+fn an_iscsi_file_system_needs_no_attacher_and_is_on_one_node_at_a_time() {
+    const DISK: &str = "kubernetes.io/csi/iscsi.barque.dev^iqn.2026-01.org.example:a:1";
+    let mut cluster = cluster();
+    volume(&mut cluster, "disk", "ReadWriteMany");
+    let source = json!({"targetPortal": "p", "iqn": "iqn.2026-01.org.example:a", "lun": 1});
+    cluster.patch(VOLUMES, "", "disk", json!({"spec": {"csi": null, "iscsi": source}}));
+    pod(&mut cluster, "a", "n1", "disk");
+    cluster.settle();
+    assert_eq!(reported(&cluster, "n1"), json!([{"name": DISK, "devicePath": ""}]));
+
+    use_volumes(&mut cluster, "n1", &[DISK]);
+    pod(&mut cluster, "b", "n2", "disk");
+    end_pod(&mut cluster, "a");
+    cluster.advance(Duration::from_secs(2));
+    cluster.settle();
+    assert_eq!(attached_to(&cluster), ["n1"], "it is still mounted there");
+    use_volumes(&mut cluster, "n1", &[]);
+    cluster.settle();
+    cluster.advance(Duration::from_secs(2));
+    cluster.settle();
+    assert_eq!(attached_to(&cluster), ["n2"]);
+    assert_eq!(reported(&cluster, "n2"), json!([{"name": DISK, "devicePath": ""}]));
+}
+
+#[test]
 fn what_need_not_be_attached_is_not() {
     let mut cluster = cluster();
     cluster.create(DRIVERS, json!({"metadata": {"name": "disks.example.com"}, "spec": {"attachRequired": false}}));
