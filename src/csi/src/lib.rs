@@ -1,5 +1,5 @@
 //! The node's side of CSI: registers drivers, and has them mount Pods' volumes
-//! at the paths that a kubelet uses.
+//! at the paths that a kubelet uses. `iscsi` volumes have a built-in driver.
 //!
 //! The [`Manager`] runs one task for each volume of each Pod, so a slow driver
 //! delays nothing else. Three rules protect the data:
@@ -14,6 +14,7 @@ mod api;
 mod driver;
 mod error;
 mod expand;
+mod iscsi;
 mod manager;
 mod mount;
 mod node;
@@ -35,6 +36,7 @@ mod proto {
 
 pub use api::{Host, Request};
 pub use error::Error;
+pub use iscsi::{is_writable_iscsi, release_iscsi};
 pub use manager::{Manager, Settings};
 pub use record::recorded_mounts;
 pub use stats::{Usage, VolumeStats};

@@ -64,7 +64,7 @@ impl Task {
     }
 
     /// The scheduler cannot see a force-deleted Pod that still runs, nor one created with `nodeName`.
-    fn check_exclusive(&self, volume: &Volume) -> Result<(), Error> {
+    pub fn check_exclusive(&self, volume: &Volume) -> Result<(), Error> {
         let own = self.record();
         let holds = |other: &Record| {
             other.published && other.pod_uid != own.pod_uid && other.unique_name() == own.unique_name()
@@ -77,7 +77,7 @@ impl Task {
     }
 
     /// Marks the volume as in use and, once it is attached, returns the attacher's publish context.
-    async fn attachment(&self, volume: &Volume) -> Result<Strings, Error> {
+    pub async fn attachment(&self, volume: &Volume) -> Result<Strings, Error> {
         self.mount().record.in_use = true;
         let node = node::report_volumes_in_use(&self.manager).await?;
         let (name, unique_name) = (volume.attachment(&self.manager.settings.node), self.record().unique_name());
@@ -117,7 +117,7 @@ impl Task {
     }
 
     /// The other mounts that rely on this one's staging path.
-    fn sharing_the_stage(&self) -> Vec<Record> {
+    pub fn sharing_the_stage(&self) -> Vec<Record> {
         let staging = self.record().staging;
         let mounts = self.manager.mounts.lock();
         let others = mounts.values().map(|mount| &mount.record).filter(|other| other.target != self.target);
@@ -167,6 +167,9 @@ impl Task {
     /// Undoes whatever the record says may have happened. Needs no master, and
     /// writes nothing, so that it works on a full disk.
     pub async fn tear_down(&self) -> Result<(), Error> {
+        if let Some(disk) = self.record().iscsi {
+            return self.tear_down_iscsi(&disk).await;
+        }
         let _operation = self.operation.lock().await;
         let record = self.record();
         // How many directories above each path belong to this mount.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use barque_process::files;
 use serde::{Deserialize, Serialize};
 
+use crate::iscsi::Disk;
 use crate::volume::digest;
 use crate::{Error, Volume, paths};
 
@@ -30,6 +31,9 @@ pub struct Record {
     pub ready: Option<Ready>,
     /// The size in bytes up to which this node has expanded it.
     pub size: i64,
+    /// Set for an `iscsi` volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub iscsi: Option<Disk>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -61,6 +65,7 @@ impl Record {
             published: false,
             ready: None,
             size: volume.size(),
+            iscsi: volume.iscsi.clone(),
         }
     }
 

@@ -63,6 +63,9 @@ impl Manager {
     }
 
     async fn usage(&self, record: &Record) -> Result<Vec<VolumeUsage>, Error> {
+        if record.iscsi.is_some() {
+            return crate::iscsi::usage(record).await;
+        }
         let mut driver = self.registry.open(&record.driver).await?;
         if !driver.has(Capability::GetVolumeStats) {
             return Ok(Vec::new());

@@ -100,6 +100,11 @@ impl Task {
 
     /// Mounts, republishes and expands as needed. Returns the time until the next round.
     async fn maintain(&mut self, volume: &Volume) -> Result<Duration, Error> {
+        if let Some(disk) = &volume.iscsi {
+            let pause = Box::pin(self.maintain_iscsi(volume, disk)).await?;
+            (self.failures, self.polls) = (0, 0);
+            return Ok(pause);
+        }
         let spec = api::driver_spec(&*self.manager.host, &volume.source.driver).await?;
         let (first, republish) = (self.record().ready.is_none(), spec.flag("requiresRepublish"));
         if first || republish {

@@ -15,6 +15,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::driver::Capability;
+use crate::iscsi::Disk;
 use crate::proto::access_mode::Mode;
 use crate::proto::volume_capability::AccessType;
 use crate::proto::{AccessMode, Empty, MountVolume, VolumeCapability};
@@ -30,7 +31,7 @@ pub fn bytes(quantity: &str) -> i64 {
     Quantity::parse(quantity).map_or(0, Quantity::value)
 }
 
-/// One CSI volume of one Pod.
+/// One CSI or iSCSI volume of one Pod.
 #[derive(Debug, Clone, Default)]
 pub struct Volume {
     /// Its names in `spec.volumes`: a Pod may list a claim more than once.
@@ -45,7 +46,9 @@ pub struct Volume {
     pub(crate) block: bool,
     pub(crate) capacity: String,
     pub(crate) access_modes: Vec<String>,
-    mount_options: Vec<String>,
+    pub(crate) mount_options: Vec<String>,
+    /// Set for an `iscsi` volume, whose `source` only identifies it.
+    pub(crate) iscsi: Option<Disk>,
 }
 
 impl Volume {
@@ -73,6 +76,11 @@ impl Volume {
     }
 
     fn inline(pod: &Pod, entry: &core::Volume) -> Option<Self> {
+        if let Some(source) = &entry.iscsi {
+            let disk = Disk::inline(pod, source);
+            let (name, source, read_only) = (entry.name.clone(), disk.as_csi(), disk.read_only);
+            return Some(Self { name, source, read_only, iscsi: Some(disk), ..Self::default() });
+        }
         let csi = entry.csi.clone()?;
         let namespace = pod.metadata.namespace.clone();
         let source = CSIPersistentVolumeSource {
@@ -96,11 +104,13 @@ impl Volume {
         };
         let volume = bound.get(&claim)?;
         let spec = volume.spec.as_ref()?;
+        let iscsi = Disk::persistent(pod, spec);
         Some(Self {
-            source: spec.csi.clone()?,
+            source: spec.csi.clone().or_else(|| iscsi.as_ref().map(Disk::as_csi))?,
             name: volume.metadata.name.clone()?,
             claim: Some(claim),
-            read_only,
+            read_only: read_only || iscsi.as_ref().is_some_and(|disk| disk.read_only),
+            iscsi,
             block: spec.volume_mode.as_deref() == Some("Block"),
             capacity: spec.capacity.as_ref().and_then(|all| Some(all.get("storage")?.0.clone())).unwrap_or_default(),
             access_modes: spec.access_modes.clone().unwrap_or_default(),
@@ -133,13 +143,17 @@ impl Volume {
         let (name, uid) = (&self.name, self.pod_uid());
         root.join(if self.block {
             format!("{PLUGIN_DIR}/volumeDevices/publish/{name}/{uid}")
+        } else if self.iscsi.is_some() {
+            format!("pods/{uid}/volumes/kubernetes.io~iscsi/{name}")
         } else {
             format!("pods/{uid}/volumes/kubernetes.io~csi/{name}/mount")
         })
     }
 
     pub(crate) fn staging(&self, root: &Path) -> PathBuf {
-        root.join(if self.block {
+        root.join(if let Some(disk) = &self.iscsi {
+            format!("plugins/kubernetes.io/iscsi/{}/globalmount", disk.name())
+        } else if self.block {
             format!("{PLUGIN_DIR}/volumeDevices/staging/{}", self.name)
         } else {
             format!("{PLUGIN_DIR}/{}/{}/globalmount", self.source.driver, digest(&[&self.source.volume_handle]))

@@ -78,7 +78,7 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
             let checked = host_path(Path::new(&local.path), "BlockDevice");
             return checked.map_err(|_| format!("path {:?} is not a block device", local.path));
         }
-    } else if spec.nfs.is_some() || spec.csi.is_some() {
+    } else if spec.nfs.is_some() || spec.csi.is_some() || spec.iscsi.is_some() {
         // The engine or a driver mounts it.
         return Ok(());
     } else {

@@ -167,7 +167,7 @@ impl SetUp<'_> {
     fn volume(&self, path: &Path, volume: &Volume, warnings: &mut Vec<String>) -> Result<(), String> {
         let Self { data_dir, desired, runtime, .. } = *self;
         let text = |error: io::Error| error.to_string();
-        if volume.image.is_some() || volume.nfs.is_some() || volume.csi.is_some() {
+        if volume.image.is_some() || volume.nfs.is_some() || volume.csi.is_some() || volume.iscsi.is_some() {
             // The content comes from the engine or a driver.
             Ok(())
         } else if let Some(host) = &volume.host_path {
@@ -241,6 +241,7 @@ pub fn is_read_only(volume: &Volume) -> bool {
         || volume.image.is_some();
     is_written_here
         || volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
+        || volume.iscsi.as_ref().is_some_and(|iscsi| iscsi.read_only == Some(true))
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 

@@ -41,12 +41,12 @@ fn is_given_up(pod: &Desired) -> bool {
 fn tolerates_a_replacement(pod: &Desired) -> bool {
     pod.restart_policy() == "Always"
         && controller(pod).is_none_or(|kind| INTERCHANGEABLE.contains(&kind))
-        && pod.spec().volumes.iter().flatten().all(|volume| volume.csi.is_none())
+        && pod.spec().volumes.iter().flatten().all(|volume| volume.csi.is_none() && volume.iscsi.is_none())
         && pod.volumes.values().all(|volume| stays_usable(volume))
 }
 
 /// Whether the node may still use a volume whose claim has gone to a replacement.
-/// A CSI volume may have been detached, whatever its access modes.
+/// A CSI or iSCSI volume may have been detached, whatever its access modes.
 fn stays_usable(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
         let modes = spec.access_modes.as_deref().unwrap_or_default();

@@ -33,7 +33,6 @@ const PATTERNS: &[&str] = &[
     "spec.volumes[*].flocker",
     "spec.volumes[*].gcePersistentDisk",
     "spec.volumes[*].glusterfs",
-    "spec.volumes[*].iscsi",
     "spec.volumes[*].photonPersistentDisk",
     "spec.volumes[*].portworxVolume",
     "spec.volumes[*].quobyte",

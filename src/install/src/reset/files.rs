@@ -63,6 +63,7 @@ const KUBELET_SUBDIRS: &[&str] = &[
     "plugins/kubernetes.io/csi/volumeDevices/staging",
     "plugins/kubernetes.io/csi/volumeDevices",
     "plugins/kubernetes.io/csi",
+    "plugins/kubernetes.io/iscsi",
     "plugins/kubernetes.io",
     "plugins",
     "plugins_registry",

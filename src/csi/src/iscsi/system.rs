@@ -1,0 +1,99 @@
+//! Programs and blocking file operations. Each has a timeout, because a lost target blocks its I/O.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::process::Command;
+
+use super::failure::Failure;
+use crate::Error;
+
+/// For all but `mkfs`, `fsck` and `sg_persist`. It exceeds the 120 s for which open-iscsi queues I/O by default.
+pub const TIMEOUT: Duration = Duration::from_mins(3);
+/// Characters of a program's output that are reported.
+const MAX_MESSAGE: usize = 500;
+
+pub struct Output {
+    /// -1 after a signal.
+    pub status: i32,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+/// Runs programs. Tests replace it.
+#[async_trait]
+pub trait Runner: Send + Sync {
+    async fn output(&self, program: &str, arguments: &[&str]) -> io::Result<Output>;
+}
+
+pub struct HostRunner;
+
+#[async_trait]
+impl Runner for HostRunner {
+    async fn output(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {
+        let mut command = Command::new(program);
+        command.args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+        let output = command.output().await?;
+        Ok(Output {
+            status: output.status.code().unwrap_or(-1),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        })
+    }
+}
+
+/// The standard output of a program that must succeed.
+pub async fn run(runner: &dyn Runner, program: &str, arguments: &[&str], timeout: Duration) -> Result<String, Failure> {
+    let result = tokio::time::timeout(timeout, runner.output(program, arguments)).await;
+    let program = program.to_owned();
+    match result {
+        Err(_) => Err(Failure::Timeout(program, timeout)),
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
+            Err(Failure::NotInstalled { package: package(&program), program })
+        }
+        Ok(Err(error)) => Err(Failure::Spawn(program, error)),
+        Ok(Ok(Output { status: 0, stdout, .. })) => Ok(stdout),
+        Ok(Ok(Output { status, stdout, stderr })) => {
+            let words: Vec<&str> = stderr.split_whitespace().chain(stdout.split_whitespace()).collect();
+            Err(Failure::Program { program, status, message: words.join(" ").chars().take(MAX_MESSAGE).collect() })
+        }
+    }
+}
+
+/// Takes further exit statuses for success.
+pub fn accept(result: Result<String, Failure>, statuses: &[i32]) -> Result<(), Failure> {
+    match result {
+        Err(Failure::Program { status, .. }) if statuses.contains(&status) => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+/// Debian's package of a program.
+fn package(program: &str) -> &'static str {
+    match program {
+        "iscsiadm" => "open-iscsi",
+        "sg_persist" => "sg3-utils",
+        "mkfs.xfs" => "xfsprogs",
+        "mkfs.btrfs" => "btrfs-progs",
+        "mount" | "umount" => "mount",
+        "blkid" | "blockdev" => "util-linux",
+        _ => "e2fsprogs",
+    }
+}
+
+/// Works on a path off the async threads. `action` names the work in errors.
+pub async fn blocking<T: Send + 'static>(
+    action: &'static str,
+    path: &Path,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
+    let owned = path.to_owned();
+    let result = match tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(move || work(&owned))).await {
+        Ok(joined) => joined.unwrap_or_else(|error| Err(io::Error::other(error))),
+        Err(_) => Err(io::Error::from(ErrorKind::TimedOut)),
+    };
+    Ok(result.map_err(Error::file(action, path))?)
+}
