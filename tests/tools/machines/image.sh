@@ -22,7 +22,7 @@ rm -rf --one-file-system "$root" "$target/recipe" "$target/disk" "$target/key" "
 
 system=linux-image-amd64,linux-sysctl-defaults,systemd-sysv,systemd-resolved,dbus,udev,kmod,apparmor,procps,openssh-server
 node=docker.io,docker-cli,ca-certificates,iproute2,iptables,nftables
-tested=busybox-static,needrestart,nfs-common,nfs-kernel-server
+tested=busybox-static,needrestart,nfs-common,nfs-kernel-server,open-iscsi,tgt,sg3-utils,e2fsprogs,xfsprogs,quota,util-linux,fdisk
 # The initramfs only has to find a virtio disk, and is not compressed: an emulated CPU would unpack it at each boot.
 # shellcheck disable=SC2016 # the hook gets the directory as $1
 mmdebstrap --variant=apt --include="$system,$node,$tested" \
@@ -56,9 +56,12 @@ write etc/systemd/resolved.conf.d/tests.conf '[Resolve]' 'FallbackDNS=' 'LLMNR=n
 ln -sf /run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
 # Each machine makes its own id, and gets its name and address from the kernel's command line.
 rm -f "$root/etc/hostname"
+# With this line, the first start of iscsid makes a name for the machine's initiator.
+write etc/iscsi/initiatorname.iscsi 'GenerateName=yes'
 : >"$root/etc/machine-id"
 systemctl --quiet --root "$root" enable systemd-networkd.service systemd-network-generator.service
-systemctl --quiet --root "$root" disable nfs-server.service nfs-client.target nfs-blkmap.service rpcbind.service
+systemctl --quiet --root "$root" disable nfs-server.service nfs-client.target nfs-blkmap.service rpcbind.service \
+  tgt.service iscsid.service open-iscsi.service
 
 # The rest saves emulated CPUs work that no test is about: AppArmor profiles of desktop programs, compressed
 # modules, consoles, periodic jobs, and the caches that a first boot rebuilds.

@@ -112,7 +112,7 @@ def dns_response(query: bytes) -> bytes:
 def serve_dns() -> None:
     """Serves the machines' upstream DNS until the program ends."""
     server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    # Both scenarios may run at once.
+    # Scenarios may run at once.
     server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     server.bind((GATEWAY, 53))
 
@@ -143,6 +143,20 @@ class Machine:
     def write(self, path: str, content: str | bytes) -> None:
         data = content.encode() if isinstance(content, str) else content
         self.run(f"mkdir -p {shlex.quote(os.path.dirname(path))}; cat >{shlex.quote(path)}", stdin=data)
+
+    def feed(self, file: pathlib.Path, script: str) -> str:
+        """Runs a script that reads a large public file. It bypasses SSH, because an emulated CPU decrypts slowly."""
+        with socket.create_server((GATEWAY, 0)) as listener, ThreadPoolExecutor() as pool:
+            listener.settimeout(TIMEOUT_SECONDS)
+
+            def send() -> None:
+                with listener.accept()[0] as connection, file.open("rb") as content:
+                    connection.sendfile(content)
+
+            sent = pool.submit(send)
+            output = self.run(f"exec </dev/tcp/{GATEWAY}/{listener.getsockname()[1]}; {script}")
+            sent.result()
+            return output
 
     def create(self) -> None:
         """Starts it with a new disk."""

@@ -8,29 +8,38 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import lab
 import one_node
+import storage
 import three_machines
 from cluster import Cluster
 
-Step = Callable[[Cluster], None]
+# It gets a Cluster or, in the scenario `storage`, a Storage.
+Step = Callable[[Any], None]
+
+STORAGE_CHECKS: list[Step] = []
 
 # The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
 SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {
     "cluster": ([1, 2, 3], 1, three_machines.SET_UP, three_machines.CHECKS),
     "node": ([4], 2, one_node.SET_UP, one_node.CHECKS),
+    "storage": ([5, 6, 7], 1, [*storage.SET_UP, *storage.ON_REQUEST], STORAGE_CHECKS),
 }
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=pathlib.Path, help="holds image/, and gets the machines' disks and logs")
-    parser.add_argument("dist", type=pathlib.Path, help="the packages and their SHA256SUMS")
+    parser.add_argument("dist", type=pathlib.Path, help="the packages and their SHA256SUMS; for `storage`, or a binary")
     parser.add_argument("--scenario", choices=SCENARIOS, help="run only this one")
     parser.add_argument("--keep", action="store_true", help="leave the machines running")
     parser.add_argument("--steps", nargs="+", metavar="STEP", help="run only these, on machines that were kept")
+    parser.add_argument("--rounds", type=int, default=1, help="power cuts of the step `postgresql`")
     arguments = parser.parse_args()
+    if arguments.rounds < 1:
+        parser.error("--rounds must be at least 1")
     if arguments.steps:
         if not arguments.scenario:
             parser.error("--steps needs --scenario")
@@ -38,7 +47,9 @@ def parse_arguments() -> argparse.Namespace:
         names = [step.__name__ for step in [*set_up, *checks]]
         if not set(arguments.steps) <= set(names):
             parser.error(f"the steps of {arguments.scenario} are: {' '.join(names)}")
-    if not (arguments.dist / "SHA256SUMS").is_file():
+    if not (arguments.dist / "SHA256SUMS").is_file() and not (
+        arguments.scenario == "storage" and arguments.dist.is_file()
+    ):
         parser.error(f"{arguments.dist} has no SHA256SUMS: run `make dist`")
     return arguments
 
@@ -48,8 +59,15 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
     numbers, cpus, set_up, checks = SCENARIOS[name]
     directory = arguments.directory.resolve()
     machines = [lab.Machine(directory, number, cpus) for number in numbers]
-    cluster = Cluster(machines, arguments.dist, directory / f"{name}.kubeconfig")
-    steps = [step for step in [*set_up, *checks] if not arguments.steps or step.__name__ in arguments.steps]
+    kubeconfig = directory / f"{name}.kubeconfig"
+    cluster = Cluster(machines, arguments.dist, kubeconfig)
+    if name == "storage":
+        cluster = storage.Storage(machines[:2], arguments.dist, kubeconfig, machines[2], arguments.rounds)
+    steps = [
+        step
+        for step in [*set_up, *checks]
+        if (step.__name__ in arguments.steps if arguments.steps else step not in storage.ON_REQUEST)
+    ]
     passed = [False] * len(steps)
     try:
         for index, step in enumerate(steps):
@@ -73,6 +91,8 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
                     machine.save_journal()
             if not arguments.keep:
                 machine.destroy()
+        if isinstance(cluster, storage.Storage) and not arguments.keep:
+            cluster.stop_master()
     return passed
 
 

@@ -1,0 +1,193 @@
+"""The `storage` scenario: two nodes, a storage server without Barque, and a master that needs no virtual machine.
+
+A step is a function that gets a `Storage`, raises `lab.Failure` if a result is wrong, and is listed in `main.py`'s
+STORAGE_CHECKS. `--steps` knows it by the function's name. cluster.py has kubectl and builders of objects.
+
+A step must work after the set-up alone, and again on machines that were kept. So it begins by removing what an
+earlier run left, and ends with its objects deleted and all machines on.
+"""
+
+import contextlib
+import dataclasses
+import json
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import tarfile
+from collections.abc import Iterator
+
+from cluster import Cluster, Json, prepare
+from lab import GATEWAY, KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, in_parallel, run
+
+# The directory on the server behind the StorageClass `nfs`.
+EXPORT = "/srv/nfs"
+AGENT_ENVIRONMENT = "/etc/barque-agent/environment"
+# Emulated machines that share a CPU pause for seconds.
+MASTER_OPTIONS: dict[str, object] = {} if KVM else {"timings.nodeGraceMs": 30000}
+
+
+@dataclasses.dataclass
+class Storage(Cluster):
+    """`machines` are the two nodes. Each has `cluster.IMAGE`, and the tools of NFS, iSCSI, ext4, XFS and quotas."""
+
+    # Runs nfs-server, which exports EXPORT. tgt is installed, but not started.
+    server: Machine
+    # How often a step that measures repeats its fault.
+    rounds: int
+
+    @property
+    def home(self) -> pathlib.Path:
+        """The master's binary, configuration, data and log."""
+        return self.kubeconfig.parent / "master"
+
+    def api_address(self) -> str:
+        return GATEWAY
+
+    def barque(self, *arguments: str) -> str:
+        """Runs a command of Barque as the cluster's administrator, outside the machines."""
+        return run("env", f"KUBECONFIG={self.kubeconfig}", self.home / "barque", *arguments)
+
+    def node_of(self, pod: str) -> Machine:
+        name = self.get("pod", pod)["spec"].get("nodeName")
+        found = [machine for machine in self.machines if machine.name == name]
+        expect(f"nodes of Pod {pod}", len(found), 1)
+        return found[0]
+
+    def other(self, node: Machine) -> Machine:
+        return next(machine for machine in self.machines if machine is not node)
+
+    def events(self, name: str) -> list[Json]:
+        """The events of the objects with this name in the default namespace."""
+        found: list[Json] = self.get("events", f"--field-selector=involvedObject.name={name}")["items"]
+        return found
+
+    def configure_agent(self, node: Machine, options: dict[str, object]) -> None:
+        """Restarts the agent with these options instead of those of an earlier call."""
+        line = ",".join(f"{option}={value}" for option, value in options.items())
+        node.write(AGENT_ENVIRONMENT, f"BARQUE_SET={line}\n" if options else "")
+        node.run("sync; systemctl restart barque-agent")
+
+    @contextlib.contextmanager
+    def partitioned(self, node: Machine) -> Iterator[None]:
+        """The node and the master lose each other's packets. SSH and the storage server stay reachable."""
+        rules = f"""table inet partition {{
+            chain input {{
+                type filter hook input priority 0
+                ip saddr {node.address} tcp sport != 22 drop
+            }}
+            chain output {{
+                type filter hook output priority 0
+                ip daddr {node.address} tcp dport != 22 drop
+            }}
+        }}
+        """
+        run("nft", "--file", "-", stdin=rules.encode())
+        try:
+            yield
+        finally:
+            run("nft", "delete table inet partition")
+
+    def start_master(self, options: dict[str, object] | None = None) -> None:
+        """Starts or restarts it, with these options besides the scenario's. It outlives this program."""
+        self.stop_master()
+        settings = MASTER_OPTIONS | {"volumes.nfs": f"{self.server.address}:{EXPORT}"} | (options or {})
+        command = [str(self.home / "barque"), "server", f"--config={self.home / 'etc/server.yaml'}"]
+        command += [f"--set={option}={value}" for option, value in settings.items()]
+        with (self.home / "master.log").open("ab") as log:
+            master = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        (self.home / "pid").write_text(str(master.pid))
+
+        def ready_or_ended() -> None:
+            if master.poll() is None:
+                self.kubectl("get", "--raw=/readyz")
+
+        eventually(ready_or_ended)
+        if master.poll() is not None:
+            raise Failure(f"the master ended: {(self.home / 'master.log').read_text()[-1000:]}")
+
+    def stop_master(self) -> None:
+        if pid := self.master_pid():
+            os.kill(pid, signal.SIGTERM)
+            eventually(lambda: expect("the master's process", self.master_pid(), None))
+
+    def master_pid(self) -> int | None:
+        try:
+            pid = int((self.home / "pid").read_text())
+            return pid if bytes(self.home / "barque") in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() else None
+        except (OSError, ValueError):
+            return None
+
+    def unpack_binary(self) -> None:
+        """`dist` is a binary, or a directory with the release tarball."""
+        binary = self.home / "barque"
+        binary.unlink(missing_ok=True)
+        if self.dist.is_file():
+            run("strip", "-o", binary, self.dist)
+            return
+        (name,) = [name for name in (self.dist / "SHA256SUMS").read_text().split() if name.endswith(".tar.gz")]
+        with tarfile.open(self.dist / name) as archive:
+            packaged = archive.extractfile(f"{name.removesuffix('.tar.gz')}/bin/barque")
+            if not packaged:
+                raise Failure(f"{name} has no binary")
+            binary.write_bytes(packaged.read())
+        binary.chmod(0o755)
+
+    def copy_binary(self, node: Machine) -> None:
+        path = "/usr/local/bin/barque"
+        node.feed(self.home / "barque", f"cat >{path}.new; chmod 755 {path}.new; mv {path}.new {path}; sync")
+
+
+def boot(storage: Storage) -> None:
+    storage.stop_master()
+    in_parallel(Machine.create, [*storage.machines, storage.server])
+    in_parallel(lambda machine: prepare(machine, {}), storage.machines)
+    server = storage.server
+    server.write("/etc/exports", f"{EXPORT} {GATEWAY}/24(rw,sync,no_root_squash,no_subtree_check)\n")
+    # The server makes new clients wait for this long after its start.
+    server.write("/etc/nfs.conf.d/tests.conf", "[nfsd]\ngrace-time=10\n")
+    server.run(f"""systemctl disable --now docker.socket docker containerd
+        mkdir -p {EXPORT}; systemctl enable --now nfs-server; sync""")
+
+
+def install(storage: Storage) -> None:
+    storage.stop_master()
+    shutil.rmtree(storage.home, ignore_errors=True)
+    storage.home.mkdir()
+    storage.unpack_binary()
+    place = [f"--dir={storage.home / 'etc'}", f"--data-dir={storage.home / 'data'}"]
+    storage.barque("init", "--name=master", f"--address={GATEWAY}", "--disable=ingress", "--skip-checks", *place)
+    shutil.copy(storage.home / "etc/kubeconfig", storage.kubeconfig)
+    storage.start_master()
+
+    def join(node: Machine) -> None:
+        storage.copy_binary(node)
+        token = json.loads(storage.barque("cluster", "--output=json", "token", "create", "--role=node"))["token"]
+        options = f"--role node --server https://{GATEWAY}:6443 --wait-seconds {TIMEOUT_SECONDS}"
+        node.run(f"barque install {options} {token}; sync", timeout=3 * TIMEOUT_SECONDS)
+
+    in_parallel(join, storage.machines)
+    storage.wait_nodes()
+
+
+def replace_binary(storage: Storage) -> None:
+    """Gives kept machines a new build, and starts whatever a failed step left off."""
+    storage.stop_master()
+    storage.unpack_binary()
+    storage.start_master()
+
+    def replace(machine: Machine) -> None:
+        if not machine.pid():
+            machine.power_on()
+        if machine is not storage.server:
+            storage.copy_binary(machine)
+            storage.configure_agent(machine, {})
+
+    in_parallel(replace, [*storage.machines, storage.server])
+    storage.wait_nodes()
+
+
+SET_UP = [boot, install]
+# These run only when `--steps` names them.
+ON_REQUEST = [replace_binary]
