@@ -1,0 +1,15 @@
+# PostgreSQL and Patroni from Debian's packages, for both manifests here. See docs/postgresql.md.
+FROM debian:trixie-slim
+# The user's ID is fixed, because it owns the files on the volumes.
+RUN groupadd --gid 999 postgres && \
+    useradd --uid 999 --gid 999 --home-dir /var/lib/postgresql --shell /bin/bash postgres && \
+    mkdir -p /etc/postgresql-common/createcluster.d && \
+    echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/container.conf && \
+    apt-get update && \
+    DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends postgresql-17 patroni && \
+    rm -rf /var/lib/apt/lists/* /etc/ssl/private/ssl-cert-snakeoil.key
+ENV PATH=/usr/lib/postgresql/17/bin:/usr/bin:/usr/sbin LANG=C.UTF-8
+USER 999:999
+# On SIGTERM, PostgreSQL would wait for all clients to disconnect.
+STOPSIGNAL SIGINT
+CMD ["postgres"]
