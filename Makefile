@@ -59,7 +59,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -142,7 +142,8 @@ test-docker-current: ## Run the node and agent tests on Debian sid's Docker with
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 
 test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
-	@$(call need,e2fsprogs mmdebstrap openssh-client qemu-system-x86 xz-utils)
+	@$(call need,e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 xz-utils)
+	$(SUDO) sh tests/tools/postgresql-image.sh
 	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)
 
@@ -223,6 +224,12 @@ drill-dev: build ## The same in network namespaces, without Docker: zone faults 
 drill-power: build ingress-image ## Power off the leader's host of three, and measure requests, the virtual IP and Pod replacement (ROUNDS=10), as root
 	$(SUDO) env VIRTUAL_IPS=1 sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) 3 \
 	  --faults power-off-leader --rounds $(or $(ROUNDS),10) --clients 3 --html $(DRILL).html $(ARGS)
+
+drill-postgresql: build clients ## Power off the primary's host under both manifests of docs/postgresql.md (ROUNDS=5 ARGS="--only patroni"), as root
+	@$(call need,mmdebstrap postgresql-client)
+	$(SUDO) sh tests/tools/postgresql-image.sh
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --disable ingress --base-port 26443 \
+	  --run 'python3 -B tests/tools/machines/postgresql_hosts.py $(BARQUE) --rounds $(or $(ROUNDS),5) $(ARGS)'
 
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.

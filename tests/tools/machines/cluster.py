@@ -46,13 +46,13 @@ class Cluster:
         self.kubeconfig.write_text(self.machines[0].run("cat /etc/barque/kubeconfig"))
         return output
 
-    def api_address(self) -> str:
-        """The first machine that is on."""
-        return next(machine.address for machine in self.machines if machine.pid())
+    def api_url(self) -> str:
+        """Of the first machine that is on."""
+        return next(f"https://{machine.address}:6443" for machine in self.machines if machine.pid())
 
     def kubectl(self, *arguments: str, stdin: bytes = b"") -> str:
         program = shutil.which("kubectl", path=os.environ.get("BARQUE_CLIENTS")) or "kubectl"
-        connection = [f"--kubeconfig={self.kubeconfig}", f"--server=https://{self.api_address()}:6443"]
+        connection = [f"--kubeconfig={self.kubeconfig}", f"--server={self.api_url()}"]
         return run(program, *connection, f"--cache-dir={self.kubeconfig.parent / 'cache'}", *arguments, stdin=stdin)
 
     def get(self, *what: str) -> Json:

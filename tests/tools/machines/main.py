@@ -12,14 +12,16 @@ from typing import Any
 
 import lab
 import one_node
+import postgresql
 import storage
 import three_machines
+import watchdog
 from cluster import Cluster
 
 # It gets a Cluster or, in the scenario `storage`, a Storage.
 Step = Callable[[Any], None]
 
-STORAGE_CHECKS: list[Step] = []
+STORAGE_CHECKS: list[Step] = [watchdog.watchdog, postgresql.postgresql]
 
 # The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
 SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {

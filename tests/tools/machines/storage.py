@@ -42,8 +42,8 @@ class Storage(Cluster):
         """The master's binary, configuration, data and log."""
         return self.kubeconfig.parent / "master"
 
-    def api_address(self) -> str:
-        return GATEWAY
+    def api_url(self) -> str:
+        return f"https://{GATEWAY}:6443"
 
     def barque(self, *arguments: str) -> str:
         """Runs a command of Barque as the cluster's administrator, outside the machines."""
@@ -75,11 +75,13 @@ class Storage(Cluster):
         rules = f"""table inet partition {{
             chain input {{
                 type filter hook input priority 0
-                ip saddr {node.address} tcp sport != 22 drop
+                tcp sport 22 accept
+                ip saddr {node.address} drop
             }}
             chain output {{
                 type filter hook output priority 0
-                ip daddr {node.address} tcp dport != 22 drop
+                tcp dport 22 accept
+                ip daddr {node.address} drop
             }}
         }}
         """
@@ -145,8 +147,8 @@ def boot(storage: Storage) -> None:
     in_parallel(lambda machine: prepare(machine, {}), storage.machines)
     server = storage.server
     server.write("/etc/exports", f"{EXPORT} {GATEWAY}/24(rw,sync,no_root_squash,no_subtree_check)\n")
-    # The server makes new clients wait for this long after its start.
-    server.write("/etc/nfs.conf.d/tests.conf", "[nfsd]\ngrace-time=10\n")
+    # As in docs/postgresql.md. The files that a dead client had open are blocked until its lease ends.
+    server.write("/etc/nfs.conf.d/tests.conf", "[nfsd]\nlease-time=20\ngrace-time=20\n")
     server.run(f"""systemctl disable --now docker.socket docker containerd
         mkdir -p {EXPORT}; systemctl enable --now nfs-server; sync""")
 
@@ -164,7 +166,7 @@ def install(storage: Storage) -> None:
     def join(node: Machine) -> None:
         storage.copy_binary(node)
         token = json.loads(storage.barque("cluster", "--output=json", "token", "create", "--role=node"))["token"]
-        options = f"--role node --server https://{GATEWAY}:6443 --wait-seconds {TIMEOUT_SECONDS}"
+        options = f"--role node --server {storage.api_url()} --wait-seconds {TIMEOUT_SECONDS}"
         node.run(f"barque install {options} {token}; sync", timeout=3 * TIMEOUT_SECONDS)
 
     in_parallel(join, storage.machines)
