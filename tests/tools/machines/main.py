@@ -10,7 +10,9 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import iscsi
 import lab
+import nfs_class
 import one_node
 import postgresql
 import storage
@@ -21,7 +23,7 @@ from cluster import Cluster
 # It gets a Cluster or, in the scenario `storage`, a Storage.
 Step = Callable[[Any], None]
 
-STORAGE_CHECKS: list[Step] = [watchdog.watchdog, postgresql.postgresql]
+STORAGE_CHECKS: list[Step] = [nfs_class.nfs_class, iscsi.iscsi, watchdog.watchdog, postgresql.postgresql]
 
 # The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
 SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {
