@@ -5,6 +5,8 @@
 //! the masters show it to the agent of its node; the agent deletes the
 //! directory and says so, and only then the object goes.
 
+use k8s_openapi::api::core::v1::Pod;
+
 use crate::object::Object;
 
 /// The provisioner, as storage classes name it.
@@ -15,6 +17,19 @@ pub const DIRECTORY: &str = "barque.dev/volumes-directory";
 pub const NODE: &str = "barque.dev/node";
 /// Finalizer of a volume whose directory is still there.
 pub const FINALIZER: &str = "barque.dev/node-local-data";
+/// Annotation of a volume that no Pod has used yet. Only then may its agent create it empty.
+pub const UNUSED: &str = "barque.dev/unused";
+
+/// Whether a Pod's stored status shows that its volumes were set up. Its agent
+/// starts no container on an [`UNUSED`] volume before that.
+#[must_use]
+pub fn shows_use(pod: &Pod) -> bool {
+    let Some(status) = &pod.status else { return false };
+    let mut containers = [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten();
+    let mut conditions = status.conditions.iter().flatten();
+    containers.any(|container| container.container_id.is_some())
+        || conditions.any(|condition| condition.type_ == "PodReadyToStartContainers" && condition.status == "True")
+}
 
 /// The node of a volume that is a directory there; `None` for all others.
 #[must_use]

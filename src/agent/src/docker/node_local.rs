@@ -14,12 +14,11 @@ use std::time::UNIX_EPOCH;
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+pub(super) use barque_api::node_volumes::{UNUSED, shows_use};
 use parking_lot::Mutex;
 
 use crate::pods::model::Desired;
 
-/// Annotation of a volume that no Pod has used yet. The `node-volumes` controller writes it.
-const UNUSED: &str = "barque.dev/unused";
 /// In the data directory, and so not on a disk that is mounted for the volumes: a file for each volume.
 const RECORDS: &str = "agent/volumes";
 /// Appended to a volume's path: the file by which an operator accepts an empty volume, once.
@@ -157,13 +156,6 @@ pub(super) fn has_unreported_use(desired: &Desired) -> bool {
 
 pub(super) fn is_unused(volume: &PersistentVolume) -> bool {
     volume.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(UNUSED))
-}
-
-/// Whether the stored status shows that the Pod's volumes were set up. The controller has the same rule.
-fn shows_use(pod: &Pod) -> bool {
-    let lists = pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
-    lists.flatten().flatten().any(|container| container.container_id.is_some())
-        || condition(pod, "PodReadyToStartContainers").is_some_and(|it| it.status == "True")
 }
 
 fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {

@@ -4,6 +4,7 @@
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::jiff::Timestamp;
+pub use barque_api::node_volumes::{UNUSED, shows_use};
 use barque_runtime::{ObjectName, ReconcileContext, Record, Snapshot, Write};
 use serde_json::json;
 
@@ -11,16 +12,6 @@ use crate::binder::{CLAIMS, VOLUMES, patched};
 use crate::indexes::Indexes;
 use crate::pods;
 use crate::protection::claims_of;
-
-/// Annotation of a volume that no Pod has used yet. Agents know it by this name.
-pub const UNUSED: &str = "barque.dev/unused";
-
-/// Whether a Pod's volumes have been set up. Its agent starts no container before the status shows that.
-fn shows_use(pod: &Pod) -> bool {
-    let lists = pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
-    lists.flatten().flatten().any(|container| container.container_id.is_some())
-        || pods::condition(pod, "PodReadyToStartContainers").is_some_and(|condition| condition.status == "True")
-}
 
 /// The volumes of a Pod that count as unused.
 pub fn unused_volumes(record: &Record, snapshot: &Snapshot) -> Vec<ObjectName> {
