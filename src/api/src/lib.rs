@@ -33,6 +33,7 @@ pub mod table;
 mod testing;
 pub mod tolerations;
 pub mod validation;
+pub mod volume_move;
 pub mod yaml;
 
 pub use barque_model::{budget, hex, json, member, names, networks, object, quantity, schema, status, typed, world};

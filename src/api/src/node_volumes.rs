@@ -19,6 +19,9 @@ pub const NODE: &str = "barque.dev/node";
 pub const FINALIZER: &str = "barque.dev/node-local-data";
 /// Annotation of a volume that no Pod has used yet. Only then may its agent create it empty.
 pub const UNUSED: &str = "barque.dev/unused";
+/// Annotation of a class, which its new volumes inherit: with `true`, the
+/// capacity is a limit wherever the file system has project quotas.
+pub const ENFORCE_SIZE: &str = "barque.dev/enforce-size";
 
 /// Whether a Pod's stored status shows that its volumes were set up. Its agent
 /// starts no container on an [`UNUSED`] volume before that.

@@ -16,6 +16,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
     CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
 };
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use barque_api::volume_move::{Move, Phase};
 use barque_runtime::ObjectName;
 
 use crate::devices::{ClaimStep, Given};
@@ -138,6 +139,8 @@ pub struct Volume {
     /// Claim and uid that it is for.
     claim: Option<(ObjectName, String)>,
     available: bool,
+    /// Its data is being copied to another node.
+    moving: bool,
     /// Driver and handle.
     csi: Option<(String, String)>,
 }
@@ -183,6 +186,7 @@ impl Volume {
                 (ObjectName::new(claim.namespace.unwrap_or_default(), name), claim.uid.unwrap_or_default())
             }),
             available: matches!(phase, "Available" | "Pending") && meta.deletion_timestamp.is_none(),
+            moving: Move::in_annotations(meta.annotations.as_ref()).is_some_and(|it| it.phase == Phase::Copying),
             csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
             labels,
         }
@@ -452,6 +456,9 @@ impl Storage {
             }
             if claim.bound {
                 match self.volume_of(claim) {
+                    Some(volume) if volume.moving => {
+                        return Err(missing(format!("persistentvolumeclaim \"{name}\" is being moved")));
+                    }
                     Some(volume) => needs.bound.push(Arc::clone(volume)),
                     None => needs.lost = true,
                 }

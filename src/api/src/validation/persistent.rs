@@ -233,6 +233,9 @@ fn source(report: &mut Report, spec: &Value, path: &Path) {
 
 /// Rules for a changed PersistentVolume, on top of [`validate_volume`].
 pub(crate) fn validate_volume_update(new: &Object, old: &Object) -> Vec<FieldError> {
+    if crate::volume_move::is_switch(new, old) {
+        return Vec::new();
+    }
     let mut report = Report::default();
     let (spec, before) = (new.at("spec"), old.at("spec"));
     let path = Path::root("spec");
