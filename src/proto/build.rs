@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "barque/v1/peer.proto",
         "barque/v1/access.proto",
         "barque/v1/links.proto",
+        "barque/v1/volumes.proto",
         "grpc/health/v1/health.proto",
     ];
     let descriptors = protox::compile(files, [root])?;

@@ -409,6 +409,7 @@ impl Views {
             let csi = volume.spec.as_ref().filter(|spec| spec.csi.is_some());
             csi.and_then(|spec| Some(&spec.capacity.as_ref()?.get("storage")?.0)).hash(hasher);
             (&name, claim_uid, uid).hash(hasher);
+            crate::pods::node_volumes::hash_settings(pod, volume, hasher);
             found.insert(name, Arc::clone(volume));
         }
         found

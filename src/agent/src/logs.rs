@@ -50,8 +50,9 @@ pub async fn serve(
     let allowed = Arc::clone(&masters.allowed);
     let access = Access::new(masters, nodes.first().cloned().unwrap_or_default());
     let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
+    let routes = Arc::clone(&runtime).add_services(Routes::default(), Arc::clone(&allowed));
     let service = Streams { allowed, runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
-    let grpc = Routes::new(AgentStreamsServer::new(service)).prepare();
+    let grpc = routes.add_service(AgentStreamsServer::new(service)).prepare();
     Server { grpc, endpoints, shutdown }.run(incoming::incoming(listener, tls.clone())).await;
     Ok(())
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::{ExecInput, ExecOutput, ExecStart, LogsRequest, NodeUsage, PortInput, PortStart};
 use bytes::Bytes;
 use futures::Stream;
+use tonic::service::Routes;
 
 use crate::assignments::{Assignments, PodChange, Views};
 use crate::services::Services;
@@ -98,6 +100,12 @@ pub trait PodRuntime: Send + Sync + 'static {
     async fn page(self: Arc<Self>, page: Page) -> Option<String> {
         let _ = page;
         None
+    }
+
+    /// Adds the runtime's own gRPC services to the agent's port. They admit only the `allowed` masters.
+    fn add_services(self: Arc<Self>, routes: Routes, allowed: Arc<AllowedMasters>) -> Routes {
+        drop(allowed);
+        routes
     }
 
     /// Opens the log of a container.

@@ -9,6 +9,7 @@ use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
 use barque_settings::{IngressAddon, NfsExport, NodeIpamOptions};
+use barque_settings::{Defaults, IngressAddon, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};
@@ -172,6 +173,12 @@ impl Duty for ControllerDuty {
 /// `csrcleaner`.
 #[must_use]
 pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
+    duties_with_defaults(options, Defaults::V1)
+}
+
+/// As [`duties`], for a cluster with this generation of default settings.
+#[must_use]
+pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn Duty>> {
     let indexes = Arc::new(Indexes::default());
     let mut duties: Vec<Arc<dyn Duty>> = Vec::new();
     let mut add = |name: &'static str, controllers: Factory| {
@@ -295,6 +302,10 @@ pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
     {
         let (export, indexes) = (options.nfs, Arc::clone(&indexes));
         add("nfs-volumes", Box::new(move || vec![Arc::new(NfsVolumes::new(Arc::clone(&indexes), export.clone()))]));
+    {
+        let indexes = Arc::clone(&indexes);
+        let make = move || NodeVolumes::new(Arc::clone(&indexes)).enforcing_size(defaults >= Defaults::V3);
+        add("node-volumes", Box::new(move || vec![Arc::new(make())]));
     }
     add("ephemeral-volume", Box::new(|| vec![Arc::new(EphemeralVolumeController)]));
     add("persistentvolumeclaim-protection", sharing(&indexes, |indexes| vec![Arc::new(ClaimProtection::new(indexes))]));

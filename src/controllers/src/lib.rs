@@ -69,7 +69,7 @@ pub use barque_settings::{
     IndivisibleNetwork, IngressAddon, NodeIpamOptions, PodNetwork, TRAEFIK_IMAGE, TraefikOptions,
 };
 pub use certificates::{CertificateAuthority, Signed};
-pub use duties::{Options, RegistrySource, duties, ingress_duty};
+pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty};
 pub use ingress::IngressController;
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};

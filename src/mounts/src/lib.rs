@@ -9,6 +9,7 @@
 //! All functions block.
 
 mod beneath;
+mod describe;
 mod mount;
 mod table;
 #[cfg(test)]
@@ -17,6 +18,7 @@ mod tree;
 mod walk;
 
 pub use beneath::{Handle, Root};
+pub use describe::{NODE_XATTRS, describe_tree};
 pub use mount::{is_mount_point, make_shared, mount_tmpfs, unmount, unmount_beneath};
 pub use table::{Mount, mount_points, mount_table, parse_mount_table, supports_selinux_labels};
 pub use tree::{FsGroup, Usage, disk_usage, remove_tree, set_group, unmount_and_remove};

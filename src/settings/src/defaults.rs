@@ -13,7 +13,7 @@ pub enum Defaults {
     /// Adds fast failover, LoadBalancer Services and the ingress controller.
     V2 = 2,
     /// Adds the cleanup finalizer of LoadBalancer Services. Versions that would never
-    /// remove it refuse this generation.
+    /// remove it refuse this generation. The class `node-local` enforces sizes.
     V3 = 3,
 }
 

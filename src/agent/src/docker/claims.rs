@@ -8,8 +8,10 @@ use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
 
 use super::node_local;
+use super::node_volumes::{self as directories, quota};
 use super::volumes::{host_path, make_private};
 use crate::pods::model::{Desired, claim};
+use crate::pods::node_volumes::{is_held, size_limit};
 
 /// Below the agent's own directory: volumes that live and die with claims.
 const VOLUMES: &str = "volumes";
@@ -65,8 +67,15 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     let told = |error: io::Error| error.to_string();
     if let Some(own) = own(data_dir, volume) {
         let path = own?;
+        // A Pod that had the volume before the move began is evicted, and the copy waits for that.
+        if is_held(&desired.pod, volume) && !node_local::shows_use(&desired.pod) {
+            return Err("the volume is being moved to another node; see `barque volume list`".to_owned());
+        }
         make_private(&directory(data_dir)).map_err(told)?;
         node_local::ensure(data_dir, &path, node_local::is_new(desired, volume)).map_err(told)?;
+        if let Some(limit) = size_limit(volume) {
+            quota::prepare(&path, limit).map_err(told)?;
+        }
     } else if let Some(host) = &spec.host_path {
         // Whose files these are is the host's business.
         return host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default());
@@ -87,6 +96,11 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     Ok(())
 }
 
+/// The directory behind a claim, if it is a node-local volume.
+pub(super) fn node_local_path(data_dir: &Path, desired: &Desired, claim: &str) -> Option<PathBuf> {
+    own(data_dir, desired.volumes.get(claim)?)?.ok()
+}
+
 /// Whether the Pod's node-local volumes can still be mounted.
 pub(super) fn are_intact(data_dir: &Path, desired: &Desired) -> bool {
     let mut node_local = desired.volumes.iter().filter(|(_, volume)| own(data_dir, volume).is_some());
@@ -97,8 +111,7 @@ pub(super) fn are_intact(data_dir: &Path, desired: &Desired) -> bool {
 /// is fine.
 pub fn empty(data_dir: &Path, volume: &PersistentVolume) -> Result<(), String> {
     let path = own(data_dir, volume).unwrap_or_else(|| Err("the volume is not one that agents make".to_owned()))?;
-    barque_mounts::remove_tree(&path).map_err(|error| error.to_string())?;
-    node_local::forget(data_dir, &path).map_err(|error| error.to_string())
+    directories::remove(data_dir, &path).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

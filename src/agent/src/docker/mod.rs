@@ -21,6 +21,7 @@ mod logs;
 mod monitoring;
 mod nfs_volumes;
 pub(crate) mod node_local;
+mod node_volumes;
 mod oom;
 mod open_files;
 mod outage;
@@ -46,6 +47,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::{AgentEvent, ExecStart, LogsRequest, NodeUsage, ObjectRef, PortStart};
 use bollard::query_parameters::EventsOptionsBuilder;
 use futures::{FutureExt as _, StreamExt as _};
@@ -53,6 +55,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tonic::service::Routes;
 
 pub use self::claims::directory;
 use self::create::Site;
@@ -487,6 +490,10 @@ impl PodRuntime for DockerRuntime {
             });
             emptying.insert(uid, AbortOnDropHandle::new(work));
         }
+    }
+
+    fn add_services(self: Arc<Self>, routes: Routes, allowed: Arc<AllowedMasters>) -> Routes {
+        node_volumes::service::add(routes, self, allowed)
     }
 
     async fn logs(self: Arc<Self>, mut request: LogsRequest) -> Result<LogStream, tonic::Status> {

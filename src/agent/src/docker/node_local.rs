@@ -56,7 +56,7 @@ fn content(path: &Path) -> io::Result<Content> {
 }
 
 /// Inode numbers are reused, and device numbers change at a boot: so the inode and its birth time, where there is one.
-fn identity(path: &Path) -> io::Result<String> {
+pub(super) fn identity(path: &Path) -> io::Result<String> {
     let metadata = fs::metadata(path)?;
     let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     Ok(format!("{} {}\n", metadata.ino(), born.as_nanos()))
@@ -66,7 +66,7 @@ fn record_of(data_dir: &Path, path: &Path) -> PathBuf {
     data_dir.join(RECORDS).join(path.file_name().unwrap_or_default())
 }
 
-fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
+pub(super) fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(data_dir.join(RECORDS))?;
     barque_process::files::write(&record_of(data_dir, path), identity(path)?.as_bytes()).map_err(|error| error.source)
 }

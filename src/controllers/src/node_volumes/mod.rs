@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use barque_api::node_volumes::{self, FINALIZER, PROVISIONER};
+use barque_api::node_volumes::{self, ENFORCE_SIZE, FINALIZER, PROVISIONER};
 use barque_api::quantity::Quantity;
 use barque_runtime::{
     Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Record,
@@ -34,12 +34,19 @@ const CLASS: &str = "node-local";
 /// See the module's documentation.
 pub struct NodeVolumes {
     indexes: Arc<Indexes>,
+    /// Whether the class that it creates has [`ENFORCE_SIZE`].
+    enforces_size: bool,
 }
 
 impl NodeVolumes {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { indexes }
+        Self { indexes, enforces_size: false }
+    }
+
+    /// Sets whether the class that it creates enforces sizes. An existing class is left alone.
+    pub fn enforcing_size(self, enforces_size: bool) -> Self {
+        Self { enforces_size, ..self }
     }
 }
 
@@ -80,7 +87,7 @@ impl Controller for NodeVolumes {
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         if key.name.is_empty() {
-            return storage_class(context);
+            return storage_class(context, self.enforces_size);
         }
         if key.namespace.is_empty() {
             let Some(volume) = context.snapshot.find(VOLUMES, "", &key.name) else { return Reconcile::done() };
@@ -100,13 +107,16 @@ fn volumes_on(node: &str, snapshot: &Snapshot) -> Vec<ObjectName> {
 
 /// The class exists. It is the default one unless there was another already;
 /// later it is whatever people make of it.
-fn storage_class(context: &ReconcileContext) -> Reconcile {
+fn storage_class(context: &ReconcileContext, enforces_size: bool) -> Reconcile {
     if context.snapshot.find(CLASSES, "", CLASS).is_some() {
         return Reconcile::done();
     }
     let taken =
         context.snapshot.list(CLASSES, None).any(|other| other.object().annotation(DEFAULT_CLASS) == Some("true"));
-    let annotations = json!({DEFAULT_CLASS: if taken { "false" } else { "true" }});
+    let mut annotations = json!({DEFAULT_CLASS: if taken { "false" } else { "true" }});
+    if enforces_size {
+        annotations[ENFORCE_SIZE] = json!("true");
+    }
     let value = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
         "metadata": {"name": CLASS, "annotations": annotations},
@@ -129,8 +139,8 @@ fn serve(context: &ReconcileContext, claim: &Claim) -> Reconcile {
     }
 }
 
-/// A directory has all the room that its node has: only the numbers change.
-/// The binder tells the claim.
+/// Only the numbers change here. The agent raises the quota, if there is one,
+/// and the binder tells the claim.
 fn grow(context: &ReconcileContext, claim: &Claim, volume: &str) -> Reconcile {
     let is_directory = |v: &Object| node_volumes::node(v).is_some() || barque_api::nfs_volumes::is_provisioned(v);
     let volume = context.snapshot.find(VOLUMES, "", volume).filter(|v| is_directory(v.object()));

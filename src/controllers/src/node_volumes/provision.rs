@@ -3,7 +3,7 @@
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
-use barque_api::node_volumes::{DIRECTORY, FINALIZER, NODE, PROVISIONER};
+use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER};
 use barque_runtime::{EventType, Reconcile, ReconcileContext};
 use serde_json::{Value, json};
 
@@ -27,6 +27,11 @@ pub fn provision(
     if let Some(why) = unsupported(spec, &class.value) {
         return failed(claim, class, &why);
     }
+    let enforces_size = match class.record.object().annotation(ENFORCE_SIZE) {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(other) => return failed(claim, class, &format!("{ENFORCE_SIZE} must be true or false, not {other:?}")),
+    };
     let Some(node) = selected else {
         return failed(claim, class, "the volumes of this provisioner need volumeBindingMode WaitForFirstConsumer");
     };
@@ -76,7 +81,7 @@ pub fn new_volume(
 ) -> Object {
     let object = claim.record.object();
     let key = &claim.record.key().object;
-    let volume = json!({
+    let mut volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {
             "name": volume_name(claim), "finalizers": [finalizer],
@@ -100,6 +105,10 @@ pub fn new_volume(
 /// Creates the claim's volume, with an event.
 pub fn create(claim: &Claim, volume: Object) -> Reconcile {
     let text = format!("Successfully provisioned volume {}", volume.name());
+    if enforces_size {
+        volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
+    }
+    let text = format!("Successfully provisioned volume {name}");
     Reconcile {
         writes: vec![patch::create(VOLUMES, volume)],
         events: vec![note(claim, EventType::Normal, "ProvisioningSucceeded", text)],

@@ -79,6 +79,21 @@ fn a_claim_gets_a_directory_of_the_node_that_its_pod_was_given() {
 }
 
 #[test]
+fn only_new_volumes_of_a_class_that_opts_in_get_a_limit() {
+    let mut cluster = cluster();
+    for (name, value) in [("before", Value::Null), ("after", json!("true")), ("mistyped", json!("yes"))] {
+        cluster.patch(CLASSES, "", CLASS, json!({"metadata": {"annotations": {ENFORCE_SIZE: value}}}));
+        claim(&mut cluster, name, json!({}));
+        select(&mut cluster, name, "n1");
+    }
+    let volumes = cluster.objects(VOLUMES);
+    let limited = volumes.iter().filter(|volume| volume.annotation(ENFORCE_SIZE) == Some("true"));
+    let claims: Vec<&str> = limited.map(|volume| volume.text(&["spec", "claimRef", "name"])).collect();
+    assert_eq!((volumes.len(), claims), (2, vec!["after"]));
+    assert!(cluster.told().iter().any(|event| event.contains("must be true or false")));
+}
+
+#[test]
 fn what_a_directory_cannot_be_is_refused() {
     for (wish, why) in [
         (json!({"accessModes": ["ReadWriteMany"]}), "access mode ReadWriteMany is not supported"),

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::blocking;
 use crate::docker::engine::message;
+use crate::docker::node_volumes::usage;
 use crate::docker::storage::{self, Used};
 use crate::docker::{DockerRuntime, claims, containerd};
 use crate::pods::model::{Desired, claim};
@@ -81,8 +82,8 @@ impl Disks {
                     tracing::debug!(pod = pod.full_name(), error = message(&error), "cannot measure disk usage");
                     Used::default()
                 });
-                let desired = Arc::clone(&pod);
-                let mut claims = blocking(move || claimed_volumes(&desired)).await;
+                let (data_dir, desired) = (engine.data_dir.clone(), Arc::clone(&pod));
+                let mut claims = blocking(move || claimed_volumes(&data_dir, &desired)).await;
                 if let Some(csi) = runtime.shared.csi.get() {
                     claims.extend(csi.stats(pod.uid()).await.into_iter().filter_map(csi_volume));
                 }
@@ -139,10 +140,16 @@ fn csi_volume(stats: barque_csi::VolumeStats) -> Option<Volume> {
 }
 
 /// Those that are a directory of the node.
-fn claimed_volumes(desired: &Desired) -> Vec<Volume> {
+fn claimed_volumes(data_dir: &Path, desired: &Desired) -> Vec<Volume> {
     let volumes = desired.spec().volumes.iter().flatten().filter_map(|volume| {
         let (claim, _) = claim(&desired.pod, volume)?;
-        let filesystem = filesystem(&claims::place(desired, volume)?)?;
+        // Under a project quota, the kernel reports the limit as the file system's size.
+        let mut filesystem = filesystem(&claims::place(desired, volume)?)?;
+        if let Some(path) = claims::node_local_path(data_dir, desired, &claim) {
+            usage::refresh(std::slice::from_ref(&path));
+            let used = usage::latest(&path)?;
+            (filesystem.used, filesystem.inodes_used) = (used.bytes, Some(used.inodes));
+        }
         Some(Volume { name: volume.name.clone(), claim: Some(claim), ephemeral: false, filesystem })
     });
     volumes.collect()

@@ -1,0 +1,49 @@
+//! Operations on the directories of node-local volumes: size limits, usage, and the
+//! agents' part of a move, whose protocol [`barque_api::volume_move`] describes.
+
+mod archive;
+mod copy;
+pub(super) mod quota;
+pub(super) mod service;
+pub(super) mod usage;
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::node_local;
+
+/// A hidden file beside a volume, and so on its disk. No PersistentVolume's name starts with a dot.
+fn sibling(volume: &Path, suffix: &str) -> PathBuf {
+    volume.with_file_name(format!(".{}.{suffix}", volume.file_name().unwrap_or_default().display()))
+}
+
+/// Says which move has put the volume there.
+fn receipt_of(volume: &Path) -> PathBuf {
+    sibling(volume, "move")
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+/// Deletes a directory, if it exists, and frees its quota.
+fn remove_directory(path: &Path) -> io::Result<()> {
+    if !path.try_exists()? {
+        return barque_mounts::remove_tree(path);
+    }
+    // First, because only the directory knows its project.
+    if let Err(error) = quota::release(path) {
+        tracing::warn!(path = %path.display(), %error, "cannot free a volume's quota");
+    }
+    barque_mounts::remove_tree(path)?;
+    sync_parent(path)
+}
+
+/// Deletes a volume and all that the agent knows of it. It can be repeated.
+pub(super) fn remove(data_dir: &Path, path: &Path) -> io::Result<()> {
+    remove_directory(path)?;
+    usage::forget(path);
+    node_local::forget(data_dir, path)?;
+    barque_mounts::remove_tree(&receipt_of(path))
+}

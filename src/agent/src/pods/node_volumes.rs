@@ -1,0 +1,30 @@
+//! What a node-local PersistentVolume demands of the Pods that mount it.
+
+use std::hash::{Hash as _, Hasher};
+
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use barque_api::node_volumes::ENFORCE_SIZE;
+use barque_api::volume_move::Move;
+
+use crate::quantity;
+
+/// The capacity in bytes, if it is to be enforced.
+pub(crate) fn size_limit(volume: &PersistentVolume) -> Option<u64> {
+    volume.metadata.annotations.as_ref()?.get(ENFORCE_SIZE).filter(|value| *value == "true")?;
+    let capacity = volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?;
+    u64::try_from(quantity::units(&capacity.0)?).ok()
+}
+
+/// Whether a move keeps the Pod from starting on the volume.
+pub(crate) fn is_held(pod: &Pod, volume: &PersistentVolume) -> bool {
+    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
+    Move::in_annotations(volume.metadata.annotations.as_ref()).is_some_and(|it| it.holds_pods_on(node))
+}
+
+/// Hashes what makes a Pod set up the volume again. Other volumes leave the hash as it is.
+pub(crate) fn hash_settings(pod: &Pod, volume: &PersistentVolume, hasher: &mut impl Hasher) {
+    let settings = (size_limit(volume), is_held(pod, volume));
+    if settings != (None, false) {
+        settings.hash(hasher);
+    }
+}
