@@ -16,3 +16,4 @@ pub mod status;
 pub mod survival;
 pub mod token;
 pub mod transport;
+pub mod volumes;

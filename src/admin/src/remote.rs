@@ -221,6 +221,14 @@ impl Remote {
         self.send_within(DOWNLOAD_TIMEOUT, Method::GET, path, None).await
     }
 
+    /// Posts a request whose response is streamed for as long as the work takes.
+    ///
+    /// # Errors
+    /// As [`Remote::send`].
+    pub async fn post_streaming(&self, path: &str, body: &Value) -> Result<reqwest::Response, RemoteError> {
+        self.send_within(DOWNLOAD_TIMEOUT, Method::POST, path, Some(body)).await
+    }
+
     /// What to say of a server that does not answer.
     #[must_use]
     pub fn silent(&self) -> RemoteError {

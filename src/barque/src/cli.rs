@@ -20,6 +20,7 @@ use crate::cmd::recovery::{RecoverArgs, RestoreArgs};
 use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
+use crate::cmd::volume::VolumeArgs;
 
 /// A binary that was made to be tested says so.
 const VERSION: &str =
@@ -62,6 +63,8 @@ pub enum Command {
     JoinNode(JoinNodeArgs),
     /// Inspect and operate a running cluster.
     Cluster(ClusterArgs),
+    /// List, move and abandon node-local volumes.
+    Volume(VolumeArgs),
     /// Open the web console, logged in with the kubeconfig's credentials.
     Console(ConsoleArgs),
     /// Apply manifests or a Compose file: all objects or none.

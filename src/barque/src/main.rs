@@ -15,7 +15,7 @@ use clap::{CommandFactory, Parser};
 use crate::cli::{Cli, Command};
 use crate::cmd::{
     agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, init, install, join, join_node,
-    recovery, reset, schedule, server,
+    recovery, reset, schedule, server, volume,
 };
 
 #[global_allocator]
@@ -60,6 +60,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => Ok(runtime()?.block_on(drill::run(args))?),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),
+        Command::Volume(args) => Ok(runtime()?.block_on(volume::run(args))?),
         Command::Restore(args) => Ok(runtime()?.block_on(recovery::restore(*args))?),
         Command::Recover(args) => Ok(runtime()?.block_on(recovery::recover(*args))?),
     }

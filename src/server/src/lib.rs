@@ -32,6 +32,7 @@ mod threads;
 mod tokens;
 mod usage;
 mod vip;
+mod volumes;
 mod witness;
 
 pub use error::ServerError;

@@ -56,7 +56,8 @@ impl NodeStreams {
         self.channel(node).await.map(AgentStreamsClient::new)
     }
 
-    async fn channel(&self, node: &str) -> Result<Channel, StatusError> {
+    /// A connection to a node's agent.
+    pub(crate) async fn channel(&self, node: &str) -> Result<Channel, StatusError> {
         let (host, port) = {
             let snapshot = self.store.view().snapshot();
             let record =

@@ -38,6 +38,7 @@ use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
 use crate::vip::{self, VirtualIp};
+use crate::volumes::VolumePaths;
 use crate::{access, announce, cluster_port, duties, master_names, metrics, otlp, reload, sessions, witness};
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
@@ -211,6 +212,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     tokio::spawn(Arc::clone(&readiness).follow(Arc::clone(pipeline.quorum()), token.clone()));
     let vip = config.vip.map(|ip| VirtualIp::start(ip, store.clone(), readiness.clone(), World::system(), &for_agents));
     let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
+    let volumes = VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))
         .identity(identity)
@@ -225,6 +227,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
             agents.clone(),
             restart.clone(),
         )?))
+        .own_paths(Arc::new(volumes))
         .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
         .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))

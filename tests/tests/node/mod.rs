@@ -7,6 +7,7 @@ mod failover;
 mod images;
 mod lifecycle;
 mod monitoring;
+mod node_local;
 mod pressure;
 mod volumes;
 

@@ -21,3 +21,4 @@ pub mod recovery;
 pub mod reset;
 pub mod schedule;
 pub mod server;
+pub mod volume;

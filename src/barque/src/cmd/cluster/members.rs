@@ -326,7 +326,8 @@ fn show<T: DeserializeOwned>(
 }
 
 /// Rows in columns as wide as they need.
-fn table(rows: &[Vec<String>]) -> String {
+/// Aligned columns.
+pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
@@ -338,7 +339,8 @@ fn table(rows: &[Vec<String>]) -> String {
     out
 }
 
-fn bytes(count: u64) -> String {
+/// A size in binary units.
+pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;
     let mut unit = 0;

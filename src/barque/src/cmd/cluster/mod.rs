@@ -2,7 +2,7 @@
 
 mod certs;
 pub mod data;
-mod members;
+pub mod members;
 #[cfg(test)]
 mod mock;
 mod network;

@@ -1,0 +1,65 @@
+//! The requests and responses of `/barque/v1/volumes`, the routes for node-local volumes.
+
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /barque/v1/volumes`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeList {
+    /// By namespace and claim.
+    pub items: Vec<VolumeReport>,
+}
+
+/// One node-local volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumeReport {
+    /// The namespace of its claim.
+    pub namespace: String,
+    /// Its claim, which may have been deleted.
+    pub claim: String,
+    /// The PersistentVolume.
+    pub volume: String,
+    /// The node that has its directory.
+    pub node: String,
+    /// The PersistentVolume's phase, `Terminating`, or how far its move has come.
+    pub status: String,
+    /// Its capacity.
+    pub size_bytes: u64,
+    /// `None` if the node did not report it.
+    pub used_bytes: Option<u64>,
+    /// Whether a quota keeps it within its size. `None` if the node did not report it.
+    pub enforced: Option<bool>,
+    /// Why something is unknown, or a requested limit is not enforced.
+    pub problem: Option<String>,
+}
+
+/// The body of `POST /barque/v1/volumes/NAME/check`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CheckMove {
+    /// The target node.
+    pub to: String,
+}
+
+/// One line of the response to `copy` or `cleanup`. A response without a final line was interrupted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "camelCase")]
+pub enum Progress {
+    /// Sent every second.
+    Running {
+        /// Copied so far.
+        bytes: u64,
+    },
+    /// Final: it has succeeded.
+    Done,
+    /// Final: the volume is still in use, so try again shortly.
+    Busy {
+        /// By what.
+        message: String,
+    },
+    /// Final: it has failed.
+    Failed {
+        /// Why.
+        message: String,
+    },
+}

@@ -1,0 +1,122 @@
+//! `barque volume abandon`: gives up the claims of a dead node.
+//!
+//! The claims are deleted before their Pods. A claim that is being deleted admits no new Pod
+//! and lasts as long as its old one, so an interrupted command finds the rest of its work again.
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_api::{Object, node_volumes};
+use clap::Args;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::api::{self, VOLUMES, claim_path, full_name, mounts, object_name, pod_path};
+use super::error::VolumeError;
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::Output;
+
+#[derive(Debug, Args)]
+pub struct AbandonArgs {
+    /// The dead node.
+    #[arg(long, value_parser = object_name)]
+    node: String,
+    /// Confirm that the machine is off, and that the data may be lost. Without it, only list what would be deleted.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// A claim to give up.
+struct Loss {
+    claim: Object,
+    volume: Object,
+    /// Those on the dead node.
+    pods: Vec<Object>,
+}
+
+impl Loss {
+    fn policy(&self) -> &str {
+        self.volume.text(&["spec", "persistentVolumeReclaimPolicy"])
+    }
+
+    fn pod_names(&self) -> Vec<&str> {
+        self.pods.iter().map(Object::name).collect()
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "namespace": self.claim.namespace(), "claim": self.claim.name(), "volume": self.volume.name(),
+            "reclaimPolicy": self.policy(), "pods": self.pod_names(),
+        })
+    }
+
+    fn row(&self) -> Vec<String> {
+        let size = self.volume.text(&["spec", "capacity", "storage"]);
+        vec![full_name(&self.claim), size.to_owned(), self.policy().to_owned(), self.pod_names().join(",")]
+    }
+}
+
+async fn find_losses(remote: &Remote, node: &str) -> Result<Vec<Loss>, VolumeError> {
+    let mut volumes = api::list(remote, VOLUMES).await?;
+    volumes.retain(|volume| node_volumes::node(volume) == Some(node));
+    match api::get(remote, &format!("/api/v1/nodes/{node}")).await? {
+        Some(found) if found.has_condition("Ready", "True") => return Err(VolumeError::NodeIsReady(node.to_owned())),
+        None if volumes.is_empty() => return Err(VolumeError::NoNode(node.to_owned())),
+        _ => {}
+    }
+    let pods = api::list(remote, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?;
+    let mut losses = Vec::new();
+    for volume in volumes {
+        let [namespace, name, uid] =
+            ["namespace", "name", "uid"].map(|field| volume.text(&["spec", "claimRef", field]));
+        if uid.is_empty() {
+            continue;
+        }
+        // A claim with another uid is the replacement from an earlier run.
+        let claim = api::get(remote, &claim_path(namespace, name)).await?.filter(|claim| claim.uid() == uid);
+        if let Some(claim) = claim {
+            let pods = pods.iter().filter(|pod| mounts(pod, &claim)).cloned().collect();
+            losses.push(Loss { claim, volume, pods });
+        }
+    }
+    Ok(losses)
+}
+
+/// Deletes exactly this object, if it is still there.
+async fn delete(remote: &Remote, path: &str, object: &Object, grace_seconds: Option<u32>) -> Result<(), VolumeError> {
+    let mut options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": object.uid()}});
+    if let Some(seconds) = grace_seconds {
+        options["gracePeriodSeconds"] = json!(seconds);
+    }
+    match remote.send(Method::DELETE, path, Some(&options)).await {
+        Ok(_) | Err(RemoteError::Refused { code: 404 | 409, .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<(), VolumeError> {
+    let node = &args.node;
+    let losses = find_losses(remote, node).await?;
+    let result = json!({"node": node, "claims": losses.iter().map(Loss::json).collect::<Vec<_>>()});
+    if losses.is_empty() {
+        output.print(&result, format!("No claim has a volume on node {node}."));
+        return Ok(());
+    }
+    let mut rows = vec![["CLAIM", "SIZE", "POLICY", "PODS"].map(str::to_owned).to_vec()];
+    rows.extend(losses.iter().map(Loss::row));
+    output.note(format!("These claims lose their data, and their Pods are deleted by force:\n\n{}", table(&rows)));
+    output.note(format!(
+        "If node {node} still runs, these Pods run twice until it reaches a master. When it does, it stops them\n\
+         and deletes the directories of volumes with the policy Delete. Those with Retain are kept.\n"
+    ));
+    if !args.yes {
+        return Err(VolumeError::Unconfirmed);
+    }
+    for Loss { claim, .. } in &losses {
+        delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?;
+    }
+    for pod in losses.iter().flat_map(|loss| &loss.pods) {
+        delete(remote, &pod_path(pod), pod, Some(0)).await?;
+    }
+    let text = format!("Abandoned the claims on node {node}. StatefulSets recreate theirs; create others yourself.");
+    output.print(&result, text);
+    Ok(())
+}

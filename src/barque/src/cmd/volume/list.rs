@@ -1,0 +1,87 @@
+//! `barque volume list`.
+
+use barque_admin::remote::Remote;
+use barque_admin::volumes::{VolumeList, VolumeReport};
+use clap::Args;
+use reqwest::Method;
+use serde_json::json;
+
+use super::api::of_route;
+use super::error::VolumeError;
+use crate::cmd::cluster::members::{bytes, table};
+use crate::cmd::output::Output;
+
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Only the claims of this namespace.
+    #[arg(long, short)]
+    namespace: Option<String>,
+    /// Only the volumes on this node.
+    #[arg(long)]
+    node: Option<String>,
+}
+
+pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(), VolumeError> {
+    let response = remote.json(Method::GET, "/barque/v1/volumes", None).await.map_err(of_route)?;
+    let mut list: VolumeList = serde_json::from_value(response)?;
+    list.items.retain(|item| {
+        args.namespace.as_ref().is_none_or(|namespace| *namespace == item.namespace)
+            && args.node.as_ref().is_none_or(|node| *node == item.node)
+    });
+    output.print(&json!(list), text(&list.items).trim_end());
+    Ok(())
+}
+
+fn text(items: &[VolumeReport]) -> String {
+    if items.is_empty() {
+        return "No node-local volumes.".to_owned();
+    }
+    let header = ["NAMESPACE", "CLAIM", "NODE", "SIZE", "USED", "ENFORCED", "STATUS"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    let mut problems = String::new();
+    for item in items {
+        let enforced = item.enforced.map_or("?", |enforced| if enforced { "yes" } else { "no" });
+        rows.push(vec![
+            item.namespace.clone(),
+            item.claim.clone(),
+            item.node.clone(),
+            bytes(item.size_bytes),
+            item.used_bytes.map_or_else(|| "?".to_owned(), bytes),
+            enforced.to_owned(),
+            item.status.clone(),
+        ]);
+        if let Some(problem) = &item.problem {
+            problems.push_str(&format!("\n{}/{}: {problem}", item.namespace, item.claim));
+        }
+    }
+    format!("{}{problems}", table(&rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_are_shown_and_explained() {
+        let known = VolumeReport {
+            namespace: "shop".to_owned(),
+            claim: "data".to_owned(),
+            node: "a".to_owned(),
+            status: "Bound".to_owned(),
+            size_bytes: 1 << 30,
+            used_bytes: Some(2048),
+            enforced: Some(true),
+            ..VolumeReport::default()
+        };
+        let unknown =
+            VolumeReport { used_bytes: None, enforced: None, problem: Some("down".to_owned()), ..known.clone() };
+        let expected = [
+            "NAMESPACE  CLAIM  NODE  SIZE     USED     ENFORCED  STATUS",
+            "shop       data   a     1.0 GiB  2.0 KiB  yes       Bound",
+            "shop       data   a     1.0 GiB  ?        ?         Bound",
+            "",
+            "shop/data: down",
+        ];
+        assert_eq!(text(&[known, unknown]), expected.join("\n"));
+    }
+}

@@ -1,0 +1,284 @@
+//! `barque volume move`: drives a move through the phases of [`barque_api::volume_move`].
+//!
+//! It keeps no state of its own, so it can be killed at any point and run again.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::volumes::{CheckMove, Progress};
+use barque_api::volume_move::{MOVE, Move, Phase};
+use barque_api::{Object, node_volumes};
+use clap::Args;
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{self, VOLUMES, claim_path, full_name, mounts, object_name, of_route, pod_path};
+use super::error::VolumeError;
+use crate::cmd::cluster::members::bytes;
+use crate::cmd::output::Output;
+
+const POLL: Duration = Duration::from_secs(1);
+/// How long a volume may stay busy, and a Pod may outlast its grace period.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(90);
+/// A master reports progress every second.
+const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
+/// For a write that conflicts with a controller's.
+const WRITE_ATTEMPTS: usize = 10;
+
+#[derive(Debug, Args)]
+pub struct MoveArgs {
+    /// The PersistentVolumeClaim.
+    #[arg(value_parser = object_name)]
+    claim: String,
+    /// Its namespace; by default that of the kubeconfig.
+    #[arg(long, short, value_parser = object_name)]
+    namespace: Option<String>,
+    /// The node to move it to.
+    #[arg(long, value_name = "NODE", value_parser = object_name, required_unless_present = "cancel")]
+    to: Option<String>,
+    /// Undo an unfinished move, and let the Pods start on the old node.
+    #[arg(long)]
+    cancel: bool,
+}
+
+pub async fn run(remote: &Remote, args: &MoveArgs, output: Output) -> Result<(), VolumeError> {
+    let namespace = args.namespace.as_deref().unwrap_or(remote.namespace());
+    let name = format!("{namespace}/{}", args.claim);
+    let claim = api::get(remote, &claim_path(namespace, &args.claim)).await?;
+    let mover = Mover { remote, output, claim: claim.ok_or_else(|| VolumeError::NoClaim(name.clone()))? };
+    let recorded = Move::of(&mover.volume().await?);
+    if let Some(other) = &recorded
+        && other.phase != Phase::Cancelled
+        && args.to.as_ref().is_some_and(|to| *to != other.to)
+    {
+        return Err(VolumeError::OtherMove(other.to.clone()));
+    }
+    match args.to.as_deref().filter(|_| !args.cancel) {
+        Some(to) => mover.move_to(to, recorded).await?,
+        None => mover.cancel(recorded).await?,
+    }
+    let volume = mover.volume().await?;
+    let node = node_volumes::node(&volume).unwrap_or_default();
+    let result = json!({"namespace": namespace, "claim": args.claim, "volume": volume.name(), "node": node});
+    output.print(&result, format!("Claim {name} is on node {node}."));
+    Ok(())
+}
+
+struct Mover<'a> {
+    remote: &'a Remote,
+    output: Output,
+    claim: Object,
+}
+
+impl Mover<'_> {
+    fn volume_name(&self) -> &str {
+        self.claim.text(&["spec", "volumeName"])
+    }
+
+    fn route(&self, step: &str) -> String {
+        format!("/barque/v1/volumes/{}/{step}", self.volume_name())
+    }
+
+    /// The claim's volume as it is now.
+    async fn volume(&self) -> Result<Object, VolumeError> {
+        let volume = match self.volume_name() {
+            "" => None,
+            name => api::get(self.remote, &format!("{VOLUMES}/{name}")).await?,
+        };
+        let is_ours = |volume: &Object| {
+            node_volumes::node(volume).is_some() && volume.text(&["spec", "claimRef", "uid"]) == self.claim.uid()
+        };
+        volume.filter(is_ours).ok_or_else(|| VolumeError::NotNodeLocal(full_name(&self.claim)))
+    }
+
+    /// Replaces the recorded move if it is still `from`.
+    async fn record(&self, from: Option<&Move>, to: Option<&Move>) -> Result<(), VolumeError> {
+        for _ in 0..WRITE_ATTEMPTS {
+            let mut volume = self.volume().await?;
+            // A move that has not begun yet was planned for the volume's node of that time.
+            let has_left = from.is_none() && to.is_some_and(|to| node_volumes::node(&volume) != Some(to.from.as_str()));
+            if Move::of(&volume).as_ref() != from || has_left {
+                break;
+            }
+            match to {
+                Some(to) => volume = to.applied_to(&volume),
+                None => {
+                    volume.remove(&["metadata", "annotations", MOVE]);
+                }
+            }
+            let (path, body) = (format!("{VOLUMES}/{}", self.volume_name()), Value::Object(volume.0));
+            match self.remote.send(Method::PUT, &path, Some(&body)).await {
+                Ok(_) => return Ok(()),
+                Err(RemoteError::Refused { code: 409, .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(VolumeError::Superseded)
+    }
+
+    async fn move_to(&self, to: &str, mut recorded: Option<Move>) -> Result<(), VolumeError> {
+        if let Some(cancelled) = recorded.take_if(|it| it.phase == Phase::Cancelled) {
+            self.cancel(Some(cancelled)).await?;
+        }
+        let mut moving = match recorded {
+            Some(moving) => moving,
+            None => {
+                let volume = self.volume().await?;
+                if node_volumes::node(&volume) == Some(to) {
+                    return Ok(());
+                }
+                self.begin(to).await?
+            }
+        };
+        if moving.phase == Phase::Copying {
+            moving = self.copy_and_switch(moving).await.map_err(|error| VolumeError::Unfinished(Box::new(error)))?;
+        }
+        self.output.note(format!("Deleting the old directory on node {}", moving.from));
+        let removed = self.step_when_idle("cleanup", &moving).await;
+        removed.map_err(|error| VolumeError::SourceRemains { node: moving.from.clone(), source: Box::new(error) })?;
+        self.record(Some(&moving), None).await
+    }
+
+    /// Checks all that can be checked before a Pod is stopped, and records the move.
+    async fn begin(&self, to: &str) -> Result<Move, VolumeError> {
+        if self.claim.is_terminating() {
+            return Err(VolumeError::Deleting(full_name(&self.claim)));
+        }
+        if self.claim.owner_references().iter().any(|owner| owner.kind == "Pod") {
+            return Err(VolumeError::OwnedByPod(full_name(&self.claim)));
+        }
+        let request = json!(CheckMove { to: to.to_owned() });
+        let checked = self.remote.json(Method::POST, &self.route("check"), Some(&request)).await.map_err(of_route)?;
+        let moving: Move = serde_json::from_value(checked)?;
+        for pod in self.running_pods().await? {
+            self.evict(&pod, true).await?;
+        }
+        self.record(None, Some(&moving)).await?;
+        Ok(moving)
+    }
+
+    /// Always copies afresh: the source has been out of sight since an earlier attempt.
+    async fn copy_and_switch(&self, earlier: Move) -> Result<Move, VolumeError> {
+        let moving = Move { attempt: earlier.attempt + 1, ..earlier.clone() };
+        self.record(Some(&earlier), Some(&moving)).await?;
+        self.stop_pods().await?;
+        self.output.note(format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
+        self.step_when_idle("copy", &moving).await?;
+        let switched = Move { phase: Phase::Switched, ..moving.clone() };
+        self.record(Some(&moving), Some(&switched)).await?;
+        Ok(switched)
+    }
+
+    async fn cancel(&self, recorded: Option<Move>) -> Result<(), VolumeError> {
+        let Some(recorded) = recorded else { return Ok(()) };
+        if recorded.phase == Phase::Switched {
+            return Err(VolumeError::AlreadySwitched(recorded.to));
+        }
+        let cancelled = Move { phase: Phase::Cancelled, ..recorded.clone() };
+        self.record(Some(&recorded), Some(&cancelled)).await?;
+        // A dead target must not prevent a move to another node.
+        if let Err(error) = self.step_when_idle("cleanup", &cancelled).await {
+            let (node, path, name) = (&cancelled.to, &cancelled.to_path, self.volume_name());
+            let why = barque_process::errors::chain(&error);
+            eprintln!("warning: node {node} may keep a copy in {path}, or in .{name}.partial beside it: {why}");
+        }
+        self.record(Some(&cancelled), None).await
+    }
+
+    /// The Pods that a node may be running on the claim.
+    async fn running_pods(&self) -> Result<Vec<Object>, VolumeError> {
+        let mut pods = api::list(self.remote, &format!("/api/v1/namespaces/{}/pods", self.claim.namespace())).await?;
+        pods.retain(|pod| {
+            mounts(pod, &self.claim)
+                && !pod.text(&["spec", "nodeName"]).is_empty()
+                && !matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")
+        });
+        Ok(pods)
+    }
+
+    async fn evict(&self, pod: &Object, dry_run: bool) -> Result<(), VolumeError> {
+        if pod.is_terminating() {
+            return Ok(());
+        }
+        if pod.controller().is_none() {
+            return Err(VolumeError::BarePod(full_name(pod)));
+        }
+        let mut options = json!({"preconditions": {"uid": pod.uid()}});
+        if dry_run {
+            options["dryRun"] = json!(["All"]);
+        }
+        let metadata = json!({"namespace": pod.namespace(), "name": pod.name()});
+        let eviction =
+            json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata, "deleteOptions": options});
+        match self.remote.send(Method::POST, &format!("{}/eviction", pod_path(pod)), Some(&eviction)).await {
+            Ok(_) | Err(RemoteError::Refused { code: 404 | 409, .. }) => Ok(()),
+            Err(error @ RemoteError::Refused { code: 429, .. }) => {
+                Err(VolumeError::Eviction { pod: full_name(pod), source: Box::new(error) })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Evicts the Pods and waits until they are gone. The scheduler holds their replacements.
+    async fn stop_pods(&self) -> Result<(), VolumeError> {
+        let (begun, mut pods) = (Instant::now(), self.running_pods().await?);
+        let grace = pods.iter().filter_map(|pod| pod.integer(&["spec", "terminationGracePeriodSeconds"])).max();
+        let limit = BUSY_TIMEOUT + Duration::from_secs(grace.unwrap_or(0).unsigned_abs());
+        for pod in &pods {
+            self.output.note(format!("Stopping Pod {}", full_name(pod)));
+        }
+        while let Some(first) = pods.first() {
+            if begun.elapsed() > limit {
+                return Err(VolumeError::StillRunning(full_name(first)));
+            }
+            for pod in &pods {
+                self.evict(pod, false).await?;
+            }
+            sleep(POLL).await;
+            pods = self.running_pods().await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a step while an agent still finds the volume in use.
+    async fn step_when_idle(&self, step: &str, moving: &Move) -> Result<(), VolumeError> {
+        let deadline = Instant::now() + BUSY_TIMEOUT;
+        loop {
+            let result = self.step(step, moving).await;
+            show_progress("");
+            match result {
+                Err(VolumeError::Busy(_)) if Instant::now() < deadline => sleep(POLL).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Has a master carry out the recorded step, and follows its progress.
+    async fn step(&self, step: &str, moving: &Move) -> Result<(), VolumeError> {
+        let mut response = self.remote.post_streaming(&self.route(step), &json!(moving)).await.map_err(of_route)?;
+        let mut buffer: Vec<u8> = Vec::new();
+        while let Ok(Ok(Some(chunk))) = timeout(SILENCE_TIMEOUT, response.chunk()).await {
+            buffer.extend_from_slice(&chunk);
+            while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = buffer.drain(..=end).collect();
+                match serde_json::from_slice::<Progress>(&line)? {
+                    Progress::Running { bytes: 0 } => {}
+                    Progress::Running { bytes: copied } => show_progress(&format!("{} copied", bytes(copied))),
+                    Progress::Done => return Ok(()),
+                    Progress::Busy { message } => return Err(VolumeError::Busy(message)),
+                    Progress::Failed { message } => return Err(VolumeError::Step(message)),
+                }
+            }
+        }
+        Err(VolumeError::Interrupted)
+    }
+}
+
+/// Overwrites the terminal's current line.
+fn show_progress(text: &str) {
+    if std::io::stderr().is_terminal() {
+        eprint!("\r\x1b[K{text}");
+    }
+}
