@@ -8,8 +8,7 @@ use barque_api::Registry;
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
-use barque_settings::{IngressAddon, NfsExport, NodeIpamOptions};
-use barque_settings::{Defaults, IngressAddon, NodeIpamOptions};
+use barque_settings::{Defaults, IngressAddon, NfsExport, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};
@@ -298,14 +297,14 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     add("resourcequota", Box::new(|| vec![Arc::new(QuotaController::default())]));
     add("persistentvolume-binder", sharing(&indexes, |indexes| vec![Arc::new(VolumeBinder::new(indexes))]));
     add("persistentvolume-expander", Box::new(|| vec![Arc::new(ExpansionController)]));
-    add("node-volumes", sharing(&indexes, |indexes| vec![Arc::new(NodeVolumes::new(indexes))]));
-    {
-        let (export, indexes) = (options.nfs, Arc::clone(&indexes));
-        add("nfs-volumes", Box::new(move || vec![Arc::new(NfsVolumes::new(Arc::clone(&indexes), export.clone()))]));
     {
         let indexes = Arc::clone(&indexes);
         let make = move || NodeVolumes::new(Arc::clone(&indexes)).enforcing_size(defaults >= Defaults::V3);
         add("node-volumes", Box::new(move || vec![Arc::new(make())]));
+    }
+    {
+        let (export, indexes) = (options.nfs, Arc::clone(&indexes));
+        add("nfs-volumes", Box::new(move || vec![Arc::new(NfsVolumes::new(Arc::clone(&indexes), export.clone()))]));
     }
     add("ephemeral-volume", Box::new(|| vec![Arc::new(EphemeralVolumeController)]));
     add("persistentvolumeclaim-protection", sharing(&indexes, |indexes| vec![Arc::new(ClaimProtection::new(indexes))]));

@@ -68,7 +68,6 @@ pub fn all(
     }));
     options.nodes.has_fence_command = !config.fencing.command.is_empty();
     let fencing = crate::fencing::duty(config, options.nodes.clone(), Arc::clone(&options.liveness));
-    let mut duties = barque_controllers::duties(options);
     let mut duties = barque_controllers::duties_with_defaults(options, config.defaults);
     // They begin in this order, each with a look at all that concerns it, and
     // Pods wait for this one.

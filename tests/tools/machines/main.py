@@ -15,6 +15,7 @@ import lab
 import nfs_class
 import one_node
 import postgresql
+import quota
 import storage
 import three_machines
 import watchdog
@@ -23,7 +24,7 @@ from cluster import Cluster
 # It gets a Cluster or, in the scenario `storage`, a Storage.
 Step = Callable[[Any], None]
 
-STORAGE_CHECKS: list[Step] = [nfs_class.nfs_class, iscsi.iscsi, watchdog.watchdog, postgresql.postgresql]
+STORAGE_CHECKS: list[Step] = [nfs_class.nfs_class, iscsi.iscsi, quota.quota, watchdog.watchdog, postgresql.postgresql]
 
 # The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
 SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {

@@ -53,6 +53,9 @@ pub fn provision(
     let mut volume = new_volume(claim, spec, class, PROVISIONER, FINALIZER);
     let path = format!("{}/{}", directory.trim_end_matches('/'), volume.name());
     volume.set(&["metadata", "annotations", NODE], json!(node));
+    if enforces_size {
+        volume.set(&["metadata", "annotations", ENFORCE_SIZE], json!("true"));
+    }
     volume.set(&["spec", "local"], json!({"path": path}));
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]});
     let terms = json!([{"matchExpressions": [on_node]}]);
@@ -105,10 +108,6 @@ pub fn new_volume(
 /// Creates the claim's volume, with an event.
 pub fn create(claim: &Claim, volume: Object) -> Reconcile {
     let text = format!("Successfully provisioned volume {}", volume.name());
-    if enforces_size {
-        volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
-    }
-    let text = format!("Successfully provisioned volume {name}");
     Reconcile {
         writes: vec![patch::create(VOLUMES, volume)],
         events: vec![note(claim, EventType::Normal, "ProvisioningSucceeded", text)],
