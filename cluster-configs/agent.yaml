@@ -13,5 +13,7 @@ logsListen: 0.0.0.0:10250
 runtime:
   docker: {}
 zones: [zone-a]
+# For Pods that opt in to automatic failover (docs/fencing.md).
+fencing: {watchdog: softdog, leaseSeconds: 20}
 # Stop Pods in order when the machine shuts down (docs/node-pressure.md).
 shutdown: {gracePeriodSeconds: 45, criticalPodsSeconds: 15}

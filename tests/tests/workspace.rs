@@ -35,8 +35,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
-            "api", "cgroups", "csi", "dns", "eviction", "images", "input", "kubelet", "model", "mounts", "network",
-            "node", "process", "proto", "settings", "tls",
+            "api", "cgroups", "csi", "dns", "eviction", "faults", "images", "input", "kubelet", "model", "mounts",
+            "network", "node", "process", "proto", "settings", "tls", "watchdog",
         ],
     ),
     ("network", &["input", "model"]),
@@ -44,6 +44,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("kubelet", &[]),
     ("process", &["input"]),
     ("tls", &[]),
+    ("watchdog", &[]),
     ("config", &["apiserver", "controllers", "input", "node", "process", "raft", "scheduler", "settings"]),
     ("balancer", &["api", "network", "runtime", "settings"]),
     ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
@@ -81,7 +82,13 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
-    ("install", &["admin", "agent", "api", "config", "mounts", "network", "pki", "process", "raft", "server", "store"]),
+    (
+        "install",
+        &[
+            "admin", "agent", "api", "config", "mounts", "network", "pki", "process", "raft", "server", "store",
+            "watchdog",
+        ],
+    ),
     (
         "barque",
         &[
@@ -104,9 +111,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "scheduler",
             "server",
             "store",
+            "watchdog",
         ],
     ),
-    ("node", &["api", "eviction", "images", "input", "network", "process", "proto", "settings", "tls"]),
+    ("node", &["api", "eviction", "images", "input", "network", "process", "proto", "settings", "tls", "watchdog"]),
     ("model", &[]),
     ("console-page", &[]),
     ("pipeline", &["api", "cel", "faults", "input", "kubeconfig", "model", "revocation", "runtime", "store"]),

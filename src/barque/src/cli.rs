@@ -21,6 +21,7 @@ use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
 use crate::cmd::volume::VolumeArgs;
+use crate::cmd::watchdog::WatchdogArgs;
 
 /// A binary that was made to be tested says so.
 const VERSION: &str =
@@ -53,6 +54,9 @@ pub enum Command {
     /// Serve DNS for a node's Pods. Started by the agent.
     #[command(name = barque_dns::process::SUBCOMMAND, hide = true)]
     DnsServer(DnsServerArgs),
+    /// Hold the watchdog device for fencing. Started by the agent.
+    #[command(name = barque_watchdog::SUBCOMMAND, hide = true)]
+    Watchdog(WatchdogArgs),
     /// Manage a CA and its certificates manually.
     Certs(CertsArgs),
     /// Initialize a cluster: create its CA and configure the first master.

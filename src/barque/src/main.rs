@@ -15,7 +15,7 @@ use clap::{CommandFactory, Parser};
 use crate::cli::{Cli, Command};
 use crate::cmd::{
     agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, init, install, join, join_node,
-    recovery, reset, schedule, server, volume,
+    recovery, reset, schedule, server, volume, watchdog,
 };
 
 #[global_allocator]
@@ -46,6 +46,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             Ok(runtime()?.block_on(agent::run(config))?)
         }
         Command::DnsServer(args) => dns_server::run(&args),
+        Command::Watchdog(args) => Ok(watchdog::run(args)?),
         Command::Certs(args) => Ok(certs::run(args)?),
         Command::Completion { shell } => Ok(generate::completion(shell, Cli::command())?),
         Command::Generate(document) => generate::run(document, Cli::command()),

@@ -12,6 +12,7 @@ pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
 pub use barque_network::external::ExternalTraffic;
 use barque_settings::AgentError;
+pub use barque_watchdog::{FencingOptions, Watchdog};
 use serde::{Deserialize, Serialize};
 
 /// The default of [`Options::sessions_per_connection`].
@@ -84,6 +85,9 @@ pub struct Options {
     /// Seconds without any master after which the node stops Pods that must
     /// be unique (those of StatefulSets). Off when absent.
     pub fence_after_seconds: Option<u64>,
+    /// The lease and the watchdog for Pods that opt in to automatic failover.
+    #[serde(skip_serializing_if = "is_default")]
+    pub fencing: FencingOptions,
     /// Sessions that share one connection. Servers limit streams on a
     /// connection, commonly to 200.
     pub sessions_per_connection: usize,
@@ -122,6 +126,7 @@ impl Default for Options {
             image_gc: ImageGcOptions::default(),
             shutdown: ShutdownOptions::default(),
             fence_after_seconds: None,
+            fencing: FencingOptions::default(),
             sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
         }
@@ -325,6 +330,7 @@ impl Options {
         for (option, checked) in checks {
             checked.or_else(|error| bad(option, &error.to_string()))?;
         }
+        self.fencing.check().or_else(|(option, problem)| bad(option, &problem))?;
         let on_bridge =
             matches!(&self.runtime, RuntimeOptions::Docker(it) if it.network == DockerOptions::default().network);
         if self.cni.is_some() && !on_bridge {

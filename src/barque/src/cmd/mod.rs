@@ -22,3 +22,4 @@ pub mod reset;
 pub mod schedule;
 pub mod server;
 pub mod volume;
+pub mod watchdog;

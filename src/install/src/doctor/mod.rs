@@ -5,6 +5,7 @@ mod host;
 mod machine;
 mod peers;
 mod report;
+mod watchdog;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -156,6 +157,10 @@ pub async fn examine(
         node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),
     };
     let mut report = before_install(&target).await;
+    if let Some(node) = target.node.as_ref().filter(|node| node.docker_socket.is_some()) {
+        let fencing = installed.node.as_ref().map(|options| options.fencing.clone()).unwrap_or_default();
+        report.findings.push(watchdog::check(&fencing, &node.data_dir));
+    }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)
 }
