@@ -20,6 +20,7 @@ use crate::docker::engine::{self, Engine};
 use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
 use crate::error::AgentError;
+use crate::fencing::Keeper;
 use crate::logs;
 use crate::member::Member;
 use crate::node::{self, Machine, line_of};
@@ -123,7 +124,10 @@ async fn run_docker(
     address: IpAddr,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
-    let stop = Shutdown::after(shutdown.clone());
+    let masters = masters(options);
+    // First: the lease of an agent that crashed is running out.
+    let keeper = Keeper::start(options, Arc::clone(&masters), shutdown.clone())?;
+    let stop = Shutdown::after(shutdown.clone(), keeper.left());
     let shutdown = &stop.token;
     let world = World::system();
     let client = engine::connect(&docker.socket).await?;
@@ -167,16 +171,17 @@ async fn run_docker(
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
-    let masters = masters(options);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.encrypt_with(state.key());
     runtime.start_csi(options, &mut object)?;
+    runtime.enforce_lease(Arc::clone(&keeper.fencing));
     let network = runtime.network(options, address);
     masters.follow_peers(network.dead_peers());
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(node = options.node_name, objects = held.objects.len(), term = held.highest_term, "agent starts");
     let pressure = Manager::new(&runtime, options, &info, &mut object).await;
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
+    runtime.report_fencing(&keeper, options, Arc::clone(&member));
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
     network.start(Arc::clone(&member)).await;

@@ -15,6 +15,7 @@ pub mod containers;
 pub mod docker;
 mod endpoints;
 pub mod error;
+mod fencing;
 mod frozen;
 mod incoming;
 mod logs;

@@ -11,6 +11,8 @@ use crate::beneath::Handle;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
     id: u64,
+    /// The device number of its superblock, as `MAJOR:MINOR`.
+    pub device: String,
     /// The directory of the file system that is visible at the mount point.
     pub root: PathBuf,
     /// Where it is mounted.
@@ -72,6 +74,7 @@ fn parse(line: &[u8]) -> Option<Mount> {
     let text = |at: usize| fields.get(at).map(|field| String::from_utf8_lossy(field).into_owned());
     Some(Mount {
         id: text(0)?.parse().ok()?,
+        device: text(2)?,
         root: unescape(fields[3]),
         point: unescape(fields[4]),
         file_system: text(separator + 1)?,

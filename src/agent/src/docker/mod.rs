@@ -12,6 +12,7 @@ mod dial;
 mod dockerd;
 pub mod engine;
 mod exec;
+mod fencing;
 mod hosts;
 mod images;
 pub(crate) mod inventory;
@@ -138,6 +139,7 @@ impl DockerRuntime {
             services: watch::Sender::default(),
             network: OnceLock::new(),
             csi: OnceLock::new(),
+            fencing: OnceLock::new(),
         };
         let runtime = Arc::new(Self {
             shared: Arc::new(shared),
@@ -424,6 +426,7 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn update(self: Arc<Self>, _node: &str, mut update: Update) {
+        self.follow_assignments(&update);
         // New Pods last: each looks at once for removed and ended Pods that it replaces.
         update.changes.sort_by_cached_key(|change| match change {
             PodChange::Upsert(desired) => !self.workers.lock().contains_key(desired.uid()),

@@ -129,6 +129,9 @@ impl Worker {
                 return Ok(());
             }
         };
+        if !self.holds_lease(desired) {
+            return engine.remove(&id).await;
+        }
         self.tell(desired, "Normal", "Created", "Container created", &path);
         if let Err(error) = self.shared.timed("start_container", engine.start(&id)).await {
             let problem = format!("failed to start container \"{name}\": {}", message(&error));

@@ -200,6 +200,13 @@ pub(crate) fn release(data_dir: &Path, uid: &str) -> io::Result<()> {
     result
 }
 
+/// The part of [`release`] that ends a Pod's access to shared volumes. It can start again with its own.
+pub(crate) fn unbind(data_dir: &Path, uid: &str) -> io::Result<()> {
+    let pod = pod_dir(data_dir, uid);
+    let unpublished = kubelet_dir::unpublish(&pod);
+    barque_mounts::unmount_and_remove(&pod.join(SUB_PATHS)).and(unpublished)
+}
+
 /// Detaches what a stopped agent has mounted in its data directory or published below `kubeletDir`.
 /// For a node whose containers are removed: volumes in memory lose their content.
 pub fn unmount_all(data_dir: &Path) -> io::Result<()> {

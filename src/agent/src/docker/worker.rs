@@ -5,6 +5,7 @@ mod actions;
 mod admit;
 mod answers;
 mod creating;
+mod gating;
 mod lifecycle;
 mod mounting;
 mod observing;
@@ -93,6 +94,8 @@ pub struct Shared {
     pub network: OnceLock<Arc<Network>>,
     /// Mounts CSI volumes.
     pub csi: OnceLock<Arc<barque_csi::Manager>>,
+    /// The node's fencing lease; without one, all Pods run as if they had not opted in.
+    pub(super) fencing: OnceLock<Arc<crate::fencing::Fencing>>,
 }
 
 /// What comes back from a task of the worker.
@@ -137,6 +140,7 @@ pub struct Worker {
     measuring: Option<AbortOnDropHandle<()>>,
     pub(super) answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
     key: u64,
+    gating: gating::State,
     resources: resizing::State,
     nfs: volumes::nfs::Negotiations,
 }
@@ -161,6 +165,7 @@ impl Worker {
             measuring: None,
             answers: mpsc::channel(ANSWERS),
             key: 0,
+            gating: gating::State::default(),
             resources: resizing::State::default(),
             nfs: volumes::nfs::Negotiations::default(),
         }
@@ -183,6 +188,7 @@ impl Worker {
             }
             let desired = Arc::clone(&self.desired.borrow_and_update());
             self.admit(&desired);
+            self.follow_lease(&desired);
             let suspended = self.suspend_or_resume(&desired);
             if outage::unless_hung(&docker, self.resize(&desired)).await != Some(false) {
                 look = true;
@@ -199,7 +205,7 @@ impl Worker {
                 continue;
             }
             decision.actions.retain(|action| !suspended || *action != Action::CleanUp);
-            self.mount_csi(&desired, &mut decision);
+            self.mount_under_lease(&desired, &mut decision);
             self.hold_first_use(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
             self.report(&desired, &decision, now);

@@ -10,8 +10,9 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes::FINALIZER;
 use barque_proto::v1::sessions_server::{Sessions, SessionsServer};
 use barque_proto::v1::{
-    AssignedObject, Assignment, HeartbeatReply, LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodToken,
-    PodTokenRequest, Redirect, Refusal, RenewReply, RenewRequest, StatusReceipt, UsageRequest, Welcome,
+    AssignedObject, Assignment, HeartbeatReply, LeaseRequest, LeaseResponse, LogsRequest, NodeUsage, ObjectRef,
+    PodStatusUpdate, PodToken, PodTokenRequest, Redirect, Refusal, RenewReply, RenewRequest, StatusReceipt,
+    UsageRequest, Welcome,
 };
 use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
@@ -60,6 +61,10 @@ impl Sessions for FakeMaster {
 
     async fn renew(&self, _: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
         Err(Status::unavailable("this master makes no certificates"))
+    }
+
+    async fn renew_lease(&self, _: Request<LeaseRequest>) -> Result<Response<LeaseResponse>, Status> {
+        Err(Status::unimplemented("this master grants no leases"))
     }
 
     async fn open(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<Self::OpenStream>, Status> {

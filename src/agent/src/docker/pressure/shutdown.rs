@@ -30,8 +30,9 @@ pub(crate) struct Shutdown {
 }
 
 impl Shutdown {
-    /// Follows `requested` until it is dropped, which also cancels the token.
-    pub fn after(requested: CancellationToken) -> Self {
+    /// Follows `requested` until it is dropped, which also cancels the token. The tasks
+    /// also wait for `disarmed`, because they may have to stop the Pods under a fencing lease.
+    pub fn after(requested: CancellationToken, disarmed: CancellationToken) -> Self {
         let token = CancellationToken::new();
         let node = Arc::new(OnceLock::<(Arc<Manager>, Arc<Member>)>::new());
         let (guard, armed) = (token.clone().drop_guard(), Arc::clone(&node));
@@ -40,6 +41,7 @@ impl Shutdown {
             if let Some((manager, member)) = armed.get() {
                 manager.stop_with_machine(member).await;
             }
+            disarmed.cancelled().await;
             drop(guard);
         });
         Self { token, node, _task: AbortOnDropHandle::new(task) }

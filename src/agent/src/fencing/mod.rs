@@ -1,0 +1,157 @@
+//! The node's side of fencing. See `docs/rfd/0017-fencing.md`.
+//!
+//! [`lease`] decides. The [`Keeper`] renews the lease and drives the watchdog. The Docker
+//! runtime asks here before it starts anything, and stops the Pods whose lease has ended.
+
+mod keeper;
+pub mod lease;
+mod renewal;
+
+use std::sync::Arc;
+
+use barque_api::fencing::opts_in;
+use barque_watchdog::now;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+pub use self::keeper::Keeper;
+use self::lease::{Gate, Intent, Lease};
+use crate::pods::decide::already_terminal;
+use crate::pods::model::Desired;
+
+/// Reason of the event of a Pod that has opted in, but runs without automatic failover.
+pub const UNAVAILABLE: &str = "FencingUnavailable";
+/// Reason of the event and of the container state of a Pod that may not start yet.
+pub const WAITING: &str = "WaitingForLease";
+/// Reason of the event and of the container state of a Pod that was stopped.
+pub const LOST: &str = "FencingLeaseLost";
+
+/// What the keeper shares with the runtime. No lock is held across I/O.
+pub struct Fencing {
+    pub lease: Mutex<Lease>,
+    pub cluster_id: Mutex<String>,
+    /// Why the watchdog is usable or not; `None` until it has been checked.
+    pub watchdog: watch::Sender<Option<Result<String, String>>>,
+    /// Why the last renewal granted nothing.
+    problem: Mutex<Option<String>>,
+    /// Each [`Permit`] holds a reference.
+    permits: Arc<()>,
+    wake_keeper: Notify,
+    pub wake_enforcer: Notify,
+}
+
+/// What a Pod's worker needs to know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Standing {
+    pub gate: Gate,
+    /// See [`lease::Pod::stops`].
+    pub stops: u32,
+    /// Reason and message of a warning.
+    pub notice: Option<(&'static str, String)>,
+}
+
+/// Held while mounts are requested, so that a stop cannot overtake them. Must not be held across a wait.
+pub struct Permit {
+    _count: Arc<()>,
+}
+
+impl Fencing {
+    fn new(lease: Lease, cluster_id: String) -> Self {
+        Self {
+            lease: Mutex::new(lease),
+            cluster_id: Mutex::new(cluster_id),
+            watchdog: watch::Sender::new(None),
+            problem: Mutex::default(),
+            permits: Arc::default(),
+            wake_keeper: Notify::new(),
+            wake_enforcer: Notify::new(),
+        }
+    }
+
+    /// Changes the lease, and has keeper and runtime follow at once.
+    pub fn change(&self, change: impl FnOnce(&mut Lease)) {
+        let mut lease = self.lease.lock();
+        change(&mut lease);
+        if !lease.is_dormant() {
+            self.wake_keeper.notify_one();
+            self.wake_enforcer.notify_one();
+        }
+    }
+
+    /// `None` for a Pod that the lease does not concern.
+    pub fn standing(&self, uid: &str) -> Option<Standing> {
+        let (gate, stops, is_covered) = {
+            let lease = self.lease.lock();
+            let pod = lease.pods().get(uid)?;
+            (lease.gate(uid, now())?, pod.stops, pod.intent == Intent::Cover && !pod.revoked)
+        };
+        let notice = if !is_covered {
+            None
+        } else if gate == Gate::Open {
+            let problem = self.watchdog.borrow().clone().and_then(Result::err);
+            problem.map(|problem| (UNAVAILABLE, format!("The node has no usable watchdog: {problem}")))
+        } else {
+            let problem = self.problem.lock().clone();
+            problem.map(|problem| (WAITING, format!("Containers start only under a fencing lease: {problem}")))
+        };
+        Some(Standing { gate, stops, notice })
+    }
+
+    /// Take it before reading the gate.
+    pub fn permit(&self) -> Permit {
+        Permit { _count: Arc::clone(&self.permits) }
+    }
+
+    /// Whether a worker may still be acting on a gate that has closed since.
+    pub fn has_permits(&self) -> bool {
+        Arc::strong_count(&self.permits) > 1
+    }
+}
+
+/// What a Pod's assignment asks of the lease. One that is being deleted stays covered for its grace period.
+pub fn intent(desired: &Desired) -> Intent {
+    if desired.removed || already_terminal(desired) {
+        Intent::End
+    } else if opts_in(desired.pod.metadata.annotations.as_ref()) && pinning_claim(desired).is_none() {
+        Intent::Cover
+    } else {
+        Intent::OptOut
+    }
+}
+
+/// The claim that ties an opted-in Pod to this node, so that it could not fail over anyway.
+pub fn pinning_claim(desired: &Desired) -> Option<&str> {
+    if !opts_in(desired.pod.metadata.annotations.as_ref()) {
+        return None;
+    }
+    let mut volumes = desired.volumes.iter();
+    let local = volumes.find(|(_, volume)| volume.spec.as_ref().is_some_and(|spec| spec.local.is_some()));
+    local.map(|(claim, _)| claim.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::fencing::{ANNOTATION, FENCE};
+    use barque_api::typed;
+    use serde_json::json;
+
+    use super::*;
+    use crate::pods::testing::desired;
+
+    #[test]
+    fn only_an_opted_in_pod_that_can_move_is_covered() {
+        let mut pod = desired(json!({"containers": []}));
+        assert_eq!(intent(&pod), Intent::OptOut);
+        Arc::make_mut(&mut pod.pod).metadata.annotations = Some([(ANNOTATION.to_owned(), FENCE.to_owned())].into());
+        for (spec, expected) in [
+            (json!({"nfs": {"server": "files", "path": "/data"}}), Intent::Cover),
+            (json!({"local": {"path": "/data"}}), Intent::OptOut),
+        ] {
+            let volume = typed::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
+            pod.volumes.insert("data".to_owned(), Arc::new(volume));
+            assert_eq!(intent(&pod), expected);
+        }
+        assert_eq!(pinning_claim(&pod), Some("data"));
+        assert_eq!(intent(&Desired { removed: true, ..pod }), Intent::End);
+    }
+}
