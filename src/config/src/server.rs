@@ -8,7 +8,9 @@ use barque_raft::{FEATURE_LEVEL, MemberRole};
 use barque_settings::duties::{all_duties, switched_off};
 use barque_settings::{
     ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
-    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, VolumesConfig,
+    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
+    LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
+    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
