@@ -30,7 +30,7 @@ pub enum VolumeError {
     OtherMove(String),
     #[error("the volume is already on node {0}, so the move cannot be cancelled; finish it with `--to {0}`")]
     AlreadySwitched(String),
-    #[error("the volume's move has been changed by another command")]
+    #[error("the volume's move has been changed by another command; see `barque volume list`")]
     Superseded,
     #[error("Pod {0} has not stopped in time")]
     StillRunning(String),

@@ -133,7 +133,10 @@ impl Mover<'_> {
             }
         };
         if moving.phase == Phase::Copying {
-            moving = self.copy_and_switch(moving).await.map_err(|error| VolumeError::Unfinished(Box::new(error)))?;
+            moving = self.copy_and_switch(moving).await.map_err(|error| match error {
+                VolumeError::Superseded => VolumeError::Superseded,
+                other => VolumeError::Unfinished(Box::new(other)),
+            })?;
         }
         self.output.note(format!("Deleting the old directory on node {}", moving.from));
         let removed = self.step_when_idle("cleanup", &moving).await;
@@ -163,7 +166,7 @@ impl Mover<'_> {
     async fn copy_and_switch(&self, earlier: Move) -> Result<Move, VolumeError> {
         let moving = Move { attempt: earlier.attempt + 1, ..earlier.clone() };
         self.record(Some(&earlier), Some(&moving)).await?;
-        self.stop_pods().await?;
+        self.stop_pods(&moving).await?;
         self.output.note(format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
         self.step_when_idle("copy", &moving).await?;
         let switched = Move { phase: Phase::Switched, ..moving.clone() };
@@ -221,8 +224,22 @@ impl Mover<'_> {
         }
     }
 
+    /// Evicts those of `pods` that the move holds. The record is read after them, so that
+    /// Pods which have started since another command cancelled or finished the move are spared.
+    async fn evict_held(&self, pods: &[Object], moving: &Move) -> Result<(), VolumeError> {
+        if Move::of(&self.volume().await?).as_ref() != Some(moving) {
+            return Err(VolumeError::Superseded);
+        }
+        for pod in pods {
+            if moving.holds_pods_on(pod.text(&["spec", "nodeName"])) {
+                self.evict(pod, false).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Evicts the Pods and waits until they are gone. The scheduler holds their replacements.
-    async fn stop_pods(&self) -> Result<(), VolumeError> {
+    async fn stop_pods(&self, moving: &Move) -> Result<(), VolumeError> {
         let (begun, mut pods) = (Instant::now(), self.running_pods().await?);
         let grace = pods.iter().filter_map(|pod| pod.integer(&["spec", "terminationGracePeriodSeconds"])).max();
         let limit = BUSY_TIMEOUT + Duration::from_secs(grace.unwrap_or(0).unsigned_abs());
@@ -233,9 +250,7 @@ impl Mover<'_> {
             if begun.elapsed() > limit {
                 return Err(VolumeError::StillRunning(full_name(first)));
             }
-            for pod in &pods {
-                self.evict(pod, false).await?;
-            }
+            self.evict_held(&pods, moving).await?;
             sleep(POLL).await;
             pods = self.running_pods().await?;
         }
@@ -249,7 +264,12 @@ impl Mover<'_> {
             let result = self.step(step, moving).await;
             show_progress("");
             match result {
-                Err(VolumeError::Busy(_)) if Instant::now() < deadline => sleep(POLL).await,
+                Err(VolumeError::Busy(_)) if Instant::now() < deadline => {
+                    // A scheduler that had not seen the move yet may have bound a Pod to the source.
+                    let pods = self.running_pods().await?;
+                    self.evict_held(&pods, moving).await?;
+                    sleep(POLL).await;
+                }
                 result => return result,
             }
         }
