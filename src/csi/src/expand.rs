@@ -10,7 +10,7 @@ use crate::driver::{Capability, call, request};
 use crate::proto::{CapacityRange, ExpandRequest};
 use crate::task::Task;
 use crate::volume::bytes;
-use crate::{Error, Request, Volume, api};
+use crate::{Error, Host as _, Request, Volume, api};
 
 const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
 const NODE_ERROR: &str = "NodeResizeError";
@@ -67,7 +67,7 @@ impl Task {
     /// Expands a published volume if it is due. False while waiting for the resizer.
     pub async fn expand(&self, volume: &Volume) -> Result<bool, Error> {
         let Some(name) = volume.claim.as_ref().filter(|_| !volume.read_only) else { return Ok(true) };
-        let (host, size) = (&*self.manager.host, volume.size());
+        let (host, size) = (&self.host, volume.size());
         let _operation = self.operation.lock().await;
         let mut driver = self.manager.registry.open(&volume.source.driver).await?;
         if !driver.has(Capability::ExpandVolume) {

@@ -14,6 +14,7 @@ mod api;
 mod driver;
 mod error;
 mod expand;
+mod interrupt;
 mod iscsi;
 mod manager;
 mod mount;

@@ -11,7 +11,7 @@ use crate::driver::{Capability, Driver, call, request};
 use crate::proto::{Empty, PublishRequest, StageRequest, UnpublishRequest, UnstageRequest};
 use crate::record::{Ready, Record};
 use crate::task::Task;
-use crate::{Error, Strings, Volume, node, paths};
+use crate::{Error, Host as _, Strings, Volume, node, paths};
 
 const TOKENS_KEY: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
@@ -22,7 +22,7 @@ impl Task {
         volume.check_lifecycle(spec)?;
         let attachable = volume.claim.is_some() && spec["attachRequired"] != false;
         let publish_context = if attachable { self.attachment(volume).await? } else { Strings::new() };
-        let host = &*self.manager.host;
+        let host = &self.host;
         let mut secrets = api::secret(host, &volume.source.node_publish_secret_ref).await?;
         let mut volume_context = volume.context(spec);
         if let requests @ [_, ..] = spec.list("tokenRequests") {
@@ -79,12 +79,12 @@ impl Task {
     /// Marks the volume as in use and, once it is attached, returns the attacher's publish context.
     pub async fn attachment(&self, volume: &Volume) -> Result<Strings, Error> {
         self.mount().record.in_use = true;
-        let node = node::report_volumes_in_use(&self.manager).await?;
+        let node = self.host.run(node::report_volumes_in_use(&self.manager)).await?;
         let (name, unique_name) = (volume.attachment(&self.manager.settings.node), self.record().unique_name());
         if !node["status"].list("volumesAttached").iter().any(|entry| entry.text("name") == unique_name) {
             return Err(Error::NotAttached(name));
         }
-        let attachment = api::find(&*self.manager.host, &format!("{STORAGE}/volumeattachments/{name}")).await?;
+        let attachment = api::find(&self.host, &format!("{STORAGE}/volumeattachments/{name}")).await?;
         if !attachment["status"].flag("attached") || attachment["metadata"].given("deletionTimestamp").is_some() {
             return Err(Error::NotAttached(name));
         }
@@ -106,7 +106,7 @@ impl Task {
             publish_context,
             staging_target_path: staging.display().to_string(),
             volume_capability: Some(volume.capability(&driver.capabilities)),
-            secrets: api::secret(&*self.manager.host, &volume.source.node_stage_secret_ref).await?,
+            secrets: api::secret(&self.host, &volume.source.node_stage_secret_ref).await?,
             volume_context: volume.source.volume_attributes.clone().unwrap_or_default(),
         };
         self.prepare(volume, &staging).await?;

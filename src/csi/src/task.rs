@@ -10,6 +10,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::api::{self, Tokens};
+use crate::interrupt::InterruptibleHost;
 use crate::manager::{Goal, Mount};
 use crate::record::Record;
 use crate::{Error, Manager, Volume, paths};
@@ -27,6 +28,8 @@ const REPUBLISH_PERIOD: Duration = Duration::from_mins(1);
 
 pub struct Task {
     pub manager: Arc<Manager>,
+    /// For all API requests.
+    pub host: InterruptibleHost,
     pub target: PathBuf,
     pub operation: Arc<tokio::sync::Mutex<()>>,
     pub tokens: Tokens,
@@ -42,6 +45,7 @@ pub struct Task {
 impl Task {
     pub fn new(manager: Arc<Manager>, mount: &Mount) -> Self {
         Self {
+            host: InterruptibleHost { manager: Arc::clone(&manager), operation: Arc::clone(&mount.operation) },
             manager,
             target: mount.record.target.clone(),
             operation: Arc::clone(&mount.operation),
@@ -105,7 +109,7 @@ impl Task {
             (self.failures, self.polls) = (0, 0);
             return Ok(pause);
         }
-        let spec = api::driver_spec(&*self.manager.host, &volume.source.driver).await?;
+        let spec = api::driver_spec(&self.host, &volume.source.driver).await?;
         let (first, republish) = (self.record().ready.is_none(), spec.flag("requiresRepublish"));
         if first || republish {
             self.set_up(volume, &spec, first).await?;

@@ -15,7 +15,7 @@ use crate::proto::VolumeUsage;
 use crate::proto::volume_usage::Unit;
 use crate::record::Record;
 use crate::task::Task;
-use crate::{Error, Request, Volume, api, paths};
+use crate::{Error, Host as _, Request, Volume, api, paths};
 
 /// Between checks of a reservation.
 const VERIFY_PERIOD: Duration = Duration::from_secs(5);
@@ -70,7 +70,7 @@ impl Task {
     async fn set_up_iscsi(&self, volume: &Volume, lun: &Lun, access: Access) -> Result<(), Error> {
         lun.disk.check()?;
         self.confirm(volume).await?;
-        let host = &*self.manager.host;
+        let host = &self.host;
         let secret = api::secret(host, &lun.disk.secret_reference()).await?;
 
         let _operation = self.operation.lock().await;
@@ -116,7 +116,7 @@ impl Task {
         }
         let name = volume.pod.metadata.name.as_deref().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods/{name}", volume.namespace());
-        let pod = self.manager.host.request(&path, Request::Get).await?;
+        let pod = self.host.request(&path, Request::Get).await?;
         if pod["metadata"]["uid"] == volume.pod_uid() {
             Ok(())
         } else {
