@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, Observations, PodRef, Step};
 use barque_runtime::{
     Duty, DutyContext, Liveness, Picture, ReconcileContext, Record, Revision, Snapshot, Term, View, metrics,
@@ -220,7 +221,9 @@ async fn commit(context: &DutyContext, write: &LeaseWrite) -> bool {
 /// let a ReplicaSet start their replacements while they still run.
 pub(super) fn awaiting_fence(snapshot: &Snapshot, node: &Record, has_command: bool) -> BTreeSet<PodRef> {
     let lease = Lease::find(snapshot, &node.key().object.name);
-    let lease = lease.filter(|lease| lease.node_uid == node.uid() && (has_command || lease.terms.wait_ms.is_some()));
+    // With a watchdog, a lease without a wait means a planned stop of the agent, and its Pods keep running.
+    let can_fence = has_command || node.object().has_condition(WATCHDOG_CONDITION, "True");
+    let lease = lease.filter(|lease| lease.node_uid == node.uid() && (can_fence || lease.terms.wait_ms.is_some()));
     lease.map(|lease| lease.terms.pods.clone()).unwrap_or_default()
 }
 

@@ -133,7 +133,7 @@ async fn a_follower_times_a_suspension_until_the_record_changes() {
 }
 
 #[test]
-fn a_covered_pod_is_not_evicted_while_its_lease_has_a_wait() {
+fn a_covered_pod_is_not_evicted_while_its_node_can_fence_it() {
     let mut cluster = Cluster::with_liveness(|indexes, liveness| {
         let (options, liveness) = (NodeLifecycleOptions::default(), Arc::clone(liveness) as Arc<dyn Liveness>);
         vec![Arc::new(TaintEvictionController::new(options, liveness, Arc::clone(indexes))) as Arc<dyn Controller>]
@@ -143,8 +143,18 @@ fn a_covered_pod_is_not_evicted_while_its_lease_has_a_wait() {
     cluster.settle();
     let is_evicted = |cluster: &Cluster, name: &str| cluster.object("pods", "default", name).unwrap().is_terminating();
     assert!(is_evicted(&cluster, "plain") && !is_evicted(&cluster, "db"));
+    let set_watchdog = |cluster: &mut Cluster, status: &str| {
+        let conditions =
+            json!([{"type": "Ready", "status": "Unknown"}, {"type": WATCHDOG_CONDITION, "status": status}]);
+        cluster.patch_status(NODES, "", "dead", json!({"conditions": conditions}));
+    };
+    set_watchdog(&mut cluster, "True");
     lease.terms.wait_ms = None;
     cluster.put_lease("dead", &lease);
+    cluster.settle();
+    assert!(!is_evicted(&cluster, "db"), "a planned stop");
+    set_watchdog(&mut cluster, "False");
+    cluster.put_lease("dead", &Lease { generation: 2, ..lease });
     cluster.settle();
     assert!(is_evicted(&cluster, "db"));
 }
