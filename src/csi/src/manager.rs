@@ -151,6 +151,14 @@ impl Manager {
         }
     }
 
+    /// Brings the Node's `volumesInUse` up to date, so that what was unmounted can be detached.
+    ///
+    /// # Errors
+    /// When the request fails.
+    pub async fn report_volumes_in_use(&self) -> Result<(), Error> {
+        node::report_volumes_in_use(self).await.map(drop)
+    }
+
     /// Whether a Pod may have something mounted.
     pub fn has_mounts(&self, pod_uid: &str) -> bool {
         self.mounts.lock().values().any(|mount| mount.record.pod_uid == pod_uid)

@@ -1,25 +1,34 @@
 //! Graceful node shutdown. systemd stops the agent before Docker and the network, and
 //! waits for it. So on SIGTERM the agent asks whether the whole system is stopping, and
 //! only then ends its Pods. This needs no inhibitor lock, which logind limits to seconds.
+//!
+//! Pods under a fencing lease end even if graceful shutdown is off. The agent has withdrawn
+//! the lease's wait by then, so nothing else would let their controllers replace them.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use barque_eviction::shutdown::{REASON, stage_of};
+use barque_eviction::shutdown::{REASON, Stage, stage_of};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Manager, POLL, Termination};
+use crate::fencing::intent;
+use crate::fencing::lease::Intent;
 use crate::member::Member;
-use crate::pods::model::Verdict;
+use crate::pods::model::{Desired, Verdict};
+use crate::pods::resume::controller;
 
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after a stage's grace period for SIGKILL and for releasing volumes.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last statuses to reach a master.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For Pods that fail over, if graceful shutdown is off.
+const FAILOVER_STAGE: Stage = Stage { priority: 0, grace_period_seconds: 30 };
 
 /// Passes a request to stop on to the agent's tasks, after the Pods have ended if they must.
 pub(crate) struct Shutdown {
@@ -55,15 +64,21 @@ impl Shutdown {
 
 impl Manager {
     async fn stop_with_machine(&self, member: &Member) {
-        let stages = self.options.shutdown.stages();
+        let mut stages = self.options.shutdown.stages();
+        let stops_all = !stages.is_empty();
+        if !stops_all && self.active_pods().iter().any(|pod| fails_over(pod)) {
+            stages.push(FAILOVER_STAGE);
+        }
         if stages.is_empty() || !system_is_stopping().await {
             return;
         }
-        self.control().begin_shutdown(self.suspend(member));
+        let csi = self.runtime.shared.csi.get().filter(|csi| !csi.pods().is_empty());
+        self.control().begin_shutdown(if stops_all { self.suspend(member) } else { BTreeSet::new() });
         self.announce(member);
         self.node_event("Normal", "Shutdown", "The machine is shutting down; stopping Pods".to_owned());
         for (index, stage) in stages.iter().enumerate() {
             let mut pods = self.active_pods();
+            pods.retain(|pod| stops_all || fails_over(pod));
             pods.retain(|pod| stage_of(&stages, pod.spec().priority.unwrap_or(0)) == index);
             let seconds = stage.grace_period_seconds;
             tracing::info!(priority = stage.priority, pods = pods.len(), seconds, "stopping Pods for node shutdown");
@@ -77,10 +92,22 @@ impl Manager {
                 tracing::warn!(priority = stage.priority, "some Pods did not stop in time");
             }
         }
-        if !within(REPORT_TIMEOUT, || member.outbox.is_empty()).await {
+        // A volume that still counts as in use is not detached, and its replacement Pod would wait.
+        let volumes = async {
+            if let Some(csi) = csi {
+                let _ = timeout(REPORT_TIMEOUT, Box::pin(csi.report_volumes_in_use())).await;
+            }
+        };
+        let (is_reported, ()) = tokio::join!(within(REPORT_TIMEOUT, || member.outbox.is_empty()), volumes);
+        if !is_reported {
             tracing::warn!("no master confirmed the last statuses; they are reported after the next start");
         }
     }
+}
+
+/// Whether a Pod runs under the fencing lease, and has a controller to replace it.
+fn fails_over(pod: &Desired) -> bool {
+    intent(pod) == Intent::Cover && controller(pod).is_some()
 }
 
 /// Whether a condition comes to hold in time.
