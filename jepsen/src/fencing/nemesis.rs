@@ -20,6 +20,8 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 const RENEWAL: Duration = Duration::from_secs(2);
 /// Added to the wait for the leader to notice a fault.
 const DETECTION: Duration = Duration::from_secs(8);
+/// How long Docker may be silent before the agent reports its Node as not ready.
+const DOCKER_GRACE: Duration = Duration::from_secs(30);
 /// How long a fault outlasts the failover, so that a surviving writer leaves evidence.
 const OVERLAP: Duration = Duration::from_secs(3);
 const SECOND: Duration = Duration::from_secs(1);
@@ -119,8 +121,7 @@ impl Nemesis<'_> {
     async fn hold(&self) -> Harness<bool> {
         let limit = match self.fault {
             Fault::Busy => self.plan.busy,
-            // The agent must notice first.
-            Fault::DockerHung | Fault::DockerKilled => 2 * self.wait(),
+            Fault::DockerHung | Fault::DockerKilled => DOCKER_GRACE + self.wait() + self.plan.recovery,
             fault if fault.expected() == Expected::Replaced => self.wait() + self.plan.recovery,
             _ => self.wait() + DETECTION,
         };
