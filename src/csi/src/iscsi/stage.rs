@@ -1,7 +1,7 @@
 //! The order of the steps that make a logical unit usable on a node, and of those that give it up.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -33,6 +33,11 @@ impl Lun {
             // Even a read-only mount would replay the journal.
             let path = device.display().to_string();
             self.run("blockdev", &["--setro", path.as_str()]).await?;
+        } else {
+            // Another node's reservation can refuse MODE SENSE at the login. The kernel then assumes that
+            // the disk has no write cache, and would never ask the target to flush it.
+            let rescan = self.in_sysfs(&device).join("device/rescan");
+            blocking("write", &rescan, |rescan| std::fs::write(rescan, "1")).await?;
         }
         if self.block {
             self.bind(&device, &self.staging, false).await?;
@@ -81,8 +86,12 @@ impl Lun {
         self.remove_marker().await
     }
 
+    fn in_sysfs(&self, device: &Path) -> PathBuf {
+        self.root.join("sys/class/block").join(device.file_name().unwrap_or_default())
+    }
+
     async fn has_holders(&self, device: &Path) -> Result<bool, Failure> {
-        let holders = self.root.join("sys/class/block").join(device.file_name().unwrap_or_default()).join("holders");
+        let holders = self.in_sysfs(device).join("holders");
         Ok(!blocking("read", &holders, names).await?.is_empty())
     }
 }

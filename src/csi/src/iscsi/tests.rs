@@ -129,6 +129,7 @@ impl Fake {
             put(&session.join("target3:0:0/3:0:0:1/block/sdx/size"), "");
             put(&session.join("target3:0:0/3:0:0:11/block/sdy/size"), "");
             put(&self.path("sys/class/scsi_host/host3/scan"), "");
+            put(&self.path("sys/class/block/sdx/device/rescan"), "");
             put(&self.path("sys/class/iscsi_session/session7/ifacename"), &format!("{name}\n"));
             symlink(session, self.path("sys/class/iscsi_session/session7/device")).unwrap();
         }
@@ -283,6 +284,8 @@ async fn a_new_mount_takes_over_a_reservation_that_a_node_has_left() {
         assert_eq!(stage(&lun(&fake, json!({})), access).await.is_ok(), holder == 0, "{left:x}");
         assert_eq!(fake.holder(), Some(holder), "{left:x}");
         assert_eq!(fake.target.lock().keys.len(), 1, "{left:x}");
+        let rescan = fs::read_to_string(fake.path("sys/class/block/sdx/device/rescan")).unwrap();
+        assert_eq!(rescan == "1", holder == 0, "the kernel must read the cache mode again");
     }
 }
 
