@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 
 from cluster import Cluster, Json, resource
-from lab import Failure, eventually, expect, run
+from lab import TIMEOUT_SECONDS, Failure, eventually, expect, run
 
 IMAGE = "localhost/barque/postgresql:17"
 MANIFESTS = pathlib.Path(__file__).resolve().parents[3] / "cluster-configs/postgresql"
@@ -45,7 +45,9 @@ class Database:
         passwords = {key: secrets.token_hex(16) for key in ("replication-password", "patroni-password")}
         secret = resource("Secret", "postgresql", stringData=passwords | {"password": self.password})
         self.cluster.apply(secret, *self.objects)
-        eventually(lambda: self.query(address, "CREATE TABLE IF NOT EXISTS rows (id bigint PRIMARY KEY)"))
+        # On an emulated machine, this waits for the Pod's start and for initdb.
+        table = "CREATE TABLE IF NOT EXISTS rows (id bigint PRIMARY KEY)"
+        eventually(lambda: self.query(address, table), timeout=3 * TIMEOUT_SECONDS)
 
     def delete(self) -> None:
         """With its data."""

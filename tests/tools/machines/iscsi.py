@@ -1,7 +1,7 @@
 """`iscsi` volumes against Debian's tgt: CHAP, formatting, moving between nodes, and reservations."""
 
 from cluster import Json, container, pod, resource
-from lab import Failure, Machine, eventually, expect, expect_in
+from lab import KVM, Failure, Machine, eventually, expect, expect_in
 from storage import Storage
 
 IQN = "iqn.2026-01.org.example:disks"
@@ -14,23 +14,29 @@ STAGING = "/var/lib/kubelet/plugins/kubernetes.io/iscsi/*/globalmount"
 
 
 def iscsi(storage: Storage) -> None:
-    clean_up(storage)
+    # The reservation alone must shut a node out.
+    clean_up(storage, {"fencing.watchdog": "off"})
+    if not KVM:
+        # An emulated machine pauses for longer than these timeouts, and tgt refuses the writes of a new connection.
+        for node in storage.machines:
+            node.run(r"""sed -i -E 's/(noop_out_(interval|timeout)) = .*/\1 = 0/
+                s/(log(in|out)_timeout) = .*/\1 = 60/' /etc/iscsi/iscsid.conf; sync""")
     export_disks(storage.server)
     storage.apply(secret("chap", PASSWORD), secret("wrong-chap", WRONG_PASSWORD))
     storage.apply(*claimed_disk(storage, "disk", BLANK, mountOptions=["noatime"]))
     refusals(storage)
-    data_moves(storage)
     raw_device(storage)
+    data_moves(storage)
     reservation(storage)
     for node in storage.machines:
         journal = node.run("journalctl --boot --unit=barque-agent --output=cat")
         expect(f"a password in the log of {node.name}", PASSWORD in journal or WRONG_PASSWORD in journal, False)
-    clean_up(storage)
+    clean_up(storage, {})
 
 
-def clean_up(storage: Storage) -> None:
+def clean_up(storage: Storage, agent_options: dict[str, object]) -> None:
     for node in storage.machines:
-        node.run("systemctl start barque-agent")
+        storage.configure_agent(node, agent_options)
         if any(taint["key"] == OUT_OF_SERVICE for taint in storage.get("node", node.name)["spec"].get("taints", [])):
             storage.kubectl("taint", "node", node.name, f"{OUT_OF_SERVICE}-")
     for kind in ["pods", "persistentvolumeclaims", "persistentvolumes", "secrets"]:
@@ -137,6 +143,7 @@ def refusals(storage: Storage) -> None:
 
 
 def data_moves(storage: Storage) -> None:
+    """Leaves the Pod `old` on the second node."""
     first, second = storage.machines
     storage.start(user("one", first, securityContext={"fsGroup": 2000}))
     storage.execute("one", "mkdir /data/part; echo kept >/data/part/file")
@@ -146,21 +153,22 @@ def data_moves(storage: Storage) -> None:
     first.run("systemctl restart barque-agent")
     storage.start(user("two", first, sub_path="part"))
     expect("sessions of two Pods", sessions(first), 1)
-    storage.apply(user("three", second))
-    wait_event(storage, "three", "Multi-Attach")
+    # It must not be evicted while its node boots.
+    patient = [{"key": f"node.kubernetes.io/{key}", "operator": "Exists"} for key in ["not-ready", "unreachable"]]
+    storage.apply(fenced(user("old", second, tolerations=patient)))
+    wait_event(storage, "old", "Multi-Attach")
     storage.delete("one")
     expect("the file in the subPath", storage.execute("two", "cat /data/file"), "kept")
     expect("sessions of the waiting node", sessions(second), 0)
 
     storage.delete("two")
     expect("sessions once the last Pod is gone", sessions(first), 0)
-    storage.wait_ready("three")
-    expect("the file on the other node", storage.execute("three", "cat /data/part/file; sync"), "kept")
+    storage.wait_ready("old")
+    expect("the file on the other node", storage.execute("old", "cat /data/part/file; sync"), "kept")
 
     second.power_off()
     second.power_on()
-    eventually(lambda: expect("the file after a power cut", storage.execute("three", "cat /data/part/file"), "kept"))
-    storage.delete("three")
+    eventually(lambda: expect("the file after a power cut", storage.execute("old", "cat /data/part/file"), "kept"))
 
 
 def raw_device(storage: Storage) -> None:
@@ -170,30 +178,31 @@ def raw_device(storage: Storage) -> None:
     storage.start(labelled(pod("raw", main, nodeName=storage.machines[0].name, volumes=volumes)))
     storage.execute("raw", "echo written | dd of=/dev/disk conv=notrunc")
     storage.delete("raw")
+    wait_released(storage.machines[0])
     expect("the raw disk", storage.server.run(f"head -c 7 {DISKS}/{RAW}"), "written")
 
 
 def reservation(storage: Storage) -> None:
     """A node without a watchdog and an agent keeps its Pod and its mount, as a frozen machine does."""
-    old, new = storage.machines
-    storage.configure_agent(old, {"fencing.watchdog": "off"})
-    storage.start(fenced(user("old", old)))
+    new, old = storage.machines
     storage.execute("old", "yes before | head -c 4096 >/data/block; sync")
     block = old.run(f"echo {STAGING}/block")
+    # Now, because a write of the file system itself may be the first to fail, and make it read-only.
+    conflicts = "dmesg | grep -ci 'reservation conflict' || true"
+    before = int(old.run(conflicts))
 
     old.run("systemctl stop barque-agent")
     storage.kubectl("delete", "pod", "old", "--force", "--grace-period=0")
     storage.kubectl("taint", "node", old.name, f"{OUT_OF_SERVICE}=nodeshutdown:NoExecute")
     storage.start(fenced(user("new", new)))
+    expect("the cache mode after a takeover", new.run("cat /sys/block/sd*/queue/write_cache"), "write back")
     overwrite = f"dd if=/dev/zero of={block} bs=4096 count=1 oflag=direct conv=notrunc,nocreat,fsync"
-    conflicts = "dmesg | grep -ci 'reservation conflict' || true"
-    before = int(old.run(conflicts))
     expect("the old node's write", old.run(f"if {overwrite}; then echo accepted; else echo refused; fi"), "refused")
     if int(old.run(conflicts)) <= before:
         raise Failure("the old node's write failed, but not by a reservation conflict")
 
     storage.kubectl("taint", "node", old.name, f"{OUT_OF_SERVICE}-")
-    storage.configure_agent(old, {})
+    old.run("systemctl start barque-agent")
     wait_released(old)
     storage.execute("new", "date | dd of=/data/new conv=fsync")
     expect("the block that the old node tried to overwrite", storage.execute("new", "head -n1 /data/block"), "before")

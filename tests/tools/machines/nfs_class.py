@@ -8,7 +8,7 @@ from storage import EXPORT, Storage
 SQUASHED = "/srv/nfs-squashed"
 RETAINING = "nfs-retain"
 PODS = ["nfs-first", "nfs-second"]
-CLAIMS = ["nfs-shared", "nfs-kept", "nfs-lost"]
+CLAIMS = ["nfs-shared", "nfs-kept"]
 USER = 999
 
 
@@ -17,7 +17,6 @@ def nfs_class(storage: Storage) -> None:
     clean_up(storage)
     share_and_delete(storage)
     retain_with_root_squash(storage)
-    lose_directory(storage)
     clean_up(storage)
     eventually(lambda: expect("mounts of whole exports", [export_mounts(node) for node in storage.machines], ["", ""]))
 
@@ -56,18 +55,17 @@ def retain_with_root_squash(storage: Storage) -> None:
     volume, directory = provision(storage, "nfs-kept", RETAINING)
     storage.start(user_of("nfs-kept", PODS[0], storage.machines[0]))
     expect_in("the mount", storage.execute(PODS[0], "echo kept >/data/rows; grep /data /proc/mounts"), ",vers=4.1,")
-    storage.delete(PODS[0])
+    lose_directory(storage, volume, directory)
+    storage.delete(PODS[1])
     storage.kubectl("delete", "pvc", "nfs-kept")
     eventually(lambda: expect("the phase", storage.get("pv", volume)["status"]["phase"], "Released"))
     storage.kubectl("delete", "pv", volume)
     expect("the retained file", server.run(f"cat {directory}/rows"), "kept")
 
 
-def lose_directory(storage: Storage) -> None:
-    server, (first, second) = storage.server, storage.machines
-    volume, directory = provision(storage, "nfs-lost", "nfs")
-    storage.start(user_of("nfs-lost", PODS[0], first))
-    storage.execute(PODS[0], "echo orders >/data/rows")
+def lose_directory(storage: Storage, volume: str, directory: str) -> None:
+    """Replaces the first Pod by the second while the directory is missing."""
+    server, second = storage.server, storage.machines[1]
 
     def is_used() -> None:
         annotations = storage.get("pv", volume)["metadata"]["annotations"]
@@ -76,7 +74,7 @@ def lose_directory(storage: Storage) -> None:
     eventually(is_used)
     storage.delete(PODS[0])
     server.run(f"mv {directory} {directory}.moved")
-    storage.apply(user_of("nfs-lost", PODS[1], second))
+    storage.apply(user_of("nfs-kept", PODS[1], second))
     uid = storage.get("pod", PODS[1])["metadata"]["uid"]
 
     def is_refused() -> None:
@@ -87,7 +85,7 @@ def lose_directory(storage: Storage) -> None:
     eventually(is_refused)
     server.run(f"test ! -e {directory}; mv {directory}.moved {directory}")
     storage.wait_ready(PODS[1])
-    expect("the restored file", storage.execute(PODS[1], "cat /data/rows"), "orders")
+    expect("the restored file", storage.execute(PODS[1], "cat /data/rows"), "kept")
 
 
 def provision(storage: Storage, name: str, storage_class: str) -> tuple[str, str]:
@@ -131,4 +129,4 @@ def clean_up(storage: Storage) -> None:
             storage.kubectl("delete", "pv", name, "--ignore-not-found", f"--timeout={TIMEOUT_SECONDS}s")
     storage.kubectl("delete", "storageclass", "--ignore-not-found", RETAINING)
     storage.server.run(f"""rm -f /etc/exports.d/squashed.exports; exportfs -ra
-        rm -rf {SQUASHED} {EXPORT}/bystander {EXPORT}/default_nfs-lost_*.moved""")
+        rm -rf {SQUASHED} {EXPORT}/bystander""")
