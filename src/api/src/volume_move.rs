@@ -97,7 +97,10 @@ pub fn is_switch(new: &Object, old: &Object) -> bool {
     let Some(copying) = Move::of(old).filter(|it| it.phase == Phase::Copying) else { return false };
     let switched = Move { phase: Phase::Switched, ..copying };
     let expected = switched.applied_to(old);
+    // Whoever may update the volume can write the record, and must not reach just any directory by it.
+    let is_own_directory = switched.to_path.strip_suffix(old.name()).is_some_and(|parent| parent.ends_with('/'));
     old.get(&["spec", "local"]).is_some()
+        && is_own_directory
         && new.get(&["spec"]) == expected.get(&["spec"])
         && new.annotation(NODE) == expected.annotation(NODE)
         && Move::of(new) == Some(switched)
@@ -132,6 +135,8 @@ mod tests {
         assert!(is_switch(&switched, &copying));
         assert_eq!((switched.annotation(NODE), switched.annotation(UNUSED)), (Some("b"), None));
         assert!(!is_switch(&switched, &plain));
+        let to_etc = |phase| Move { to_path: "/etc".to_owned(), ..in_phase(phase) }.applied_to(&plain);
+        assert!(!is_switch(&to_etc(Phase::Switched), &to_etc(Phase::Copying)));
         assert!(!is_switch(&switched, &in_phase(Phase::Cancelled).applied_to(&plain)));
         assert!(!is_switch(&switched, &Move { attempt: 2, ..in_phase(Phase::Copying) }.applied_to(&plain)));
         let mut elsewhere = switched;

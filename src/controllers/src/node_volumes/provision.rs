@@ -84,7 +84,7 @@ pub fn new_volume(
 ) -> Object {
     let object = claim.record.object();
     let key = &claim.record.key().object;
-    let mut volume = json!({
+    let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {
             "name": volume_name(claim), "finalizers": [finalizer],
