@@ -199,6 +199,9 @@ async fn round(plan: &Plan, site: &Site, fault: Fault, random: &mut StdRng, summ
         leader,
     };
     println!("{}", round.line());
+    if after.is_ok() && (round.reset || fault == Fault::PowerOff) {
+        site.replace_bystander(&round.host).await?;
+    }
     summary.rounds.push(round);
     Ok(())
 }

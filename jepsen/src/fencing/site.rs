@@ -34,6 +34,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Files on the volume.
 const LOG: &str = "appends.log";
 const ACK: &str = "acknowledged";
+const PODS: &str = "/api/v1/namespaces/default/pods";
 const BYSTANDER: &str = "docker ps --quiet --filter label=barque.io/container=bystander \
     | xargs --no-run-if-empty docker inspect --format '{{.Id}} {{.State.StartedAt}}'";
 
@@ -90,6 +91,18 @@ impl Site {
     async fn create(&self, path: &str, object: &Value) -> Result<(), String> {
         let response = self.clients[0].post(path, object).await.map_err(|error| error.to_string())?;
         if matches!(response.status.as_u16(), 201 | 409) { Ok(()) } else { Err(response.text()) }
+    }
+
+    /// Gives a host a new bystander. Each reboot doubles the old one's restart back-off, up to minutes.
+    pub async fn replace_bystander(&self, host: &str) -> Harness<()> {
+        let (path, pod) = (format!("{PODS}/on-{host}"), bystander(host));
+        wait_for(DEADLINE, || async {
+            let response = self.clients[0].delete(&path).await.map_err(|error| error.to_string())?;
+            if response.status.as_u16() == 404 { Ok(()) } else { Err(format!("the bystander on {host} still exists")) }
+        })
+        .await?;
+        wait_for(DEADLINE, || self.create(PODS, &pod)).await?;
+        Ok(())
     }
 
     /// Nanoseconds on the clock of the acknowledgements.
@@ -245,11 +258,14 @@ fn manifests(shared: &Path) -> Vec<(&'static str, Value)> {
         ("/api/v1/namespaces/default/persistentvolumeclaims", claim),
         ("/apis/apps/v1/namespaces/default/statefulsets", set),
     ];
-    for host in HOSTS {
-        let container = json!({"name": "bystander", "image": IMAGE, "command": ["sleep", "31536000"]});
-        let spec = json!({"nodeName": host, "tolerations": [{"operator": "Exists"}], "containers": [container]});
-        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("on-{host}")}, "spec": spec});
-        all.push(("/api/v1/namespaces/default/pods", pod));
-    }
+    all.extend(HOSTS.map(|host| (PODS, bystander(host))));
     all
+}
+
+fn bystander(host: &str) -> Value {
+    let container = json!({"name": "bystander", "image": IMAGE, "command": ["sleep", "31536000"]});
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("on-{host}")}, "spec": {
+        "nodeName": host, "tolerations": [{"operator": "Exists"}], "terminationGracePeriodSeconds": 1,
+        "containers": [container],
+    }})
 }
