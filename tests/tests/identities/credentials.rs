@@ -1,5 +1,6 @@
 //! Certificates of a test cluster's CA, and gRPC calls made with them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -80,13 +81,13 @@ impl Credential {
 }
 
 /// Whether a gRPC call on a local port passes authorization. It may still fail for its content.
-pub async fn grpc_admits(access: &Access, port: u16, method: &str, message: &[u8]) -> bool {
+pub async fn grpc_admits(access: &Access, address: SocketAddr, method: &str, message: &[u8]) -> bool {
     const PERMISSION_DENIED: &str = "7";
     const UNIMPLEMENTED: &str = "12";
     const UNAUTHENTICATED: &str = "16";
     let mut tls = access.tls.as_deref().unwrap().clone();
     tls.alpn_protocols = vec![b"h2".to_vec()];
-    let socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let socket = TcpStream::connect(address).await.unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     // With TLS 1.3 a client learns only after the handshake that it was refused.
     let socket = TlsConnector::from(Arc::new(tls)).connect(name, socket).await.unwrap();

@@ -1,5 +1,5 @@
 //! Each credential does its own job and no more. One cluster of two masters, a
-//! witness and a node serves all checks.
+//! witness and a node serves all checks but those that need Docker.
 
 mod credentials;
 mod table;
@@ -7,7 +7,7 @@ mod table;
 use std::process::Stdio;
 
 use barque_tests::wait::DEADLINE;
-use barque_tests::{Client, Cluster, Options, eventually, process};
+use barque_tests::{Client, Cluster, Options, docker, eventually, process, skip_unless};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -42,6 +42,14 @@ async fn each_credential_does_its_own_job_and_no_more() {
         response.ok().filter(|response| response.status == 201).map(drop).ok_or("not yet")
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_masters_reach_an_agents_volumes() {
+    skip_unless!(docker::available().await, "Docker and busybox-static");
+    let cluster = Cluster::start(Options { masters: 2, ..Options::docker().arguments(&["--witnesses", "1"]) }).await;
+    cluster.await_nodes(1).await;
+    table::check_docker(&cluster).await;
 }
 
 async fn bind(client: &Client, group: &str, role: &str) {

@@ -1,5 +1,7 @@
 //! Every identity against every port: the table in `docs/security.md`.
 
+use std::net::SocketAddr;
+
 use barque_tests::kubeconfig::Access;
 use barque_tests::{Client, Cluster, workspace_root};
 use serde_json::Value;
@@ -22,9 +24,18 @@ use Call::{AgentPort, ClusterPort, Get, Kubelet, Post};
 const REMOVE_MEMBER: &[u8] = &[10, 5, 1, 100, 3, 99, 0];
 const MOVE_MEMBER: &[u8] = &[10, 7, 1, 100, 1, 99, 0, 0, 0];
 const TOKENS: &str = "/barque/v1/cluster/tokens";
+// Lease requests: the node's name (field 1), the generation (3) and `wait_ms` (5). A wait of 0
+// is invalid, which a master notices only after it has authorized the request.
+const OWN_LEASE: &[u8] = b"\n\x05sim-0\x28\x00";
+const FOREIGN_LEASE: &[u8] = b"\n\x05sim-1\x28\x00";
+const SHORTEN_LEASE: &[u8] = b"\n\x05sim-0\x18\x09\x28\x01";
+const END_LEASE: &[u8] = b"\n\x05sim-0\x18\x0a";
 
-/// The calls behind each row. Most writes are invalid, so that they have no effect once admitted.
-const ROWS: &[(&str, &[Call])] = &[
+/// The calls behind rows of the table.
+type Rows = &'static [(&'static str, &'static [Call])];
+
+/// Most writes are invalid, so that they have no effect once admitted.
+const ROWS: Rows = &[
     ("health, version, CA certificate", &[Get("/readyz"), Get("/version"), Get("/barque/v1/ca")]),
     ("its own Node", &[Get("/api/v1/nodes/sim-0")]),
     (
@@ -67,6 +78,15 @@ const ROWS: &[(&str, &[Call])] = &[
         ],
     ),
     (
+        "list and move node-local volumes",
+        &[
+            Get("/barque/v1/volumes"),
+            Post("/barque/v1/volumes/none/check", "?"),
+            Post("/barque/v1/volumes/none/copy", "?"),
+            Post("/barque/v1/volumes/none/cleanup", "?"),
+        ],
+    ),
+    (
         "exchange keys during a rotation",
         &[Post("/barque/v1/cluster/authority/own", "?"), Post("/barque/v1/cluster/keys/own", "?")],
     ),
@@ -89,6 +109,8 @@ const ROWS: &[(&str, &[Call])] = &[
         &[ClusterPort("Peers/Gossip", &[]), ClusterPort("Sessions/Usage", &[]), ClusterPort("Probes/Probe", &[])],
     ),
     ("agent session", &[ClusterPort("Sessions/Open", &[]), ClusterPort("Relay/Tunnel", &[])]),
+    ("renew or change its own fencing lease", &[ClusterPort("Sessions/RenewLease", OWN_LEASE)]),
+    ("renew or change another node's fencing lease", &[ClusterPort("Sessions/RenewLease", FOREIGN_LEASE)]),
     ("review access to its own node", &[ClusterPort("NodeAccess/Review", b"\n\x05sim-0")]),
     ("kubelet endpoints", &[Kubelet("/healthz")]),
     ("renew its own certificate", &[ClusterPort("Sessions/Renew", &[])]),
@@ -98,20 +120,37 @@ const ROWS: &[(&str, &[Call])] = &[
     ),
 ];
 
+/// Simulated nodes do not serve these. The empty messages name no volume.
+const DOCKER_ROWS: Rows = &[(
+    "inspect, copy and delete node-local volumes",
+    &[
+        AgentPort("AgentVolumes/Inspect"),
+        AgentPort("AgentVolumes/CheckSource"),
+        AgentPort("AgentVolumes/CheckTarget"),
+        AgentPort("AgentVolumes/Export"),
+        AgentPort("AgentVolumes/Import"),
+        AgentPort("AgentVolumes/RemoveSource"),
+        AgentPort("AgentVolumes/DiscardCopy"),
+    ],
+)];
+
 struct Ports {
     api: String,
-    cluster: u16,
-    agent: u16,
+    cluster: SocketAddr,
+    agent: SocketAddr,
 }
 
 impl Ports {
-    async fn of(cluster: &Cluster) -> Self {
+    async fn of(cluster: &Cluster, node: &str) -> Self {
         let leader = cluster.leader().await;
         let config: Value = serde_yaml::from_str(&read(leader.data_dir.join("server.yaml"))).unwrap();
-        let listen: std::net::SocketAddr = config["cluster"]["listen"].as_str().unwrap().parse().unwrap();
-        let node = cluster.client().get(&format!("/api/v1/nodes/{NODE}")).await.unwrap().expect(200).json();
+        let listen: SocketAddr = config["cluster"]["listen"].as_str().unwrap().parse().unwrap();
+        let node = cluster.client().get(&format!("/api/v1/nodes/{node}")).await.unwrap().expect(200).json();
         let agent = node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64().unwrap();
-        Self { api: leader.url.unwrap(), cluster: listen.port(), agent: agent.try_into().unwrap() }
+        // An agent on Docker listens on an address that containers can reach.
+        let options: Value = serde_yaml::from_str(&read(cluster.agents()[0].data_dir.join("agent.yaml"))).unwrap();
+        let agent = SocketAddr::new(options["address"].as_str().unwrap().parse().unwrap(), agent.try_into().unwrap());
+        Self { api: leader.url.unwrap(), cluster: listen, agent }
     }
 
     async fn admit(&self, access: &Access, call: &Call) -> bool {
@@ -120,7 +159,7 @@ impl Ports {
             Get(path) => client.get(path).await,
             Post(path, body) => client.request(http::Method::POST, path).body("application/json", body).send().await,
             ClusterPort(method, message) => return grpc_admits(access, self.cluster, method, message).await,
-            Kubelet(path) => Client::at(access, &format!("https://localhost:{}", self.agent)).get(path).await,
+            Kubelet(path) => Client::at(access, &format!("https://{}", self.agent)).get(path).await,
             AgentPort(method) => return grpc_admits(access, self.agent, method, &[]).await,
         };
         let response = response.unwrap();
@@ -139,6 +178,29 @@ async fn grant_documented_role(client: &Client) {
 }
 
 pub async fn check(cluster: &Cluster) {
+    check_rows(cluster, NODE, ROWS).await;
+    only_its_node_changes_a_lease(cluster).await;
+}
+
+/// For a cluster whose only node runs on Docker.
+pub async fn check_docker(cluster: &Cluster) {
+    let nodes = cluster.client().get("/api/v1/nodes").await.unwrap().expect(200).json();
+    check_rows(cluster, nodes["items"][0]["metadata"]["name"].as_str().unwrap(), DOCKER_ROWS).await;
+}
+
+/// Valid requests for an existing node. Either would let the leader release its Pods too early.
+async fn only_its_node_changes_a_lease(cluster: &Cluster) {
+    let ports = Ports::of(cluster, NODE).await;
+    for (node, allowed) in [(NODE, true), ("sim-1", false), ("sim", false), ("sim-00", false)] {
+        let access = Credential::issue(cluster, &format!("system:node:{node}"), "system:nodes", &[]).access(cluster);
+        for request in [SHORTEN_LEASE, END_LEASE] {
+            let call = ClusterPort("Sessions/RenewLease", request);
+            assert_eq!(ports.admit(&access, &call).await, allowed, "{node}: {request:?}");
+        }
+    }
+}
+
+async fn check_rows(cluster: &Cluster, node: &str, rows: Rows) {
     grant_documented_role(&cluster.client()).await;
     bind(&cluster.client(), "admins", "cluster-admin").await;
     let issue = |name: &str, group: &str| Credential::issue(cluster, name, group, &["barque-master"]).access(cluster);
@@ -146,7 +208,7 @@ pub async fn check(cluster: &Cluster) {
     let identities = [
         ("anyone", Access { tls: cluster.access().anonymous_tls.clone(), ..cluster.access().clone() }),
         ("anyone", issue("barque:master:1", "users")),
-        ("node", issue(&format!("system:node:{NODE}"), "system:nodes")),
+        ("node", issue(&format!("system:node:{node}"), "system:nodes")),
         ("witness", load("m3/pki/master")),
         // As version 0.1.0 issued it.
         ("witness", issue("barque:master:3", "system:masters")),
@@ -158,9 +220,9 @@ pub async fn check(cluster: &Cluster) {
     let page = read(workspace_root().join("docs/security.md"));
     let lines = page.lines().skip_while(|line| !line.starts_with("| port |")).take_while(|line| !line.is_empty());
     let table: Vec<Vec<&str>> = lines.map(|line| line.split('|').map(str::trim).collect()).collect();
-    assert_eq!(table.len(), ROWS.len() + 2, "each documented row is tested");
-    let ports = Ports::of(cluster).await;
-    for (row, calls) in ROWS {
+    assert_eq!(table.len(), ROWS.len() + DOCKER_ROWS.len() + 2, "each documented row is tested");
+    let ports = Ports::of(cluster, node).await;
+    for (row, calls) in rows {
         let cells = table.iter().find(|cells| cells.contains(row)).expect(row);
         for (identity, access) in &identities {
             let allowed = cells[table[0].iter().position(|title| title == identity).unwrap()] == "yes";
