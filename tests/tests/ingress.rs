@@ -151,7 +151,15 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
     serves(&hosts, "h3", "http://gateway.test/", "shop").await;
     shows(&kubectl, "get gateway public -o jsonpath={.status.addresses[*].value}", &addresses).await;
 
-    kubectl.ok("-n kube-system delete service traefik").await;
+    // kubectl compares the UID only once, and then waits by name: for ever, if the Service has just come back.
+    let uid = "-n kube-system get service traefik --ignore-not-found -o jsonpath={.metadata.uid}";
+    let deleted = kubectl.ok(uid).await;
+    kubectl.ok("-n kube-system delete service traefik --wait=false").await;
+    eventually_by_command("the Service is replaced", || async {
+        let found = kubectl.ok(uid).await;
+        if found.is_empty() || found == deleted { Err(format!("its UID is {found:?}")) } else { Ok(()) }
+    })
+    .await;
     shows(&kubectl, "-n kube-system get service traefik -o jsonpath={.spec.type}", &["LoadBalancer"]).await;
     serves(&hosts, "h1", "http://shop.test/", "shop").await;
 
