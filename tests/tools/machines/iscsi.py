@@ -67,7 +67,7 @@ def labelled(item: Json) -> Json:
 
 
 def secret(name: str, password: str) -> Json:
-    data = {}
+    data: Json = {}
     for prefix in ["node.session", "discovery.sendtargets"]:
         data |= {f"{prefix}.auth.username": USER, f"{prefix}.auth.password": password}
     return labelled(resource("Secret", name, type="kubernetes.io/iscsi-chap", stringData=data))
