@@ -4,7 +4,8 @@ show: [pods]
 steps:
 - apply: {apiVersion: v1, kind: Pod, metadata: {name: other}, spec: {containers: [{name: c, image: 'app:v1', resources: {requests: {cpu: '1'}}}]}}
 - apply: {apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: c, image: 'app:v1', resources: {requests: {cpu: 500m}}}]}}
-- wait: 10s
+# A leader that lags must have bound both: an unbound Pod may ask for any size.
+- wait: 5m
 - patch: {object: pods/web, part: resize, merge: {spec: {containers: [{name: c, image: 'app:v1', resources: {requests: {cpu: 1500m}}}]}}}
 - wait: 10s
 - read: {object: pods/web, field: /status/conditions/5/reason}
