@@ -21,6 +21,7 @@ const PROBE_PERIOD: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_KNOWN_MASTERS: usize = 32;
 
 /// The master in use.
 #[derive(Clone)]
@@ -157,13 +158,22 @@ impl Upstream {
             self.remote.remember(&status);
             *self.known.lock() = items(&status["members"]).filter_map(url_of).map(str::to_owned).collect();
         } else if let Some(endpoints) = self.read("/api/v1/namespaces/default/endpoints/kubernetes").await {
-            *self.known.lock() = endpoint_urls(&endpoints).chain(self.remote.fallbacks().iter().cloned()).collect();
+            add_endpoints(&mut self.known.lock(), &endpoints);
         }
     }
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+/// Endpoints omit masters that are down or use another port, so they only add to what is known.
+fn add_endpoints(known: &mut Vec<String>, endpoints: &Value) {
+    for url in endpoint_urls(endpoints) {
+        known.retain(|other| *other != url);
+        known.insert(0, url);
+    }
+    known.truncate(MAX_KNOWN_MASTERS);
 }
 
 fn endpoint_urls(endpoints: &Value) -> impl Iterator<Item = String> {
@@ -173,4 +183,27 @@ fn endpoint_urls(endpoints: &Value) -> impl Iterator<Item = String> {
             Some(format!("https://{}", SocketAddr::new(address["ip"].as_str()?.parse().ok()?, port)))
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoints(ip: &str) -> Value {
+        json!({"subsets": [{"addresses": [{"ip": ip}], "ports": [{"port": 6443}]}]})
+    }
+
+    /// Keeps out a console that forgets the last live master, because one request for the membership timed out.
+    #[test]
+    fn endpoints_add_masters_and_remove_none() {
+        let mut known = vec!["https://10.0.0.1:6443".to_owned(), "https://10.0.0.2:7443".to_owned()];
+        for ip in ["10.0.0.1", "10.0.0.3"] {
+            add_endpoints(&mut known, &endpoints(ip));
+        }
+        assert_eq!(known, ["https://10.0.0.3:6443", "https://10.0.0.1:6443", "https://10.0.0.2:7443"]);
+        for host in 0..100 {
+            add_endpoints(&mut known, &endpoints(&format!("10.0.1.{host}")));
+        }
+        assert_eq!((known.len(), known[0].as_str()), (MAX_KNOWN_MASTERS, "https://10.0.1.99:6443"));
+    }
 }
