@@ -37,6 +37,7 @@ mod storage;
 mod streams;
 pub mod teardown;
 mod usage;
+mod volume_deletion;
 pub mod volumes;
 mod worker;
 
@@ -49,7 +50,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_node::allowed_masters::AllowedMasters;
-use barque_proto::v1::{AgentEvent, ExecStart, LogsRequest, NodeUsage, ObjectRef, PortStart};
+use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
 use bollard::query_parameters::EventsOptionsBuilder;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::{Mutex, RwLock};
@@ -77,9 +78,6 @@ use crate::tokens::TokenSource;
 const EVENTS_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a Pod whose worker ended by a defect gets another one.
 const WORKER_PAUSE: Duration = Duration::from_secs(1);
-/// Pause before a volume is looked at again that is in use or could not be
-/// deleted.
-const VOLUME_PAUSE: Duration = Duration::from_secs(2);
 /// Pause before containers without a Pod are looked for again.
 const ORPHAN_PAUSE: Duration = Duration::from_secs(10);
 /// Grace of containers whose Pod is unknown and that do not say.
@@ -339,40 +337,10 @@ impl DockerRuntime {
         }
     }
 
-    /// Deletes a volume's data once no Pod here uses it any more.
-    async fn empty(&self, volume: &Arc<PersistentVolume>) {
-        if barque_api::nfs_volumes::is_to_be_emptied(volume) {
-            return nfs_volumes::delete(&self.shared, volume).await;
-        }
-        let (name, uid) = (volume.metadata.name.clone(), volume.metadata.uid.clone());
-        let (name, uid) = (name.unwrap_or_default(), uid.unwrap_or_default());
-        let mut told = false;
-        loop {
-            let uses =
-                |desired: &Desired| desired.volumes.values().any(|other| other.metadata.uid == volume.metadata.uid);
-            let in_use = self.workers.lock().values().any(|handle| uses(&handle.desired.borrow()));
-            if !in_use {
-                let (dir, volume) = (self.shared.engine.data_dir.clone(), Arc::clone(volume));
-                let deleted = tokio::task::spawn_blocking(move || claims::empty(&dir, &volume)).await;
-                let Err(problem) = deleted.unwrap_or_else(|error| Err(error.to_string())) else { break };
-                tracing::warn!(volume = name, problem, "a volume's data could not be deleted");
-                if !std::mem::replace(&mut told, true) {
-                    self.shared.outbox.event(AgentEvent {
-                        name: name.clone(),
-                        uid: uid.clone(),
-                        kind: "PersistentVolume".to_owned(),
-                        r#type: "Warning".to_owned(),
-                        reason: "VolumeFailedDelete".to_owned(),
-                        message: problem,
-                        ..AgentEvent::default()
-                    });
-                }
-            }
-            tokio::time::sleep(VOLUME_PAUSE).await;
-        }
-        tracing::info!(volume = name, "a volume's data was deleted");
-        let resource = "persistentvolumes".to_owned();
-        self.shared.outbox.emptied(ObjectRef { resource, name, uid, ..ObjectRef::default() });
+    /// Whether a Pod here uses the PersistentVolume with this UID.
+    fn uses(&self, uid: &str) -> bool {
+        let uses = |desired: &Desired| desired.volumes.values().any(|other| other.metadata.uid.as_deref() == Some(uid));
+        self.workers.lock().values().any(|handle| uses(&handle.desired.borrow()))
     }
 
     async fn remove_orphan(&self, uid: &str, grace: Duration) {
@@ -488,7 +456,8 @@ impl PodRuntime for DockerRuntime {
             }
             let (runtime, emptied) = (Arc::clone(&self), uid.clone());
             let work = self.tasks.spawn(async move {
-                tokio::select! { () = runtime.empty(&volume) => {}, () = runtime.shutdown.cancelled() => {} }
+                let deletion = volume_deletion::run(&runtime.shared, &volume, || runtime.uses(&emptied));
+                runtime.shutdown.run_until_cancelled(deletion).await;
                 runtime.emptying.lock().remove(&emptied);
             });
             emptying.insert(uid, AbortOnDropHandle::new(work));

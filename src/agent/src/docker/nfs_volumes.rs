@@ -1,25 +1,15 @@
 //! A node's part in the NFS StorageClass: it creates a volume's directory before
-//! the first use, and deletes it when the leader asks. See [`barque_api::nfs_volumes`].
-
-use std::pin::pin;
-use std::time::Duration;
+//! the first use. See [`barque_api::nfs_volumes`].
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::nfs_volumes::is_provisioned_typed;
-use barque_proto::v1::{AgentEvent, ObjectRef};
 use nix::errno::Errno;
 
 use super::engine::Engine;
 use super::node_local;
-use super::volumes::nfs::{Export, Negotiations, directory};
+use super::volumes::nfs::{Export, Negotiations};
 use super::volumes::pod_dir;
-use super::worker::Shared;
 use crate::pods::model::{Desired, claim};
-
-/// A deletion that takes longer gets an event, and goes on.
-const SLOW_DELETION: Duration = Duration::from_secs(30);
-/// Pause after a failed deletion.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The PersistentVolume behind a Pod's volume, if it is one of the NFS provisioner.
 fn provisioned<'a>(desired: &'a Desired, volume: &Volume) -> Option<&'a PersistentVolume> {
@@ -57,45 +47,6 @@ pub(super) async fn set_up(
             problem
         }
     })
-}
-
-/// Deletes a volume's directory and reports that. It tries until it is dropped.
-pub(super) async fn delete(shared: &Shared, volume: &PersistentVolume) {
-    let name = volume.metadata.name.clone().unwrap_or_default();
-    let uid = volume.metadata.uid.clone().unwrap_or_default();
-    let mut reported = String::new();
-    let mut report = |problem: String| {
-        if problem != reported {
-            tracing::warn!(volume = name, problem, "cannot delete the directory of an NFS volume yet");
-            reported.clone_from(&problem);
-            shared.outbox.event(AgentEvent {
-                name: name.clone(),
-                uid: uid.clone(),
-                kind: "PersistentVolume".to_owned(),
-                r#type: "Warning".to_owned(),
-                reason: "VolumeFailedDelete".to_owned(),
-                message: problem,
-                ..AgentEvent::default()
-            });
-        }
-    };
-    loop {
-        let mut attempt = pin!(directory::remove(&shared.engine.data_dir, volume));
-        let result = match tokio::time::timeout(SLOW_DELETION, &mut attempt).await {
-            Ok(result) => result,
-            Err(_) => {
-                let seconds = SLOW_DELETION.as_secs();
-                report(format!("still deleting after {seconds}s: the volume is large, or the NFS server is down"));
-                attempt.await
-            }
-        };
-        let Err(problem) = result else { break };
-        report(problem);
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-    tracing::info!(volume = name, "deleted the directory of an NFS volume");
-    let resource = "persistentvolumes".to_owned();
-    shared.outbox.emptied(ObjectRef { resource, name, uid, ..ObjectRef::default() });
 }
 
 #[cfg(test)]
