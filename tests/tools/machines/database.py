@@ -1,5 +1,6 @@
 """The manifests of docs/postgresql.md, and a client that measures what a power cut does to its writes."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -9,7 +10,7 @@ import statistics
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from cluster import Cluster, Json, resource
 from lab import TIMEOUT_SECONDS, Failure, eventually, expect, run
@@ -18,7 +19,7 @@ IMAGE = "localhost/barque/postgresql:17"
 MANIFESTS = pathlib.Path(__file__).resolve().parents[3] / "cluster-configs/postgresql"
 NODE_PORT = 30432
 PAUSE_SECONDS = 0.1
-# Rows that must be acknowledged before each power cut.
+# Rows that must be acknowledged before each fault.
 ROWS = 50
 
 
@@ -85,8 +86,9 @@ class Database:
             finally:
                 psql.kill()
 
-    def survive(self, power_off: Callable[[], object], address: str) -> float:
-        """Cuts the power under a client of `address`, checks its rows, and returns the seconds until its next write."""
+    @contextlib.contextmanager
+    def client(self, address: str) -> Iterator[list[float]]:
+        """Inserts rows meanwhile, and then checks that none is lost. Yields when each acknowledged one was sent."""
         stop = threading.Event()
         sent: list[float] = []
 
@@ -94,10 +96,20 @@ class Database:
             while not stop.wait(PAUSE_SECONDS):
                 self.insert_until(stop, address, sent)
 
-        client = threading.Thread(target=write)
-        client.start()
+        thread = threading.Thread(target=write)
+        thread.start()
         try:
-            eventually(lambda: expect("enough rows before the power cut", len(sent) >= ROWS, True))
+            eventually(lambda: expect("enough rows before the fault", len(sent) >= ROWS, True))
+            yield sent
+        finally:
+            stop.set()
+            thread.join()
+        stored = {int(row) for row in eventually(lambda: self.query(address, "SELECT id FROM rows")).split()}
+        expect("acknowledged rows that are lost", sorted(self.acknowledged - stored), [])
+
+    def survive(self, power_off: Callable[[], object], address: str) -> float:
+        """Cuts the power under a client of `address`, and returns the seconds until its next write."""
+        with self.client(address) as sent:
             start = time.monotonic()
             power_off()
             off = time.monotonic()
@@ -107,11 +119,6 @@ class Database:
                     raise Failure("no write was acknowledged for ten minutes")
                 time.sleep(PAUSE_SECONDS)
             seconds = time.monotonic() - start
-        finally:
-            stop.set()
-            client.join()
-        stored = {int(row) for row in eventually(lambda: self.query(address, "SELECT id FROM rows")).split()}
-        expect("acknowledged rows that are lost", sorted(self.acknowledged - stored), [])
         print(f"{self.name}: writes returned after {seconds:.1f} s", flush=True)
         return seconds
 

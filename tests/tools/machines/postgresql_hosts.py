@@ -6,10 +6,13 @@ Run it as root, with `barque dev --hosts 3 --run`, as `make drill-postgresql` do
 import argparse
 import dataclasses
 import functools
+import itertools
 import json
 import os
 import pathlib
+import signal
 import sys
+import time
 
 from cluster import Cluster, Json, condition, resource
 from database import IMAGE, Database
@@ -17,6 +20,8 @@ from lab import Failure, eventually, expect, run
 
 # For a connection or an insert. After a failover, the client can be this much later than the database.
 CLIENT_TIMEOUT_SECONDS = 2
+# A fence that a restart has set off comes at most this much later.
+LEASE_WAIT_SECONDS = 40
 
 
 @dataclasses.dataclass
@@ -30,10 +35,21 @@ class Hosts(Cluster):
     def barque(self, *arguments: str) -> str:
         return run(self.dist, *arguments)
 
+    def members(self) -> list[Json]:
+        """The masters, and then the agents."""
+        found: list[Json] = json.loads((self.kubeconfig.parent / "cluster.json").read_text())
+        return found
+
     def power(self, state: str, node: str) -> None:
-        members = json.loads((self.kubeconfig.parent / "cluster.json").read_text())
-        (host,) = [member["host"] for member in members if member["name"] == node]
+        (host,) = [member["host"] for member in self.members() if member["name"] == node]
         self.barque("dev", f"power-{state}", host)
+
+    def restart(self, member: Json) -> None:
+        """Stops a master or an agent as systemd does, and starts it again."""
+        os.kill(member["pid"], signal.SIGTERM)
+        eventually(lambda: expect(f"{member['name']} runs", pathlib.Path(f"/proc/{member['pid']}").exists(), False))
+        eventually(lambda: self.barque("dev", "restart", member["name"]))
+        self.wait_healthy()
 
     def address(self, avoided: str = "") -> str:
         """Of a node other than `avoided`."""
@@ -59,6 +75,7 @@ def fenced(hosts: Hosts, rounds: int) -> None:
     hosts.apply(resource("PersistentVolume", "shared", spec=volume))
     database = Database(hosts, "fenced.yaml", "postgresql", CLIENT_TIMEOUT_SECONDS)
     database.create(hosts.address())
+    rolling_restart(hosts, database)
     seconds = []
     for _ in range(rounds):
         node = hosts.get("pod", "postgresql-0")["spec"]["nodeName"]
@@ -67,6 +84,19 @@ def fenced(hosts: Hosts, rounds: int) -> None:
         hosts.wait_healthy()
     database.report(seconds)
     database.delete()
+
+
+def rolling_restart(hosts: Hosts, database: Database) -> None:
+    """The restarts of an upgrade must leave the fenced database running."""
+    address, started = hosts.address(), "SELECT pg_postmaster_start_time()"
+    before = database.query(address, started)
+    with database.client(address) as sent:
+        for member in hosts.members():
+            hosts.restart(member)
+        time.sleep(LEASE_WAIT_SECONDS)
+    expect("PostgreSQL's start after a rolling restart", database.query(address, started), before)
+    gap = max(later - earlier for earlier, later in itertools.pairwise(sent))
+    print(f"{database.name}: a rolling restart left it running; longest time between writes: {gap:.1f} s", flush=True)
 
 
 def patroni(hosts: Hosts, rounds: int) -> None:
