@@ -16,4 +16,5 @@ pub mod status;
 pub mod survival;
 pub mod token;
 pub mod transport;
+pub mod user_kubeconfig;
 pub mod volumes;

@@ -310,13 +310,25 @@ pub fn new_request() -> Result<(String, String), PkiError> {
 /// # Errors
 /// When no key can be made, or a name cannot be in a certificate.
 pub fn request_for(subject: &Subject) -> Result<(String, String), PkiError> {
+    key_and_request(&subject.name, subject.group, &subject.alternative_names)
+}
+
+/// As [`request_for`], for a user in any one group.
+///
+/// # Errors
+/// When no key can be made.
+pub fn request_for_user(name: &str, group: &str) -> Result<(String, String), PkiError> {
+    key_and_request(name, group, &[])
+}
+
+fn key_and_request(name: &str, group: &str, alternative_names: &[String]) -> Result<(String, String), PkiError> {
     let make = || -> Result<(String, String), rcgen::Error> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(subject.alternative_names.clone())?;
-        params.distinguished_name = distinguished_name(&subject.name, Some(subject.group));
+        let mut params = CertificateParams::new(alternative_names.to_vec())?;
+        params.distinguished_name = distinguished_name(name, Some(group));
         Ok((key.serialize_pem(), params.serialize_request(&key)?.pem()?))
     };
-    make().map_err(|source| error(&subject.name, source))
+    make().map_err(|source| error(name, source))
 }
 
 /// Whether a certificate request (PEM) asks for exactly that subject: what
