@@ -2,6 +2,7 @@
 //! program: each of its own would be linked with everything again.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod access;
 mod api;
 mod apply;
 mod backup;

@@ -294,7 +294,7 @@ fn text(value: &Value) -> &str {
 }
 
 /// A name as one segment of a path.
-fn encoded(name: &str) -> String {
+pub fn encoded(name: &str) -> String {
     let plain = |c: &u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_');
     name.bytes().fold(String::new(), |mut out, byte| {
         if plain(&byte) {

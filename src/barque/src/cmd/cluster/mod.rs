@@ -1,5 +1,6 @@
 //! `barque cluster`: inspects and operates a running cluster.
 
+mod access;
 mod certs;
 pub mod data;
 pub mod members;
@@ -16,6 +17,7 @@ use std::error::Error;
 use barque_admin::remote::RemoteArgs;
 use clap::{Args, Subcommand};
 
+use crate::cmd::cluster::access::AccessAction;
 use crate::cmd::cluster::certs::CertsReportArgs;
 use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
@@ -51,6 +53,9 @@ pub enum ClusterAction {
     /// Which credentials are refused.
     #[command(flatten)]
     Revocation(RevocationAction),
+    /// Grant, list and revoke the access of people.
+    #[command(subcommand)]
+    Access(AccessAction),
 }
 
 /// Commands that ask all masters.
@@ -69,6 +74,7 @@ pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<
         ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote, output).await?),
         ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
+        ClusterAction::Access(action) => access::run(remote, action, output).await,
         ClusterAction::Members(action) => Ok(members::run(remote, action, output).await?),
     }
 }

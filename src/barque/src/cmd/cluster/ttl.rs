@@ -1,4 +1,4 @@
-//! The lifetime of a join token, as `--ttl` takes it.
+//! Lifetimes, as `--ttl` takes them.
 
 use barque_api::cron::go_duration;
 
@@ -7,14 +7,18 @@ pub const MAX_TTL_MINUTES: u64 = 7 * 24 * 60;
 const NANOS_PER_MINUTE: i128 = 60_000_000_000;
 
 /// Parses a Go duration or a number of days.
-pub fn ttl_minutes(text: &str) -> Result<u64, &'static str> {
-    let minutes = match text.strip_suffix('d') {
+pub fn minutes(text: &str) -> Option<u64> {
+    match text.strip_suffix('d') {
         Some(days) => days.parse::<u32>().ok().map(|days| u64::from(days) * 24 * 60),
         None => go_duration(text)
             .filter(|nanos| nanos % NANOS_PER_MINUTE == 0)
             .and_then(|nanos| u64::try_from(nanos / NANOS_PER_MINUTE).ok()),
-    };
-    minutes
+    }
+}
+
+/// Parses the lifetime of a join token.
+pub fn ttl_minutes(text: &str) -> Result<u64, &'static str> {
+    minutes(text)
         .filter(|minutes| (1..=MAX_TTL_MINUTES).contains(minutes))
         .ok_or("expected whole minutes from 1m to 7d, such as 30m or 2h")
 }

@@ -1,0 +1,117 @@
+//! The requests and errors that the access commands share. Every request is safe to repeat.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::revocation;
+use barque_api::validation::Fields as _;
+use barque_pki::PkiError;
+use barque_process::files::FileError;
+use reqwest::Method;
+use serde_json::Value;
+
+use super::inventory::{Binding, Grant, Inventory};
+
+pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+/// Where grants are recorded.
+pub const RECORDS: &str = "/api/v1/namespaces/kube-system/configmaps";
+/// Marks the records and bindings of grants.
+pub const LABEL: &str = "barque.dev/access";
+/// Retries of a request while the cluster is busy or elects a leader.
+const RETRIES: usize = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Why an access command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    #[error("the cluster cannot revoke certificates yet; upgrade all members, and unset storage.maxFeatureLevel")]
+    NoRevocation,
+    #[error("{} already exists; name another file with --to", .0.display())]
+    FileExists(PathBuf),
+    #[error("there is no namespace {0:?}")]
+    NoNamespace(String),
+    #[error("there is no role {0:?}; `kubectl get clusterroles,roles` lists them, and a Role needs its --namespace")]
+    NoRole(String),
+    #[error("both a Role and a ClusterRole have this name; use --role role/{0} or --role clusterrole/{0}")]
+    AmbiguousRole(String),
+    #[error("the kubeconfig would also get the roles of {0}; choose another name, or pass --force")]
+    AlreadyBound(String),
+    #[error("the certificate was not issued: {0}")]
+    NotIssued(String),
+    #[error("there is no such grant for {0:?}; see `barque cluster access list`")]
+    NoGrant(String),
+    #[error("this would revoke the certificate that you are using; run the command with another kubeconfig")]
+    OwnGrant,
+}
+
+/// The collection of a namespace's RoleBindings, or of ClusterRoleBindings.
+pub fn bindings(namespace: Option<&str>) -> String {
+    match namespace {
+        Some(namespace) => format!("{RBAC}/namespaces/{namespace}/rolebindings"),
+        None => format!("{RBAC}/clusterrolebindings"),
+    }
+}
+
+/// Sends a request, and retries temporary failures.
+pub async fn send(remote: &Remote, method: Method, path: &str, body: Option<&Value>) -> Result<Value, RemoteError> {
+    for _ in 0..RETRIES {
+        match remote.json(method.clone(), path, body).await {
+            Err(RemoteError::Refused { code: 429 | 503 | 504, .. }) => tokio::time::sleep(RETRY_PAUSE).await,
+            other => return other,
+        }
+    }
+    remote.json(method, path, body).await
+}
+
+/// Turns one status code into `None`.
+pub fn tolerate(status: u16, response: Result<Value, RemoteError>) -> Result<Option<Value>, RemoteError> {
+    match response {
+        Err(RemoteError::Refused { code, .. }) if code == status => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Reads what may not exist.
+pub async fn find(remote: &Remote, path: &str) -> Result<Option<Value>, RemoteError> {
+    tolerate(404, send(remote, Method::GET, path, None).await)
+}
+
+/// Creates an object with a random name, so a conflict means that an earlier attempt succeeded.
+pub async fn create(remote: &Remote, collection: &str, object: &Value) -> Result<(), RemoteError> {
+    tolerate(409, send(remote, Method::POST, collection, Some(object)).await).map(drop)
+}
+
+/// Deletes an object, if it exists.
+pub async fn delete(remote: &Remote, collection: &str, name: &str) -> Result<(), RemoteError> {
+    tolerate(404, send(remote, Method::DELETE, &format!("{collection}/{name}"), None).await).map(drop)
+}
+
+/// Reads all grants, bindings and revocations.
+pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
+    let revocations = find(remote, revocation::PATH).await?.ok_or(AccessError::NoRevocation)?;
+    let revocations = serde_json::from_value(revocations)
+        .map_err(|error| RemoteError::Answer { server: remote.server().to_owned(), problem: error.to_string() })?;
+    let mut inventory = Inventory { grants: Vec::new(), bindings: Vec::new(), revocations };
+    let records = send(remote, Method::GET, &format!("{RECORDS}?labelSelector={LABEL}"), None).await?;
+    for record in records.list("items") {
+        let id = record.at("metadata").text("name");
+        match Grant::new(id, record.at("data").text("certificate")) {
+            Some(grant) => inventory.grants.push(grant),
+            None => {
+                eprintln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate")
+            }
+        }
+    }
+    for resource in ["clusterrolebindings", "rolebindings"] {
+        let list = send(remote, Method::GET, &format!("{RBAC}/{resource}"), None).await?;
+        inventory.bindings.extend(list.list("items").iter().map(Binding::of));
+    }
+    Ok(inventory)
+}

@@ -1,0 +1,110 @@
+//! `barque cluster access`: expiring kubeconfigs for people. The commands use
+//! existing APIs with the caller's own rights.
+//!
+//! A grant is a client certificate, a binding and a record, with one random id:
+//!
+//! - The certificate names the user, and the id as its only group. The binding names
+//!   that group, not the user, so no kubeconfig gains the role of another grant.
+//! - The record is a ConfigMap in `kube-system` that keeps the certificate for
+//!   revocation. The binding cannot keep it: a namespace's admin may edit that.
+
+mod api;
+mod grant;
+mod input;
+mod inventory;
+
+use std::error::Error;
+
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::revocation::{self, Revoke};
+use barque_api::world::World;
+use barque_revocation::Credential;
+use clap::Subcommand;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::cmd::output::Output;
+use api::AccessError;
+use grant::GrantArgs;
+use inventory::Entry;
+
+/// What `barque cluster access` does.
+#[derive(Debug, Subcommand)]
+pub enum AccessAction {
+    /// Write an expiring kubeconfig that gives a user a role.
+    Grant(GrantArgs),
+    /// List grants, and the users and groups of all other bindings.
+    List,
+    /// Revoke a user's kubeconfigs and close their connections. Cannot be undone.
+    Revoke {
+        /// The user's name.
+        name: String,
+        /// Revoke only this grant of the user.
+        #[arg(long)]
+        id: Option<String>,
+    },
+}
+
+/// Runs a command.
+pub async fn run(args: RemoteArgs, action: AccessAction, output: Output) -> Result<(), Box<dyn Error>> {
+    let remote = Remote::open(&args)?;
+    match action {
+        AccessAction::Grant(options) => grant::run(&remote, &args, options, output).await?,
+        AccessAction::List => {
+            let entries = api::inventory(&remote).await?.entries(World::system().now());
+            output.print(&json!({"items": entries}), table(&entries).trim_end());
+        }
+        AccessAction::Revoke { name, id } => revoke(&remote, &name, id.as_deref(), output).await?,
+    }
+    remote.learn().await;
+    Ok(())
+}
+
+async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -> Result<(), AccessError> {
+    let inventory = api::inventory(remote).await?;
+    let others = inventory.bindings_of_user(name);
+    if !others.is_empty() {
+        output.note(format!("These bindings name {name:?} and stay; change them with kubectl: {}", others.join(", ")));
+    }
+    let grants: Vec<_> =
+        inventory.grants.iter().filter(|grant| grant.user == name && id.is_none_or(|id| grant.id == id)).collect();
+    if grants.is_empty() {
+        return Err(AccessError::NoGrant(name.to_owned()));
+    }
+    let own = remote.certificates()["certificate"].as_str().and_then(Credential::from_pem);
+    if own.is_some_and(|own| grants.iter().any(|grant| grant.key == own.key)) {
+        return Err(AccessError::OwnGrant);
+    }
+    // Expired ones too: a connection outlives its certificate.
+    for grant in &grants {
+        let body = json!(Revoke::Certificate { certificate: grant.certificate.clone() });
+        api::send(remote, Method::POST, revocation::PATH, Some(&body)).await?;
+    }
+    for grant in &grants {
+        for binding in inventory.bindings.iter().filter(|binding| binding.name == grant.id) {
+            api::delete(remote, &api::bindings(binding.namespace.as_deref()), &grant.id).await?;
+        }
+        // Last, so that an interrupted command finds the grant again.
+        api::delete(remote, api::RECORDS, &grant.id).await?;
+    }
+    let ids: Vec<&str> = grants.iter().map(|grant| grant.id.as_str()).collect();
+    output.print(&json!({"name": name, "revoked": ids}), format!("revoked the access of {name}: {}", ids.join(", ")));
+    Ok(())
+}
+
+fn table(entries: &[Entry]) -> String {
+    let mut rows = vec![["NAME", "KIND", "ROLE", "NAMESPACE", "EXPIRES", "STATE", "ID"].map(str::to_owned).to_vec()];
+    for entry in entries {
+        let cells = [
+            entry.name.as_str(),
+            entry.kind.as_str(),
+            entry.role.as_deref().unwrap_or("-"),
+            entry.namespace.as_deref().unwrap_or(if entry.role.is_some() { "*" } else { "-" }),
+            entry.expires.as_deref().unwrap_or("-"),
+            entry.state,
+            entry.id.as_deref().or(entry.binding.as_deref()).unwrap_or("-"),
+        ];
+        rows.push(cells.map(|cell| cell.escape_debug().to_string()).to_vec());
+    }
+    super::members::table(&rows)
+}
