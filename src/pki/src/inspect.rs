@@ -86,6 +86,14 @@ pub fn has_key(certificate: &CertificateDer<'_>, public_key: &[u8]) -> bool {
         .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *public_key)
 }
 
+/// Whether any CA of a bundle (PEM) signed a certificate directly, whatever its usage and expiry.
+pub fn is_issued_by(certificate: &CertificateDer<'_>, bundle: &str) -> bool {
+    let Ok((_, issued)) = X509Certificate::from_der(certificate) else { return false };
+    certificates(bundle).iter().any(|der| {
+        X509Certificate::from_der(der).is_ok_and(|(_, ca)| issued.verify_signature(Some(ca.public_key())).is_ok())
+    })
+}
+
 /// Whether certificate and key (both PEM) fit.
 pub fn is_pair(certificate: &[u8], key: &[u8]) -> bool {
     let (Ok(certificate), Ok(key)) = (std::str::from_utf8(certificate), std::str::from_utf8(key)) else { return false };

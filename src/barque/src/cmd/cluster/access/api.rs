@@ -47,8 +47,8 @@ pub enum AccessError {
     NotIssued(String),
     #[error("there is no such grant for {0:?}; see `barque cluster access list`")]
     NoGrant(String),
-    #[error("this would revoke the certificate that you are using; run the command with another kubeconfig")]
-    OwnGrant,
+    #[error("not revoked, because no CA of your kubeconfig signed it: {0}; see docs/access.md#untrusted-grants")]
+    Untrusted(String),
 }
 
 /// The collection of a namespace's RoleBindings, or of ClusterRoleBindings.
@@ -93,6 +93,11 @@ pub async fn delete(remote: &Remote, collection: &str, name: &str) -> Result<(),
     tolerate(404, send(remote, Method::DELETE, &format!("{collection}/{name}"), None).await).map(drop)
 }
 
+/// The CA bundle of the caller's kubeconfig, PEM.
+pub fn ca(remote: &Remote) -> &str {
+    remote.certificates().text("authority")
+}
+
 /// Reads all grants, bindings and revocations.
 pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
     let revocations = find(remote, revocation::PATH).await?.ok_or(AccessError::NoRevocation)?;
@@ -102,7 +107,7 @@ pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
     let records = send(remote, Method::GET, &format!("{RECORDS}?labelSelector={LABEL}"), None).await?;
     for record in records.list("items") {
         let id = record.at("metadata").text("name");
-        match Grant::new(id, record.at("data").text("certificate")) {
+        match Grant::new(id, record.at("data").text("certificate"), ca(remote)) {
             Some(grant) => inventory.grants.push(grant),
             None => {
                 eprintln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate")

@@ -166,8 +166,9 @@ async fn issue(remote: &Remote, id: &str, request: String, seconds: u64) -> Resu
         let status = csr.at("status");
         if let Some(certificate) = status.given("certificate") {
             return decode(certificate)
-                .and_then(|pem| Grant::new(id, &pem))
-                .ok_or_else(|| AccessError::NotIssued("the signer returned another certificate".to_owned()));
+                .and_then(|pem| Grant::new(id, &pem, api::ca(remote)))
+                .filter(|grant| grant.is_trusted)
+                .ok_or_else(|| AccessError::NotIssued("no CA of your kubeconfig signed the result".to_owned()));
         }
         let conditions = status.list("conditions");
         if let Some(refusal) = conditions.iter().find(|found| matches!(found.text("type"), "Denied" | "Failed")) {

@@ -4,7 +4,7 @@ use barque_admin::revocation::Revocations;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
-use barque_pki::inspect;
+use barque_pki::inspect::{self, Inspected};
 use barque_revocation::Credential;
 use serde::Serialize;
 use serde_json::Value;
@@ -23,19 +23,24 @@ pub struct Grant {
     pub key: String,
     /// PEM.
     pub certificate: String,
+    /// Whether the CA signed it. A forged record could pair this user with anyone's key.
+    pub is_trusted: bool,
 }
 
 impl Grant {
-    /// `None` unless the certificate (PEM) was issued for this id.
-    pub fn new(id: &str, certificate: &str) -> Option<Self> {
-        let found =
-            inspect::first(certificate).filter(|found| id.starts_with(ID_PREFIX) && found.organization == id)?;
-        Some(Self {
+    /// `None` unless the certificate names this id. It and the CA bundle are PEM.
+    pub fn new(id: &str, certificate: &str, ca: &str) -> Option<Self> {
+        let der = inspect::certificates(certificate).into_iter().next()?;
+        let found = Inspected::of(&der).filter(|found| id.starts_with(ID_PREFIX) && found.organization == id)?;
+        let key = Credential::from_der(&der)?.key;
+        // The master revokes what `from_pem` finds, and that parser may pick another block.
+        (Credential::from_pem(certificate)?.key == key).then(|| Self {
             id: id.to_owned(),
             user: found.name,
             expires: found.not_after,
-            key: Credential::from_pem(certificate)?.key,
+            key,
             certificate: certificate.to_owned(),
+            is_trusted: inspect::is_issued_by(&der, ca),
         })
     }
 }
@@ -96,7 +101,7 @@ pub struct Entry {
     pub namespace: Option<String>,
     /// RFC 3339; known only for grants.
     pub expires: Option<String>,
-    /// `active`, `expired`, `revoked` or `unbound` for a grant, else `manual`.
+    /// `active`, `expired`, `revoked`, `unbound` or `untrusted` for a grant, else `manual`.
     pub state: &'static str,
     /// The grant's id.
     pub id: Option<String>,
@@ -158,7 +163,9 @@ impl Inventory {
     }
 
     fn entry_of(&self, grant: &Grant, binding: Option<&Binding>, now: Timestamp) -> Entry {
-        let state = if self.revocations.items.iter().any(|revoked| revoked.id == grant.key) {
+        let state = if !grant.is_trusted {
+            "untrusted"
+        } else if self.revocations.items.iter().any(|revoked| revoked.id == grant.key) {
             "revoked"
         } else if grant.expires < now {
             "expired"
@@ -175,13 +182,21 @@ impl Inventory {
 #[cfg(test)]
 mod tests {
     use barque_admin::revocation::Revocation;
+    use barque_pki::{Authority, Purpose, Wish, request_for_user};
     use serde_json::json;
 
     use super::*;
 
     fn grant(user: &str, expires: i64) -> Grant {
         let expires = Timestamp::from_second(expires).unwrap();
-        Grant { id: format!("id-{user}"), user: user.into(), expires, key: user.into(), certificate: String::new() }
+        Grant {
+            id: format!("id-{user}"),
+            user: user.into(),
+            expires,
+            key: user.into(),
+            certificate: String::new(),
+            is_trusted: true,
+        }
     }
 
     fn binding(namespace: &str, name: &str, subjects: &[(&str, &str)]) -> Binding {
@@ -192,6 +207,28 @@ mod tests {
             "roleRef": {"kind": "ClusterRole", "name": "view"},
             "subjects": subjects,
         }))
+    }
+
+    /// Keeps out records that make `revoke` revoke another user's key.
+    #[test]
+    fn forged_records_are_not_trusted() {
+        const ID: &str = "barque-access-a";
+        let now = Timestamp::from_second(1_800_000_000).unwrap();
+        let issue = || {
+            let directory = tempfile::tempdir().unwrap();
+            let ca = Authority::open_or_create(directory.path(), now).unwrap();
+            let (_, request) = request_for_user("alice", ID).unwrap();
+            let wish = Wish { purpose: Purpose::Client, encipherment: false, seconds: 600 };
+            let certificate = ca.sign_as_asked(&request, &wish, now).unwrap();
+            (certificate, ca.certificate_pem)
+        };
+        let ((genuine, ca), (forged, other_ca)) = (issue(), issue());
+        let trust = |id: &str, pem: &str, bundle: &str| Grant::new(id, pem, bundle).map(|grant| grant.is_trusted);
+        assert_eq!(trust(ID, &genuine, &format!("{other_ca}{ca}")), Some(true));
+        assert_eq!(trust(ID, &forged, &ca), Some(false));
+        assert_eq!(trust("barque-access-b", &genuine, &ca), None);
+        let hidden = forged.replace("CERTIFICATE-----", "CERTIFICATE-X-----");
+        assert_ne!(trust(ID, &format!("{hidden}{genuine}"), &ca), Some(true));
     }
 
     #[test]

@@ -18,7 +18,6 @@ use std::error::Error;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::revocation::{self, Revoke};
 use barque_api::world::World;
-use barque_revocation::Credential;
 use clap::Subcommand;
 use reqwest::Method;
 use serde_json::json;
@@ -26,7 +25,7 @@ use serde_json::json;
 use crate::cmd::output::Output;
 use api::AccessError;
 use grant::GrantArgs;
-use inventory::Entry;
+use inventory::{Entry, Grant};
 
 /// What `barque cluster access` does.
 #[derive(Debug, Subcommand)]
@@ -66,14 +65,10 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
     if !others.is_empty() {
         output.note(format!("These bindings name {name:?} and stay; change them with kubectl: {}", others.join(", ")));
     }
-    let grants: Vec<_> =
-        inventory.grants.iter().filter(|grant| grant.user == name && id.is_none_or(|id| grant.id == id)).collect();
-    if grants.is_empty() {
+    let named = inventory.grants.iter().filter(|grant| grant.user == name && id.is_none_or(|id| grant.id == id));
+    let (grants, untrusted): (Vec<&Grant>, Vec<&Grant>) = named.partition(|grant| grant.is_trusted);
+    if grants.is_empty() && untrusted.is_empty() {
         return Err(AccessError::NoGrant(name.to_owned()));
-    }
-    let own = remote.certificates()["certificate"].as_str().and_then(Credential::from_pem);
-    if own.is_some_and(|own| grants.iter().any(|grant| grant.key == own.key)) {
-        return Err(AccessError::OwnGrant);
     }
     // Expired ones too: a connection outlives its certificate.
     for grant in &grants {
@@ -87,9 +82,16 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
         // Last, so that an interrupted command finds the grant again.
         api::delete(remote, api::RECORDS, &grant.id).await?;
     }
-    let ids: Vec<&str> = grants.iter().map(|grant| grant.id.as_str()).collect();
-    output.print(&json!({"name": name, "revoked": ids}), format!("revoked the access of {name}: {}", ids.join(", ")));
-    Ok(())
+    if !grants.is_empty() {
+        let ids = ids(&grants);
+        let text = format!("revoked the access of {name}: {}", ids.join(", "));
+        output.print(&json!({"name": name, "revoked": ids}), text);
+    }
+    if untrusted.is_empty() { Ok(()) } else { Err(AccessError::Untrusted(ids(&untrusted).join(", "))) }
+}
+
+fn ids<'a>(grants: &[&'a Grant]) -> Vec<&'a str> {
+    grants.iter().map(|grant| grant.id.as_str()).collect()
 }
 
 fn table(entries: &[Entry]) -> String {
