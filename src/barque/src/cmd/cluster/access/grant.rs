@@ -163,6 +163,10 @@ async fn issue(remote: &Remote, id: &str, request: String, seconds: u64) -> Resu
     let (path, deadline) = (format!("{CSRS}/{id}"), Instant::now() + SIGNING_TIMEOUT);
     while Instant::now() < deadline {
         let mut csr = api::send(remote, Method::GET, &path, None).await?;
+        // `create` takes a conflict for its own retry, and approving another request would sign any name.
+        if csr.at("spec").at("request") != spec.at("request") {
+            return Err(AccessError::NotIssued(format!("another request is named {id}")));
+        }
         let status = csr.at("status");
         if let Some(certificate) = status.given("certificate") {
             return decode(certificate)
