@@ -88,11 +88,18 @@ async fn access_is_granted_listed_and_revoked() {
     assert!(!words.contains("bob"), "{list}");
 
     let mut watch = eventually("a watch opens", || editor.watch(&secrets)).await;
-    eventually_by_command("alice is revoked", || access(&cluster, "revoke alice")).await;
+    eventually_by_command("alice is revoked", || async {
+        match access(&cluster, "revoke alice").await {
+            // An earlier run may have lost only its last response.
+            Err(error) if !error.contains("no such grant") => Err(error),
+            _ => Ok(()),
+        }
+    })
+    .await;
     let end = async { while let Ok(Some(_)) = watch.next().await {} };
     tokio::time::timeout(DEADLINE, end).await.expect("the watch ends");
     let list = eventually_by_command("list", || access(&cluster, "list -o json")).await;
-    assert!(list.contains("carol") && !list.contains("alice") && !list.contains("barque-access"), "{list}");
+    assert!(list.contains("carol") && !list.contains(first["id"].as_str().unwrap()), "{list}");
 
     let (_, again) = grant(&cluster, &format!("alice --role edit -n {team} --to again")).await;
     await_status(&again, &secrets, 200).await;
