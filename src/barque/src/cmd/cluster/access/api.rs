@@ -110,7 +110,7 @@ pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
         match Grant::new(id, record.at("data").text("certificate"), ca(remote)) {
             Some(grant) => inventory.grants.push(grant),
             None => {
-                eprintln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate")
+                eprintln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate");
             }
         }
     }
