@@ -273,6 +273,22 @@ impl Authority {
         Ok(())
     }
 
+    /// A new certificate for a key, or else for a new key. Returns both as PEM.
+    ///
+    /// # Errors
+    /// When the key cannot be read, or the certificate cannot be signed.
+    pub fn reissue(&self, key: Option<&str>, subject: &Subject, now: Timestamp) -> Result<(String, String), PkiError> {
+        let issue = || -> Result<(String, String), rcgen::Error> {
+            let Some(key) = key else { return self.issue(subject, now) };
+            let (pair, mut params) = (KeyPair::from_pem(key)?, leaf(subject, now)?);
+            // The default depends only on the key.
+            let serial = Sha256::new().chain_update(pair.der_bytes()).chain_update(now.to_string()).finalize();
+            params.serial_number = Some(rcgen::SerialNumber::from_slice(&serial[..16]));
+            Ok((params.signed_by(&pair, &self.issuer)?.pem(), key.to_owned()))
+        };
+        issue().map_err(|source| error(&subject.name, source))
+    }
+
     fn issue(&self, subject: &Subject, now: Timestamp) -> Result<(String, String), rcgen::Error> {
         let key = KeyPair::generate()?;
         let certificate = leaf(subject, now)?.signed_by(&key, &self.issuer)?;
