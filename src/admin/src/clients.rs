@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use crate::context::ContextError;
-use crate::masters::{Masters, url_of};
+use crate::masters::url_of;
 use crate::remote::RemoteArgs;
 use crate::transport::{Transport, TransportError};
 
@@ -45,8 +45,7 @@ pub struct ClusterClient {
     /// Servers of all contexts that name the same user, without repetitions,
     /// the current one's last: it may stand for all of them.
     pub servers: Vec<String>,
-    /// Where masters were when a command last asked: all that the kubeconfig names
-    /// may be gone.
+    /// Where else masters may be: all servers of the kubeconfig may be gone.
     remembered: Vec<String>,
     /// Speaks to any of them.
     http: Transport,
@@ -79,8 +78,7 @@ impl ClusterClient {
             }
         }
         servers.push(server);
-        let masters = selected.ca.as_deref().and_then(Masters::of);
-        Ok(Self { servers, remembered: masters.as_ref().map(Masters::remembered).unwrap_or_default(), http })
+        Ok(Self { servers, remembered: context.masters(), http })
     }
 
     /// URLs at which masters may answer: those that are named, or else the

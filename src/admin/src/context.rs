@@ -10,6 +10,8 @@ use barque_process::errors::chain;
 use barque_process::files;
 use barque_settings::Source;
 
+use crate::document::masters_of;
+use crate::masters::Masters;
 use crate::transport::Transport;
 
 /// Written on every master but a witness; only root can read it.
@@ -95,6 +97,20 @@ impl Context {
             eprintln!("barque: warning: the kubeconfig's proxy-url is not supported; connecting directly");
         }
         Ok(Self { paths, merged, selected })
+    }
+
+    /// Where the cluster's masters may be: as earlier commands saw them, as the kubeconfig
+    /// lists them, and as this machine's master does.
+    pub fn masters(&self) -> Vec<String> {
+        let Some(ca) = self.selected.ca.as_deref() else { return Vec::new() };
+        let mut all = Masters::of(ca).as_ref().map(Masters::remembered).unwrap_or_default();
+        let listed = masters_of(&serde_json::to_value(&self.selected.cluster).unwrap_or_default());
+        for url in listed.into_iter().chain(crate::kubeconfig::masters(Path::new(MASTER_KUBECONFIG), ca)) {
+            if !all.contains(&url) {
+                all.push(url);
+            }
+        }
+        all
     }
 
     /// An error that names the files.

@@ -2,14 +2,18 @@
 //! says, as any other client would go.
 
 use std::path::PathBuf;
+use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use barque_model::world::World;
 use clap::Args;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::address::server_url;
 use crate::context::{self, Context, ContextError};
+use crate::expiry;
 use crate::masters::{Masters, url_of};
 use crate::transport::{Transport, TransportError};
 
@@ -42,10 +46,17 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
-    /// Reads the kubeconfig that these options name.
+    /// Reads the kubeconfig that these options name, and warns once of what expires in it.
     pub(crate) fn load(&self) -> Result<Context, ContextError> {
         let paths = context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));
-        Context::load(paths, self.context.as_deref())
+        let context = Context::load(paths, self.context.as_deref())?;
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| {
+            for warning in expiry::warnings(&context.selected, World::system().now()) {
+                eprintln!("barque: warning: {warning}");
+            }
+        });
+        Ok(context)
     }
 }
 
@@ -99,6 +110,8 @@ pub struct Remote {
     server: String,
     /// Other masters of the same cluster, for when that one is gone.
     others: Vec<String>,
+    /// Who responded last: 0 for `server`, then `others`.
+    responder: AtomicUsize,
     /// Somebody named the address, and means that one.
     is_named: bool,
     masters: Option<Masters>,
@@ -121,11 +134,11 @@ impl Remote {
         let masters = selected.ca.as_deref().filter(|_| args.server.is_none()).and_then(Masters::of);
         let client = context.transport(CONNECT_TIMEOUT)?;
         let namespace = selected.context.namespace.as_deref().filter(|name| !name.is_empty()).unwrap_or("default");
-        let mut others = masters.as_ref().map(Masters::remembered).unwrap_or_default();
+        let mut others = if args.server.is_none() { context.masters() } else { Vec::new() };
         others.retain(|other| *other != server);
         let certificates = json!({"authority": selected.ca, "certificate": selected.certificate});
         let (is_named, namespace) = (args.server.is_some(), namespace.to_owned());
-        Ok(Self { client, server, others, is_named, masters, namespace, certificates })
+        Ok(Self { client, server, others, responder: AtomicUsize::new(0), is_named, masters, namespace, certificates })
     }
 
     /// The same user's way to another master; `None` if somebody has named the one
@@ -136,6 +149,7 @@ impl Remote {
             client: self.client.clone(),
             server: server.trim_end_matches('/').to_owned(),
             others: Vec::new(),
+            responder: AtomicUsize::new(0),
             is_named: true,
             masters: None,
             namespace: self.namespace.clone(),
@@ -149,7 +163,14 @@ impl Remote {
         &self.server
     }
 
-    /// The other masters that earlier commands have seen.
+    /// The address that responded last: another master's if [`Remote::server`] is down.
+    #[must_use]
+    pub fn responder(&self) -> &str {
+        let other = self.responder.load(Ordering::Relaxed).checked_sub(1).and_then(|index| self.others.get(index));
+        other.unwrap_or(&self.server)
+    }
+
+    /// The other masters that the kubeconfig lists, or earlier commands have seen.
     #[must_use]
     pub fn fallbacks(&self) -> &[String] {
         &self.others
@@ -266,6 +287,7 @@ impl Remote {
                 Err(source) => return Err(RemoteError::Http { server: self.server.clone(), source }),
             }
         };
+        self.responder.store((attempt - 1) % servers.len(), Ordering::Relaxed);
         let code = answer.status().as_u16();
         if code < 400 {
             return Ok(answer);
@@ -428,5 +450,6 @@ users: [{name: u, user: {tokenFile: token}}]
         assert_eq!(refused.to_string(), "no leader is known");
         remote.others = vec![whole];
         assert_eq!(remote.json(Method::POST, "/x", None).await.unwrap(), json!({"leader": "m2"}));
+        assert_eq!(remote.responder(), remote.others[0]);
     }
 }

@@ -145,7 +145,12 @@ fn write(command: CertsCommand) -> Result<PathBuf, PkiError> {
             let paths = CertificatePaths::new(&dir, "admin");
             authority.ensure(&paths, &Subject::administrator(), now)?;
             let endpoint = Endpoint { context: "barque".into(), url: server };
+            let masters = kubeconfig::masters(&kubeconfig::beside(&dir), &authority.certificate_pem);
             kubeconfig::write(&output, &[endpoint], &authority.certificate_pem, &paths)?;
+            kubeconfig::set_masters(&output, &masters)?;
+            if let Err(error) = kubeconfig::register(&dir, &output) {
+                eprintln!("warning: this kubeconfig will not be renewed: {}", barque_process::errors::chain(&error));
+            }
             Ok(output)
         }
     }
@@ -168,6 +173,7 @@ mod tests {
         assert!(matches!(refused, PkiError::NoAuthority { .. }), "{refused}");
         assert!(!dir.join("ca.crt").exists());
         write(CertsCommand::Init { dir: dir.clone() }).unwrap();
-        kubeconfig().unwrap();
+        let written = kubeconfig().unwrap();
+        assert!(kubeconfig::managed(&dir).contains(&written));
     }
 }

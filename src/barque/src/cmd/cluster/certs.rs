@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use barque_admin::clients::{ClientError, ClusterClient};
+use barque_admin::expiry::NOTICE_DAYS;
 use barque_admin::remote::RemoteArgs;
 use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cmd::output::Output;
-
-/// Fewer days than this are worth a word.
-const SOON_DAYS: i64 = 30;
 
 /// Options of `barque cluster certs`.
 #[derive(Debug, Args)]
@@ -89,7 +87,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
                 let days = certificate["daysLeft"].as_i64().unwrap_or_default();
                 let note = match days {
                     ..0 => "EXPIRED",
-                    0..SOON_DAYS => "soon",
+                    0..NOTICE_DAYS => "soon",
                     _ if certificate["due"] == true && !text("role").ends_with("authority") => "is due",
                     _ => "",
                 };

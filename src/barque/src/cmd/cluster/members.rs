@@ -125,6 +125,7 @@ pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Resu
             // Of the majority, which a second question might not reach.
             remote.remember(&answer);
             let below = network::add_to(&mut answer, remote).await.as_ref().map(network::text).unwrap_or_default();
+            super::expiring::add_to(&mut answer, remote).await;
             let storage = serde_json::from_value(answer["storage"].clone()).map(storage_text).unwrap_or_default();
             let below = storage + below.as_str();
             return show(remote, output, answer, |status: &ClusterStatus| status_text(status) + below.as_str());
@@ -226,9 +227,9 @@ async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(
                 "witness" => " --role master",
                 _ => "",
             };
-            eprintln!("  sudo barque install --server {} TOKEN{flag}\nor, without systemd:", remote.server());
+            eprintln!("  sudo barque install --server {} TOKEN{flag}\nor, without systemd:", remote.responder());
             let command = if role == "node" { "join-node" } else { "join" };
-            eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.server());
+            eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.responder());
         }
         TokenAction::List => {
             let answer = remote.json(Method::GET, PATH, None).await?;

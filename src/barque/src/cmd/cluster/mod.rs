@@ -3,6 +3,7 @@
 mod access;
 mod certs;
 pub mod data;
+mod expiring;
 pub mod members;
 #[cfg(test)]
 mod mock;

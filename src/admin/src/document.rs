@@ -1,0 +1,121 @@
+//! Edits of a kubeconfig that keep its comments and layout.
+//!
+//! An edit is made to the parsed value and tried on the text. The text is
+//! serialized again only if no textual change parses to that value.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+/// The cluster extension whose `servers` are the masters' URLs, separated by commas.
+const MASTERS: &str = "barque.dev/masters";
+/// The key of a cluster's embedded CA bundle.
+pub(crate) const CA_DATA: &str = "certificate-authority-data";
+/// Places in the text at which one edit is tried.
+const MAX_CANDIDATES: usize = 32;
+/// Masters that are taken from one entry.
+const MAX_MASTERS: usize = 32;
+
+/// The items of a list; none if it is something else.
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// The text in a `-data` field.
+pub(crate) fn decoded(data: &Value) -> Option<String> {
+    String::from_utf8(STANDARD.decode(data.as_str()?).ok()?).ok()
+}
+
+/// The masters that a `cluster` lists.
+pub(crate) fn masters_of(cluster: &Value) -> Vec<String> {
+    let entry = items(&cluster["extensions"]).iter().find(|entry| entry["name"] == MASTERS);
+    let servers = entry.and_then(|entry| entry["extension"]["servers"].as_str()).unwrap_or_default();
+    // A token must not be sent in the clear.
+    let valid = |url: &&str| url.starts_with("https://") && reqwest::Url::parse(url).is_ok();
+    servers.split(',').filter(valid).take(MAX_MASTERS).map(str::to_owned).collect()
+}
+
+/// A kubeconfig's text, and what it parses to.
+pub(crate) struct Document {
+    pub text: String,
+    pub value: Value,
+}
+
+impl Document {
+    pub fn parse(text: &str) -> Option<Self> {
+        Some(Self { text: text.to_owned(), value: serde_yaml::from_str(text).ok()? })
+    }
+
+    /// Replaces the value at a JSON pointer, if there is one.
+    pub fn set(&mut self, pointer: &str, new: &str) {
+        let Some(field) = self.value.pointer_mut(pointer).filter(|field| field.as_str() != Some(new)) else { return };
+        let old = std::mem::replace(field, json!(new));
+        let old = old.as_str().unwrap_or_default();
+        self.rewrite(old, |before, after| format!("{before}{new}{after}"));
+    }
+
+    /// Lists the masters in the entry of `clusters` with this index.
+    pub fn set_masters(&mut self, index: usize, masters: &[String]) {
+        let (pointer, servers) = (format!("/clusters/{index}/cluster"), masters.join(","));
+        let Some(cluster) = self.value.pointer_mut(&pointer).filter(|it| it.is_object() && !masters.is_empty()) else {
+            return;
+        };
+        let mut extensions = items(&cluster["extensions"]).to_vec();
+        if let Some(at) = extensions.iter().position(|entry| entry["name"] == MASTERS) {
+            self.set(&format!("{pointer}/extensions/{at}/extension/servers"), &servers);
+            return;
+        }
+        extensions.push(json!({"name": MASTERS, "extension": {"servers": servers}}));
+        let extensions = Value::Array(extensions);
+        let line = format!("extensions: {extensions}");
+        cluster["extensions"] = extensions;
+        self.rewrite(CA_DATA, |before, after| {
+            let indent = " ".repeat(before.rsplit('\n').next().unwrap_or_default().len());
+            format!("{before}{line}\n{indent}{CA_DATA}{after}")
+        });
+    }
+
+    /// Makes the text agree with the value. `edit` gets the text around an occurrence of `anchor`.
+    fn rewrite(&mut self, anchor: &str, edit: impl Fn(&str, &str) -> String) {
+        let edited = self
+            .text
+            .match_indices(anchor)
+            .take(MAX_CANDIDATES)
+            .map(|(at, _)| edit(&self.text[..at], &self.text[at + anchor.len()..]))
+            // Unlike JSON's value, YAML's refuses a duplicate key.
+            .filter(|text| serde_yaml::from_str::<serde_yaml::Value>(text).is_ok())
+            .find(|text| serde_yaml::from_str::<Value>(text).is_ok_and(|value| value == self.value));
+        self.text = edited
+            .unwrap_or_else(|| serde_yaml::to_string(&self.value).expect("a JSON value is representable in YAML"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_entry_changes_and_comments_stay() {
+        let entry = "- cluster:\n    certificate-authority-data: QQ== # mine\n    server: https://a:1\n";
+        let mut document = Document::parse(&format!("clusters:\n{entry}{entry}")).unwrap();
+        for masters in [vec!["https://a:1".to_owned()], vec!["https://[::1]:1".to_owned(), "https://b:1".to_owned()]] {
+            document.set_masters(1, &masters);
+            document.set_masters(1, &[]);
+            let read = Document::parse(&document.text).unwrap().value;
+            assert_eq!(masters_of(&read["clusters"][1]["cluster"]), masters);
+        }
+        assert!(document.text.starts_with(&format!("clusters:\n{entry}")), "{}", document.text);
+        assert_eq!(document.text.matches("# mine\n    server: https://a:1\n").count(), 2);
+    }
+
+    #[test]
+    fn other_extensions_stay_and_plain_http_is_ignored() {
+        let text = "clusters:\n- cluster:\n    extensions: [{name: other}]\n    certificate-authority-data: QQ==\n";
+        let mut document = Document::parse(text).unwrap();
+        document.set_masters(0, &["http://a:1".to_owned(), "https://b:1".to_owned()]);
+        let read = Document::parse(&document.text).unwrap().value;
+        assert_eq!(document.text.matches("extensions:").count(), 1);
+        assert_eq!(read["clusters"][0]["cluster"]["extensions"][0]["name"], "other");
+        assert_eq!(masters_of(&read["clusters"][0]["cluster"]), ["https://b:1"]);
+    }
+}
