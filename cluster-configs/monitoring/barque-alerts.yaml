@@ -182,6 +182,13 @@ groups:
           action: "Report it, with the log around `work on this object panics`, which names the object."
   - name: barque-certificates
     rules:
+      - alert: BarqueCertificateExpiresSoon
+        expr: min by (instance, certificate) (barque_certificate_expiration_timestamp_seconds{job="barque"}) - time() < 30 * 86400 >= 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "Rotate a CA with `barque cluster rotate-ca`. For other certificates, the log says why they were not renewed."
       - alert: BarqueCertificateExpires
         expr: min by (instance, certificate) (barque_certificate_expiration_timestamp_seconds{job="barque"}) - time() < 14 * 86400
         labels: { severity: critical }

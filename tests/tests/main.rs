@@ -24,6 +24,7 @@ mod identities;
 mod ingress;
 mod install;
 mod kube_rs;
+mod kubeconfigs;
 mod kubectl;
 mod lives;
 mod members;

@@ -313,7 +313,9 @@ async fn the_authority_is_replaced_by_one_command() {
     ] {
         rounds.push((cluster.namespace("authority").await, end));
     }
-    let former = cluster.kubeconfig();
+    // A copy: masters update the original.
+    let former = cluster.scratch().join("former");
+    std::fs::copy(cluster.kubeconfig(), &former).unwrap();
     let current = cluster.scratch().join("kubeconfig");
     let (pki, output) = (cluster.dir().join("pki"), current.display().to_string());
     let (dir, server) = (pki.display().to_string(), cluster.access().server.clone());
@@ -337,6 +339,7 @@ async fn the_authority_is_replaced_by_one_command() {
     }
     assert_eq!(std::fs::read_to_string(pki.join("ca.crt")).unwrap().matches("BEGIN CERTIFICATE").count(), 1);
     assert!(operate(&former, &["status"]).await.is_err(), "masters show certificates of the former authority");
+    await_status(&cluster.kubeconfig(), "the masters' kubeconfig has followed", |s| s["voters"] == 3).await;
 }
 
 /// A master and a learner join by token, another learner by hand; they serve,

@@ -186,7 +186,7 @@ struct Expirations(ServerConfig);
 impl Collector for Expirations {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let ends = Family::<CertificateLabel, Gauge>::default();
-        for shown in certificates::shown(&self.0) {
+        for shown in certificates::shown(&self.0).into_iter().chain(crate::kubeconfigs::shown()) {
             let gauge = ends.get_or_create_owned(&CertificateLabel { certificate: shown.role });
             let end = shown.certificate.not_after.as_second();
             if gauge.get() == 0 || gauge.get() > end {

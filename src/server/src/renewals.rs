@@ -108,6 +108,7 @@ impl CertificatesPage {
         let authority = own.iter().find(|shown| shown.role == "authority").map(|shown| shown.certificate.name.clone());
         let own: Vec<Value> = own
             .into_iter()
+            .chain(crate::kubeconfigs::shown())
             .map(|shown| {
                 let certificate = shown.certificate;
                 json!({

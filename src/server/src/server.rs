@@ -28,6 +28,7 @@ use crate::aggregation::Aggregation;
 use crate::backup::{self, BackupPaths};
 use crate::cluster::ClusterPaths;
 use crate::error::ServerError;
+use crate::kubeconfigs::Kubeconfigs;
 use crate::leadership::{LeaderEvents, LeadershipPage};
 use crate::node_access::Reviewer;
 use crate::nodes::NodeStreams;
@@ -246,6 +247,13 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let runtimes = threads.iter().map(|thread| thread.handle().clone()).collect();
     let (clients_tls, until) = (certificates.clients(), api_token.clone());
     let mut serving = threads[0].spawn(serve(api_listener, clients_tls, Arc::clone(&api), runtimes, until));
+    let kubeconfigs = Kubeconfigs {
+        store: store.clone(),
+        certificates: certificates.clone(),
+        config: config.clone(),
+        world: World::system(),
+    };
+    tokio::spawn(token.clone().run_until_cancelled_owned(kubeconfigs.run()));
     tokio::spawn(certificates::keep(certificates, front_proxy, config.clone(), World::system(), token.clone()));
     info!(name = config.name, id = config.id, api = %config.api.listen, cluster = %config.cluster.listen, "master runs");
 

@@ -123,7 +123,7 @@ fn end_of(step: AuthorityStep) -> OwnAnswer {
         AuthorityStep::Prepare => (
             "masters, agents and witnesses trust the new CA",
             &[
-                "make new kubeconfigs (barque certs kubeconfig, on a master), and give the masters' new ca.crt to load \
+                "masters update their own kubeconfigs: replace all copies, and give the masters' new ca.crt to load \
                  balancers, Prometheus and other clients: they must trust both CAs",
                 "then run this again to sign with the new CA",
             ],
@@ -131,7 +131,7 @@ fn end_of(step: AuthorityStep) -> OwnAnswer {
         AuthorityStep::Switch => (
             "masters, agents and witnesses have certificates from the new CA",
             &[
-                "make new kubeconfigs once more: those from the old CA will be rejected",
+                "replace the copies of kubeconfigs once more: those from the old CA will be rejected",
                 "then run this again to remove the old CA",
             ],
         ),
