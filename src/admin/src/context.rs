@@ -99,13 +99,11 @@ impl Context {
         Ok(Self { paths, merged, selected })
     }
 
-    /// Where the cluster's masters may be: as earlier commands saw them, as the kubeconfig
-    /// lists them, and as this machine's master does.
+    /// Where the cluster's masters may be: as earlier commands saw them, and as the kubeconfig lists them.
     pub fn masters(&self) -> Vec<String> {
         let Some(ca) = self.selected.ca.as_deref() else { return Vec::new() };
         let mut all = Masters::of(ca).as_ref().map(Masters::remembered).unwrap_or_default();
-        let listed = masters_of(&serde_json::to_value(&self.selected.cluster).unwrap_or_default());
-        for url in listed.into_iter().chain(crate::kubeconfig::masters(Path::new(MASTER_KUBECONFIG), ca)) {
+        for url in masters_of(&serde_json::to_value(&self.selected.cluster).unwrap_or_default()) {
             if !all.contains(&url) {
                 all.push(url);
             }

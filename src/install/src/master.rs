@@ -214,8 +214,6 @@ pub async fn join(
     let config = configuration(place, master)?;
     if admitted.authority_key.is_some() {
         write_kubeconfig(place, &config, &identity.address, None)?;
-        // Until this master runs and lists them all.
-        kubeconfig::set_masters(&place.dir.join("kubeconfig"), std::slice::from_ref(server))?;
     }
     write_configuration(place, &config, detail)?;
     // The machine is a member by now, so it must be able to start.
