@@ -82,8 +82,9 @@ pub fn masters(path: &Path, authority_pem: &str) -> Vec<String> {
     own.map(masters_of).unwrap_or_default()
 }
 
+/// Without symbolic links, if it exists.
 fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(Path::new(".").join(path)).unwrap_or_else(|_| path.to_owned())
+    Path::new(".").join(path).canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
 /// Where `init`, `join`, `install` and `dev` write the kubeconfig: beside the CA's directory.

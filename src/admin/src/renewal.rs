@@ -47,7 +47,7 @@ pub struct Renewed {
 }
 
 /// Whether to renew a certificate. One from the future was issued under a wrong clock.
-pub fn is_due(certificate: &Inspected, now: Timestamp) -> bool {
+fn is_due(certificate: &Inspected, now: Timestamp) -> bool {
     certificate.is_due(now) || now < certificate.not_before
 }
 
@@ -67,12 +67,12 @@ fn is_administrators(certificate: &Inspected) -> bool {
 impl Renewal<'_> {
     /// Brings a kubeconfig up to date; `None` if it has no unrevoked credential that Barque wrote.
     ///
-    /// Anybody can forge a CA that is no longer trusted. So its certificates count
-    /// only if `owner_is_trusted`: the file's owner could read the CA key anyway.
+    /// A CA that is no longer trusted is known only from the text, and anybody can forge
+    /// one. So the text must come from somebody who could read the CA key anyway.
     ///
     /// # Errors
     /// When the certificate cannot be signed.
-    pub fn apply(&self, text: &str, owner_is_trusted: bool) -> Result<Option<Renewed>, PkiError> {
+    pub fn apply(&self, text: &str) -> Result<Option<Renewed>, PkiError> {
         let Some(mut document) = Document::parse(text) else { return Ok(None) };
         let Some((user, mut pem, key)) = self.credential(&document.value) else { return Ok(None) };
         let clusters = self.clusters(&document.value);
@@ -80,7 +80,7 @@ impl Renewal<'_> {
         let mut former = !has_signed(self.trusted);
         let mut is_trusted = split(self.trusted).into_iter().any(has_signed);
         let mut embedded = clusters.iter().flat_map(|(_, bundle)| split(bundle));
-        let is_own = is_trusted || (owner_is_trusted && embedded.any(|ca| self.is_own_ca(ca) && has_signed(ca)));
+        let is_own = is_trusted || embedded.any(|ca| self.is_own_ca(ca) && has_signed(ca));
         if !is_own {
             return Ok(None);
         }
@@ -189,14 +189,14 @@ mod tests {
     fn a_certificate_is_renewed_with_its_key_when_due_or_expired() {
         let directory = tempfile::tempdir().unwrap();
         let (text, ca) = (written(directory.path(), &Subject::administrator()), open(directory.path()));
-        assert_eq!(renewal(&ca, 200).apply(&text, false).unwrap().unwrap().text, text);
+        assert_eq!(renewal(&ca, 200).apply(&text).unwrap().unwrap().text, text);
         for days in [250, 400, -5] {
             let renewal = Renewal { may_rekey: false, ..renewal(&ca, days) };
-            let renewed = renewal.apply(&text, false).unwrap().unwrap();
+            let renewed = renewal.apply(&text).unwrap().unwrap();
             assert!((364..=365).contains(&renewed.certificate.days_left(renewal.now)));
             assert!(renewed.text.starts_with("# mine\n"));
             assert_eq!(field(&renewed.text, KEY), field(&text, KEY));
-            assert_eq!(renewal.apply(&renewed.text, false).unwrap().unwrap().text, renewed.text);
+            assert_eq!(renewal.apply(&renewed.text).unwrap().unwrap().text, renewed.text);
         }
     }
 
@@ -204,7 +204,7 @@ mod tests {
     fn foreign_and_revoked_credentials_are_left_alone() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (text, ca) = (written(own.path(), &Subject::administrator()), open(own.path()));
-        assert!(Renewal { is_revoked: &|_| true, ..renewal(&ca, 400) }.apply(&text, true).unwrap().is_none());
+        assert!(Renewal { is_revoked: &|_| true, ..renewal(&ca, 400) }.apply(&text).unwrap().is_none());
         for foreign in [
             written(other.path(), &Subject::administrator()),
             written(own.path(), &Subject { name: "alice".into(), ..Subject::administrator() }),
@@ -212,7 +212,7 @@ mod tests {
             "users: 7".to_owned(),
             "a: [".to_owned(),
         ] {
-            assert!(renewal(&ca, 400).apply(&foreign, true).unwrap().is_none(), "{foreign}");
+            assert!(renewal(&ca, 400).apply(&foreign).unwrap().is_none(), "{foreign}");
         }
     }
 
@@ -222,16 +222,15 @@ mod tests {
         let (path, bundle) = (directory.path(), "/clusters/0/cluster/certificate-authority-data");
         let text = written(path, &Subject::administrator());
         barque_pki::prepare_next(path, World::system().now()).unwrap();
-        let prepared = renewal(&open(path), 0).apply(&text, false).unwrap().unwrap().text;
+        let prepared = renewal(&open(path), 0).apply(&text).unwrap().unwrap().text;
         assert_eq!((split(&field(&prepared, bundle)).len(), field(&prepared, KEY)), (2, field(&text, KEY)));
 
         barque_pki::switch_to_next(path).unwrap();
         barque_pki::forget_former(path).unwrap();
         let ca = open(path);
-        assert!(renewal(&ca, 0).apply(&text, false).unwrap().is_none());
-        let waiting = Renewal { may_rekey: false, ..renewal(&ca, 0) }.apply(&text, true).unwrap().unwrap();
+        let waiting = Renewal { may_rekey: false, ..renewal(&ca, 0) }.apply(&text).unwrap().unwrap();
         assert!(waiting.former && waiting.text == text);
-        let renewed = renewal(&ca, 0).apply(&text, true).unwrap().unwrap();
+        let renewed = renewal(&ca, 0).apply(&text).unwrap().unwrap();
         assert!(!renewed.former && field(&renewed.text, KEY) != field(&text, KEY));
         assert_eq!(inspect::all(&field(&renewed.text, bundle)), inspect::all(&ca.certificate_pem));
     }

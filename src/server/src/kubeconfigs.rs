@@ -1,15 +1,18 @@
 //! Keeps the kubeconfigs that Barque wrote on this master up to date.
 //! [`barque_admin::renewal`] decides; this module reads and replaces the files.
+//!
+//! A renewal hands out an administrator's credential. So a file is left alone if another
+//! user owns it, or could change it or a directory above it.
 
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::kubeconfig;
-use barque_admin::renewal::{Renewal, is_due};
+use barque_admin::renewal::Renewal;
 use barque_api::world::World;
 use barque_config::ServerConfig;
 use barque_pki::Authority;
@@ -18,7 +21,7 @@ use barque_process::errors::chain;
 use barque_raft::RaftStore;
 use barque_revocation::Credential;
 use barque_store::Store;
-use nix::fcntl::OFlag;
+use nix::unistd::{getegid, geteuid};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -27,7 +30,7 @@ use tracing::{debug, info, warn};
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 /// Pause between reads of the files while those stay the same.
 const READ_PERIOD: Duration = Duration::from_mins(1);
-/// How long a renewal waits for the latest revocations.
+/// How long a change of key waits for the latest revocations.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A larger file is left alone.
 const MAX_BYTES: u64 = 1 << 20;
@@ -37,15 +40,6 @@ static SHOWN: Mutex<Vec<Shown>> = Mutex::new(Vec::new());
 /// The certificates of these kubeconfigs, as last read.
 pub fn shown() -> Vec<Shown> {
     SHOWN.lock().clone()
-}
-
-/// What a pass over the files may do to certificates.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    Keep,
-    Renew,
-    /// Also replace keys: all revocations are known.
-    Rekey,
 }
 
 /// The task that updates the files.
@@ -65,12 +59,12 @@ impl Kubeconfigs {
             let inputs = Some((this.certificates.current(), this.masters()));
             if inputs != seen || Instant::now() >= next_read {
                 (seen, next_read) = (inputs, Instant::now() + READ_PERIOD);
-                let mut found = this.pass_aside(Mode::Keep).await;
-                if found.iter().any(|it| it.former || is_due(&it.certificate, this.world.now())) {
-                    let is_current = this.store.read_barrier(BARRIER_TIMEOUT).await.is_ok();
-                    this.pass_aside(if is_current { Mode::Rekey } else { Mode::Renew }).await;
-                    found = this.pass_aside(Mode::Keep).await;
-                    if !is_current {
+                let mut found = this.pass_aside(false).await;
+                if found.iter().any(|it| it.former) {
+                    // A new key would escape a revocation that this master has not seen yet.
+                    if this.store.read_barrier(BARRIER_TIMEOUT).await.is_ok() {
+                        found = this.pass_aside(true).await;
+                    } else {
                         next_read = Instant::now() + BARRIER_TIMEOUT;
                     }
                 }
@@ -81,23 +75,23 @@ impl Kubeconfigs {
     }
 
     fn masters(&self) -> Vec<String> {
-        let members = self.store.status().members.into_iter();
-        let mut urls: Vec<String> = members.map(|status| status.member.url).filter(|url| !url.is_empty()).collect();
+        let members = self.store.members().into_iter();
+        let mut urls: Vec<String> = members.map(|member| member.url).filter(|url| !url.is_empty()).collect();
         urls.sort();
         urls
     }
 
     /// On a thread that may block: a home directory can be on a slow server.
-    async fn pass_aside(self: &Arc<Self>, mode: Mode) -> Vec<Shown> {
+    async fn pass_aside(self: &Arc<Self>, may_rekey: bool) -> Vec<Shown> {
         let this = Arc::clone(self);
-        tokio::task::spawn_blocking(move || this.pass(mode)).await.unwrap_or_default()
+        tokio::task::spawn_blocking(move || this.pass(may_rekey)).await.unwrap_or_default()
     }
 
-    /// Updates every file. The result describes the files only for [`Mode::Keep`], as a write may fail.
-    fn pass(&self, mode: Mode) -> Vec<Shown> {
+    /// Updates every file, and returns their certificates.
+    fn pass(&self, may_rekey: bool) -> Vec<Shown> {
         let ca = &self.config.tls.ca;
         let (trusted, masters) = (self.certificates.authorities(), self.masters());
-        let key = self.config.authority_key().filter(|_| mode != Mode::Keep);
+        let key = self.config.authority_key();
         // The CA's files disagree for a moment during a rotation.
         let signer = key.and_then(|key| Authority::open(ca, &key).ok()).filter(|it| it.certificate_pem == trusted);
         let snapshot = self.store.view().snapshot();
@@ -107,7 +101,7 @@ impl Kubeconfigs {
             signer: signer.as_ref(),
             masters: &masters,
             is_revoked: &is_revoked,
-            may_rekey: mode == Mode::Rekey,
+            may_rekey,
             now: self.world.now(),
         };
         let paths = kubeconfig::managed(ca.parent().unwrap_or(Path::new("")));
@@ -115,44 +109,47 @@ impl Kubeconfigs {
     }
 }
 
-/// Whether root or this master's user owns a file.
-fn is_trusted(file: &Metadata) -> bool {
-    [0, nix::unistd::geteuid().as_raw()].contains(&file.uid())
+/// Whether only root and this master's user or group can change a file or a directory's entries.
+/// A symbolic link's mode lets everybody.
+fn is_protected(entry: &Metadata) -> bool {
+    let is_sticky = entry.is_dir() && entry.mode() & 0o1000 != 0;
+    let others_write = if entry.gid() == getegid().as_raw() { 0o002 } else { 0o022 };
+    [0, geteuid().as_raw()].contains(&entry.uid()) && (is_sticky || entry.mode() & others_write == 0)
 }
 
-fn update(path: &Path, renewal: &Renewal<'_>, master: u64) -> Option<Shown> {
-    // Another user's symbolic link is not followed.
-    let path = if is_trusted(&path.symlink_metadata().ok()?) { path.canonicalize().ok()? } else { path.to_owned() };
-    let (old, metadata) = read(&path).ok()?;
-    let renewed = match renewal.apply(&old, is_trusted(&metadata)) {
-        Ok(renewed) => renewed?,
-        Err(error) => {
-            warn!(path = %path.display(), error = chain(&error), "kubeconfig renewal failed");
-            return None;
-        }
-    };
-    if renewed.text != old {
-        match replace(&path, &old, &renewed.text, &metadata, master) {
-            Ok(()) => info!(path = %path.display(), expires = %renewed.certificate.not_after, "kubeconfig updated"),
-            Err(error) if renewal.signer.is_some() => {
-                warn!(path = %path.display(), %error, "kubeconfig renewal failed");
-            }
-            Err(error) => debug!(path = %path.display(), %error, "kubeconfig update failed"),
+/// Reads a small regular file that no other user can influence.
+fn read(path: &Path) -> io::Result<(String, Metadata)> {
+    // From the root down, so that nobody can swap what was checked.
+    let steps: Vec<&Path> = path.ancestors().collect();
+    for step in steps.into_iter().rev() {
+        if !is_protected(&step.symlink_metadata()?) {
+            return Err(io::Error::other(format!("{} is a link, or another user can change it", step.display())));
         }
     }
-    Some(Shown { role: "kubeconfig", path, certificate: renewed.certificate, former: renewed.former })
-}
-
-fn read(path: &Path) -> io::Result<(String, Metadata)> {
-    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-    let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path)?;
-    let metadata = file.metadata()?;
+    let metadata = path.symlink_metadata()?;
     if !metadata.is_file() || metadata.len() > MAX_BYTES {
         return Err(io::Error::other("not a small regular file"));
     }
-    let mut text = String::new();
-    file.take(MAX_BYTES).read_to_string(&mut text)?;
-    Ok((text, metadata))
+    Ok((fs::read_to_string(path)?, metadata))
+}
+
+fn update(path: &Path, renewal: &Renewal<'_>, master: u64) -> Option<Shown> {
+    let skip = |error: &io::Error| debug!(path = %path.display(), %error, "kubeconfig was not updated");
+    let (old, metadata) = read(path).inspect_err(skip).ok()?;
+    let mut held = Renewal { signer: None, ..*renewal }.apply(&old).ok()??;
+    match renewal.apply(&old) {
+        Ok(Some(new)) if new.text != old => match replace(path, &old, &new.text, &metadata, master) {
+            Ok(()) => {
+                info!(path = %path.display(), expires = %new.certificate.not_after, "kubeconfig updated");
+                held = new;
+            }
+            Err(error) if new.certificate == held.certificate => skip(&error),
+            Err(error) => warn!(path = %path.display(), %error, "kubeconfig renewal failed"),
+        },
+        Ok(_) => {}
+        Err(error) => warn!(path = %path.display(), error = chain(&error), "kubeconfig renewal failed"),
+    }
+    Some(Shown { role: "kubeconfig", path: path.to_owned(), certificate: held.certificate, former: held.former })
 }
 
 /// Replaces a file atomically with one of the same owner and mode, unless it has changed.
@@ -179,21 +176,52 @@ fn replace(path: &Path, old: &str, new: &str, metadata: &Metadata, master: u64) 
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{PermissionsExt, chown, symlink};
+    use std::path::PathBuf;
 
     use super::*;
+
+    fn set_mode(path: &Path, mode: u32) {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn written(directory: &Path) -> PathBuf {
+        let path = directory.canonicalize().unwrap().join("kubeconfig");
+        fs::write(&path, "old").unwrap();
+        set_mode(&path, 0o640);
+        path
+    }
 
     #[test]
     fn a_replacement_keeps_the_mode_and_yields_to_an_edit() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("kubeconfig");
-        fs::write(&path, "old").unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        let path = written(directory.path());
         let (old, metadata) = read(&path).unwrap();
         replace(&path, &old, "new", &metadata, 1).unwrap();
         assert!(replace(&path, &old, "stale", &metadata, 1).is_err());
         let (text, metadata) = read(&path).unwrap();
         assert_eq!((text.as_str(), metadata.mode() & 0o777), ("new", 0o640));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    /// Keeps out a credential that lives for ever because it was given to somebody.
+    #[test]
+    fn what_another_user_can_change_is_not_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = written(directory.path());
+        let link = path.with_file_name("link");
+        symlink(".", &link).unwrap();
+        assert!(read(&link.join("kubeconfig")).is_err());
+        set_mode(directory.path(), 0o777);
+        assert!(read(&path).is_err());
+        set_mode(directory.path(), 0o1777);
+        assert!(read(&path).is_ok());
+        set_mode(&path, 0o666);
+        assert!(read(&path).is_err());
+        set_mode(&path, 0o600);
+        // Only root can give a file away.
+        if chown(&path, Some(4242), None).is_ok() {
+            assert!(read(&path).is_err());
+        }
     }
 }

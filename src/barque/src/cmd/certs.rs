@@ -174,6 +174,6 @@ mod tests {
         assert!(!dir.join("ca.crt").exists());
         write(CertsCommand::Init { dir: dir.clone() }).unwrap();
         let written = kubeconfig().unwrap();
-        assert!(kubeconfig::managed(&dir).contains(&written));
+        assert!(kubeconfig::managed(&dir).contains(&written.canonicalize().unwrap()));
     }
 }
