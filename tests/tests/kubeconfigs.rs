@@ -28,7 +28,7 @@ fn expired(cluster: &Cluster) -> String {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "barque-admin");
     params.distinguished_name.push(DnType::OrganizationName, "system:masters");
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
     let old = params.signed_by(&KeyPair::from_pem(&read("admin.key")).unwrap(), &issuer).unwrap().pem();
     let text = fs::read_to_string(cluster.kubeconfig()).unwrap();
@@ -40,24 +40,29 @@ fn expired(cluster: &Cluster) -> String {
 async fn an_expired_kubeconfig_is_renewed_and_reaches_other_masters() {
     let cluster = Cluster::start(Options::default()).await;
     let (kubeconfig, copy) = (cluster.kubeconfig(), cluster.scratch().join("copy"));
-    cluster.kill(&cluster.member("m1")).await;
-    eventually_by_command("another master responds", || operate(&kubeconfig, &["--context", "m1", "status"])).await;
-
+    // So that none replaces the file while the test does.
+    for master in cluster.masters() {
+        cluster.kill(&master).await;
+    }
     let text = expired(&cluster);
     fs::write(&copy, &text).unwrap();
     let refused = operate(&copy, &["token", "list"]).await.unwrap_err();
     assert!(refused.contains("warning: the kubeconfig's client certificate expired at 2021-01-01"), "{refused}");
 
-    let staged = cluster.dir().join("staged");
-    fs::write(&staged, &text).unwrap();
-    fs::set_permissions(&staged, Permissions::from_mode(0o640)).unwrap();
-    fs::rename(&staged, &kubeconfig).unwrap();
-    cluster.restart("m1").await;
+    // A new file, because `sudo barque dev` gives its own to another user.
+    fs::remove_file(&kubeconfig).unwrap();
+    fs::write(&kubeconfig, &text).unwrap();
+    fs::set_permissions(&kubeconfig, Permissions::from_mode(0o640)).unwrap();
+    for name in ["m1", "m2", "m3"] {
+        cluster.restart(name).await;
+    }
     eventually_by_command("the kubeconfig is renewed", || async {
         let said = operate(&kubeconfig, &["certs"]).await?;
         if said.contains("barque-admin") && !said.contains("warning") { Ok(()) } else { Err(said) }
     })
     .await;
+    cluster.kill(&cluster.member("m1")).await;
+    eventually_by_command("another master responds", || operate(&kubeconfig, &["--context", "m1", "status"])).await;
     assert!(fs::read_to_string(&kubeconfig).unwrap().starts_with("# mine\n"));
     assert_eq!(fs::metadata(&kubeconfig).unwrap().permissions().mode() & 0o777, 0o640);
     assert_eq!(fs::read_to_string(&copy).unwrap(), text, "Barque did not write this one");

@@ -319,6 +319,9 @@ async fn the_authority_is_replaced_by_one_command() {
     let current = cluster.scratch().join("kubeconfig");
     let (pki, output) = (cluster.dir().join("pki"), current.display().to_string());
     let (dir, server) = (pki.display().to_string(), cluster.access().server.clone());
+    let followed = cluster.scratch().join("followed");
+    let path = followed.display().to_string();
+    barque(&["certs", "kubeconfig", "--dir", &dir, "--server", &server, "--output", &path]).await.unwrap();
     for (round, (namespace, end)) in rounds.iter().enumerate() {
         barque(&["certs", "kubeconfig", "--dir", &dir, "--server", &server, "--output", &output]).await.unwrap();
         let access = Kubeconfig::read(&current).unwrap().access(None).unwrap();
@@ -339,7 +342,7 @@ async fn the_authority_is_replaced_by_one_command() {
     }
     assert_eq!(std::fs::read_to_string(pki.join("ca.crt")).unwrap().matches("BEGIN CERTIFICATE").count(), 1);
     assert!(operate(&former, &["status"]).await.is_err(), "masters show certificates of the former authority");
-    await_status(&cluster.kubeconfig(), "the masters' kubeconfig has followed", |s| s["voters"] == 3).await;
+    await_status(&followed, "a kubeconfig on the masters has followed", |s| s["voters"] == 3).await;
 }
 
 /// A master and a learner join by token, another learner by hand; they serve,
