@@ -35,6 +35,7 @@ mod packages;
 mod quick_start;
 mod reach;
 mod releases;
+mod replace;
 mod revocation;
 mod scheduling;
 mod storage_quota;

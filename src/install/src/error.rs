@@ -21,6 +21,8 @@ pub enum Error {
     Differs { flag: &'static str, installed: String },
     #[error("this machine is {0}: to add the other role, pass a token for it and --server")]
     NeedsToken(&'static str),
+    #[error("{0} is too old to replace a machine; nothing was changed. Upgrade it, or pass another --server")]
+    CannotReplace(String),
     #[error("a node joins an existing cluster: pass a token and --server")]
     NodeAlone,
     #[error("{0:?} cannot be this machine's name: pass --name with lower-case letters, digits and '-'")]

@@ -85,6 +85,13 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     } else if let Some(config) = &installed.master {
         admin = local_admin(config)?;
     }
+    // Only a join with the given token replaces a machine, and a master invites its own node.
+    if let Some(old) = request.invitation.as_ref().and_then(|it| it.replaces.as_ref())
+        && !new_master
+        && (admin.is_some() || !new_node)
+    {
+        eprintln!("note: this machine has already joined, so this run does not remove {old}");
+    }
     if roles.node && !(request.roles.is_none() && is_witness(&installed)) {
         let options = set_up_node(request, identity, installed.node.take(), admin.as_ref()).await?;
         installed.node = Some(options.clone());
@@ -100,7 +107,7 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     }
     // A rerun creates no token, because their number is limited. A node does not repeat its own, which may admit masters.
     match admin.as_ref().filter(|_| new_master) {
-        Some(admin) => print_invitations(admin, request.invitation.as_ref()).await,
+        Some(admin) => print_invitations(admin, request.invitation.as_ref().filter(|it| it.replaces.is_none())).await,
         None => {
             println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
         }

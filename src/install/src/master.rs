@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use barque_admin::bootstrap::{client, post, unreadable};
+use barque_admin::bootstrap::{client, unreadable};
 use barque_admin::join::{Admitted, Asked, ClusterNetworks};
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::world::World;
@@ -14,6 +14,7 @@ use barque_process::files;
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
 use barque_store::MasterId;
+use serde_json::json;
 
 use crate::config_file::{self, Detail};
 use crate::error::Error;
@@ -22,6 +23,8 @@ use crate::invitation::Invitation;
 
 pub(crate) const ENCRYPTION_KEYS: &str = "encryption.keys";
 pub(crate) const PKI: &str = "pki";
+/// In `pki`, while a join writes its files.
+const JOINING: &str = "joining";
 const CLUSTER_PORT: u16 = 6444;
 /// The id of a cluster's first master.
 const FIRST: u64 = 1;
@@ -76,6 +79,15 @@ pub fn check_absent(place: &Place) -> Result<(), Error> {
         if entries.flatten().any(|entry| entry.file_name() != "lost+found") {
             return Err(Error::DataExists(place.data_dir.clone()));
         }
+    }
+    Ok(())
+}
+
+/// Lets a replacement write over the files of its interrupted attempt, which [`check_absent`] would refuse.
+pub fn discard_interrupted_join(place: &Place, invitation: &Invitation) -> Result<(), Error> {
+    let (marker, ca) = (place.dir.join(PKI).join(JOINING), place.dir.join(PKI).join("ca.crt"));
+    if invitation.replaces.is_some() && marker.exists() && ca.exists() && !place.dir.join(MASTER_CONFIG).exists() {
+        files::remove(&ca)?;
     }
     Ok(())
 }
@@ -144,10 +156,12 @@ pub async fn init(
 pub async fn join(
     identity: &Identity,
     place: &Place,
-    Invitation { token, server }: &Invitation,
+    invitation: &Invitation,
     detail: Detail,
 ) -> Result<ServerConfig, Error> {
+    let Invitation { token, server, .. } = invitation;
     let advertise = barque_config::advertised(&identity.address, place.cluster_listen.port())?;
+    discard_interrupted_join(place, invitation)?;
     check_absent(place)?;
     // Before the cluster gains a member whose files cannot be written.
     files::create_dir(&place.dir)?;
@@ -165,11 +179,12 @@ pub async fn join(
         request,
     };
     let path = format!("/barque/v1/join?networks=true&defaults={}", u8::from(Defaults::LATEST));
-    let answer = post(&client(server, token).await?, server, &path, &asked).await?;
+    let answer = invitation.post(&client(server, token).await?, &path, json!(asked)).await?;
     let admitted: Admitted = serde_json::from_value(answer).map_err(|error| unreadable(server, &error))?;
 
     let directory = place.dir.join(PKI);
     files::create_dir(&directory)?;
+    files::write(&directory.join(JOINING), b"")?;
     let secret = |name: &str, content: &Option<String>| match content {
         Some(content) => files::write_secret(&directory.join(name), content.as_bytes()),
         None => Ok(()),
@@ -216,6 +231,7 @@ pub async fn join(
         write_kubeconfig(place, &config, &identity.address, None)?;
     }
     write_configuration(place, &config, detail)?;
+    files::remove(&directory.join(JOINING))?;
     // The machine is a member by now, so it must be able to start.
     if let Err(error) = config.pod_networks.check_this_machine().await {
         eprintln!("warning: {error}");
@@ -290,4 +306,26 @@ fn write_kubeconfig(place: &Place, config: &ServerConfig, address: &str, server:
     let path = place.dir.join("kubeconfig");
     kubeconfig::write(&path, &endpoints, &authority.certificate_pem, &administrator)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_discards_only_the_files_of_an_interrupted_join() {
+        let token = format!("barque1.abcdef.{}.{}", "0".repeat(32), "0".repeat(64));
+        let invitation = Invitation::parse(&token, "https://127.0.0.1:6443").unwrap().replacing(Some("m3".to_owned()));
+        for (other, stays) in [("pki/joining", false), ("pki/ca.key", true), ("pki/joining server.yaml", true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let place = Place { dir: dir.path().to_owned(), data_dir: dir.path().join("data"), ..Place::default() };
+            files::create_dir(&place.dir.join(PKI)).unwrap();
+            for name in other.split(' ').chain(["pki/ca.crt"]) {
+                files::write(&place.dir.join(name), b"").unwrap();
+            }
+            discard_interrupted_join(&place, &invitation).unwrap();
+            assert_eq!(place.dir.join("pki/ca.crt").exists(), stays, "{other}");
+            assert_eq!(check_absent(&place).is_err(), stays, "{other}");
+        }
+    }
 }

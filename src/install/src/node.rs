@@ -11,6 +11,7 @@ use barque_agent::options::{ShutdownOptions, Tls};
 use barque_config::{AgentConfig, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::files;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::config_file::{self, Detail};
@@ -70,7 +71,8 @@ pub fn check_absent(dir: &Path) -> Result<(), Error> {
 }
 
 /// Joins, after approval if the token requires it.
-pub async fn join(spec: &Spec, Invitation { token, server }: &Invitation, detail: Detail) -> Result<Joined, Error> {
+pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Result<Joined, Error> {
+    let Invitation { token, server, .. } = invitation;
     let identity = &spec.identity;
     check_absent(&spec.dir)?;
     files::create_dir(&spec.dir)?;
@@ -88,7 +90,7 @@ pub async fn join(spec: &Spec, Invitation { token, server }: &Invitation, detail
     let start = Instant::now();
     let mut told = false;
     let admitted: NodeAdmitted = loop {
-        let answer = bootstrap::post(&client, server, "/barque/v1/join/node", &asked).await?;
+        let answer = invitation.post(&client, "/barque/v1/join/node", json!(asked)).await?;
         let Some(waits_for) = answer["waitsFor"].as_str() else {
             break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
         };

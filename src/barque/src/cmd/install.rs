@@ -22,6 +22,9 @@ pub struct InstallArgs {
     /// A master of the cluster to join, or its load balancer.
     #[arg(long, short = 's', requires = "token", conflicts_with_all = cluster_flags())]
     server: Option<String>,
+    /// Replace this dead machine; needs a token from `barque cluster token create --replace`.
+    #[arg(long, value_name = "OLD", requires = "token", conflicts_with_all = cluster_flags())]
+    replace: Option<String>,
     /// What this machine becomes; default: both.
     #[arg(long, value_enum)]
     role: Option<Role>,
@@ -74,7 +77,8 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
             .token
             .zip(args.server)
             .map(|(token, server)| Invitation::parse(&token, &server))
-            .transpose()?,
+            .transpose()?
+            .map(|invitation| invitation.replacing(args.replace)),
         roles: args.role.map(Into::into),
         name: args.name,
         address: args.address,

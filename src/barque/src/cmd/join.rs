@@ -31,6 +31,9 @@ pub struct JoinArgs {
     /// Failure zone of this machine.
     #[arg(long, env = "BARQUE_ZONE", default_value = "")]
     pub zone: String,
+    /// Replace this dead machine; needs a token from `barque cluster token create --replace`.
+    #[arg(long, value_name = "OLD")]
+    pub replace: Option<String>,
     #[command(flatten)]
     pub place: PlaceArgs,
     #[command(flatten)]
@@ -39,9 +42,10 @@ pub struct JoinArgs {
 
 /// Runs `barque join`.
 pub async fn run(args: JoinArgs) -> Result<(), Error> {
-    let invitation = Invitation::parse(&args.token, &args.server)?;
+    let invitation = Invitation::parse(&args.token, &args.server)?.replacing(args.replace);
     let place = Place::from(args.place);
     let identity = Identity { name: args.name, address: args.address, also: args.also, zone: args.zone };
+    master::discard_interrupted_join(&place, &invitation)?;
     args.preflight.master(&identity, &place).await?;
     let config = master::join(&identity, &place, &invitation, Detail::Full).await?;
     if config.authority_key().is_some() {

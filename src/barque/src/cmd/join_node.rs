@@ -45,13 +45,16 @@ pub struct JoinNodeArgs {
     /// How long to wait for approval, if the token asks for it.
     #[arg(long, default_value_t = 60)]
     pub wait_minutes: u64,
+    /// Replace this dead machine; needs a token from `barque cluster token create --replace`.
+    #[arg(long, value_name = "OLD")]
+    pub replace: Option<String>,
     #[command(flatten)]
     pub preflight: PreflightArgs,
 }
 
 /// Runs `barque join-node`.
 pub async fn run(args: JoinNodeArgs) -> Result<(), Error> {
-    let invitation = Invitation::parse(&args.token, &args.server)?;
+    let invitation = Invitation::parse(&args.token, &args.server)?.replacing(args.replace);
     let spec = node::Spec {
         identity: Identity {
             name: args.name,

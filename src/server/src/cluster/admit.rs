@@ -54,6 +54,7 @@ impl ClusterPaths {
     pub(super) async fn admit(
         &self,
         asked: Asked,
+        replace: Option<&str>,
         adopts_networks: bool,
         known_defaults: Option<u8>,
     ) -> Result<OwnAnswer, StatusError> {
@@ -67,6 +68,7 @@ impl ClusterPaths {
                 "the token is for a node: use `barque join-node`, or `barque install --role node`",
             )
         })?;
+        token.check_replaces(replace)?;
         check_name(&asked.name)?;
         check_address(&asked.address)?;
         if asked.names.len() > MAX_NAMES {
@@ -95,7 +97,11 @@ impl ClusterPaths {
         networks
             .check_virtual_ips(&asked.address, self.config.api.listen)
             .map_err(|error| StatusError::bad_request(error.to_string()))?;
-        let id = self.take_id(&asked.name, &asked.address).await?;
+        self.check_outside_pod_range(&asked.name, &asked.address)?;
+        let member = Member { name: asked.name, address: asked.address, zone: asked.zone, role, ..Member::default() };
+        self.remove_replaced(&token, Some(&member)).await?;
+        let id = self.take_id(&member.name, &member.address).await?;
+        self.record_successor(&snapshot, &token, id).await?;
         let names: Vec<String> = asked.names.into_iter().chain(networks.api_addresses()).collect();
         let mut subject = Subject::master(id.0, &names);
         if role == MemberRole::Witness {
@@ -105,8 +111,7 @@ impl ClusterPaths {
             .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
         let shared = if role == MemberRole::Witness { None } else { Some(self.shared()?) };
-        let member =
-            Member { id, name: asked.name, address: asked.address, zone: asked.zone, url: String::new(), role };
+        let member = Member { id, ..member };
         if let Err(error) = self.store.admit(&member, CHANGE_WAIT).await {
             warn!(%id, name = member.name, %error, "a member was not admitted");
             return Err(membership_error(&error));

@@ -10,6 +10,7 @@ mod links;
 mod network;
 mod node;
 mod orders;
+mod replace;
 mod revoke;
 mod status;
 mod survive;
@@ -116,9 +117,13 @@ impl ClusterPaths {
             ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
             ["v1", "join"] if post => {
                 let known_defaults = request.parameter("defaults").and_then(|number| number.parse::<u8>().ok());
-                self.admit(body(&request)?, request.flag("networks")?, known_defaults).await
+                let (asked, replace) = join_body(&request)?;
+                self.admit(asked, replace.as_deref(), request.flag("networks")?, known_defaults).await
             }
-            ["v1", "join", "node"] if post => self.admit_node(body(&request)?).await,
+            ["v1", "join", "node"] if post => {
+                let (asked, replace) = join_body(&request)?;
+                self.admit_node(asked, replace.as_deref()).await
+            }
             ["v1", "revocations"] if get => self.revocations().await,
             ["v1", "revocations"] if post => self.revoke(&request.user, body(&request)?).await,
             ["v1", "revocations", "readmit"] if post => self.readmit(&request.user, body(&request)?).await,
@@ -266,8 +271,22 @@ impl OwnPaths for ClusterPaths {
 /// A request's body; nothing at all counts as an empty object.
 fn body<T: DeserializeOwned>(request: &OwnRequest) -> Result<T, StatusError> {
     let bytes: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
-    barque_api::json::from_untrusted(bytes)
-        .map_err(|error| StatusError::bad_request(format!("the body is not valid: {error}")))
+    barque_api::json::from_untrusted(bytes).map_err(invalid_body)
+}
+
+fn invalid_body(error: serde_json::Error) -> StatusError {
+    StatusError::bad_request(format!("the body is not valid: {error}"))
+}
+
+/// A join request, and the machine that it replaces. That is a field because older masters
+/// refuse an unknown field, and would ignore a parameter.
+fn join_body<T: DeserializeOwned>(request: &OwnRequest) -> Result<(T, Option<String>), StatusError> {
+    let mut document: serde_json::Value = body(request)?;
+    let replace = document.as_object_mut().and_then(|fields| fields.remove("replace")).unwrap_or_default();
+    Ok((
+        serde_json::from_value(document).map_err(invalid_body)?,
+        serde_json::from_value(replace).map_err(invalid_body)?,
+    ))
 }
 
 /// Names are shown to people, and part of file names.

@@ -101,7 +101,7 @@ fn fate(request: &Object) -> Fate {
 }
 
 impl ClusterPaths {
-    pub(super) async fn admit_node(&self, asked: NodeAsked) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn admit_node(&self, asked: NodeAsked, replace: Option<&str>) -> Result<OwnAnswer, StatusError> {
         self.barrier().await?;
         let now = self.world.now();
         let token = token::check(&self.store.view().snapshot(), &asked.token_id, &asked.token_secret, now)?;
@@ -109,6 +109,7 @@ impl ClusterPaths {
         if token.role == Entrant::Witness {
             return Err(forbidden(format!("the token is for a {}: use `barque join`", token.role.as_str())));
         }
+        token.check_replaces(replace)?;
         // Nodes are called as their hosts are.
         if let Some(problem) = barque_api::names::dns_subdomain(&asked.name).first() {
             return Err(StatusError::bad_request(format!("{:?} is not a valid node name: {problem}", asked.name)));
@@ -119,7 +120,8 @@ impl ClusterPaths {
         for address in &asked.names {
             self.check_outside_pod_range(&asked.name, address)?;
         }
-        if self.store.view().snapshot().find("nodes", "", &asked.name).is_some() {
+        let namesake = self.store.view().snapshot().find("nodes", "", &asked.name).map(|node| node.uid().to_owned());
+        if namesake.is_some() && namesake.as_ref() != token.replaces.as_ref().and_then(|old| old.node_uid.as_ref()) {
             return Err(name_taken(&asked.name));
         }
         let subject = Subject::node(&asked.name, &asked.names);
@@ -143,6 +145,7 @@ impl ClusterPaths {
             .signing_authority()?
             .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
+        self.remove_replaced(&token, None).await?;
         self.revoke_earlier_joins(&asked.name).await?;
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "a node joins");

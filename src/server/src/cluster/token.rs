@@ -2,6 +2,8 @@
 //! the hash of the authority's key in them, so that a machine that knows
 //! nothing else recognizes the cluster.
 
+use std::sync::Arc;
+
 use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
@@ -9,7 +11,7 @@ use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::auth::{Attributes, Decision};
 use barque_apiserver::{OwnAnswer, User};
 use barque_raft::MemberRole;
-use barque_store::{Draft, Key, Op, Precondition, RequestId, Snapshot, Store, Txn, TxnOutcome};
+use barque_store::{Draft, Key, MasterId, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -58,6 +60,28 @@ impl Entrant {
     }
 }
 
+/// The dead machine that a token may remove.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Replacement {
+    pub name: String,
+    /// Its id, if it is a member.
+    pub member: Option<u64>,
+    /// Its Node, if it has one.
+    pub node_uid: Option<String>,
+    /// The `lastTransitionTime` of that Node's condition `Ready`.
+    pub ready_changed: Option<String>,
+    /// The id of the member that the token has admitted last.
+    pub successor: Option<u64>,
+}
+
+impl Replacement {
+    /// The machine's Node, but no later one of its name.
+    pub fn node(&self, snapshot: &Snapshot) -> Option<Arc<Record>> {
+        snapshot.find("nodes", "", &self.name).filter(|node| Some(node.uid()) == self.node_uid.as_deref()).cloned()
+    }
+}
+
 /// What is kept of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Row {
@@ -67,6 +91,7 @@ pub(super) struct Row {
     /// Whether somebody must approve each machine that comes with it.
     pub approval: bool,
     pub expires: Timestamp,
+    pub replaces: Option<Replacement>,
 }
 
 fn key(id: &str) -> Key {
@@ -75,11 +100,14 @@ fn key(id: &str) -> Key {
 
 impl Row {
     fn draft(&self) -> Draft {
-        let object = json!({
+        let mut object = json!({
             "metadata": {"name": self.id, "uid": format!("token-{}", self.id)},
             "secretHash": self.secret_hash, "role": self.role, "approval": self.approval,
             "expires": self.expires.as_second(),
         });
+        if let Some(old) = &self.replaces {
+            object["replaces"] = json!(old);
+        }
         Draft::encode(&Object::from_value(object).unwrap_or_default())
     }
 
@@ -92,11 +120,29 @@ impl Row {
             role: serde_json::from_value(object.get(&["role"])?.clone()).ok()?,
             approval: object.get(&["approval"]).and_then(Value::as_bool).unwrap_or(false),
             expires: Timestamp::from_second(expires).ok()?,
+            replaces: object.get(&["replaces"]).cloned().map(serde_json::from_value).transpose().ok()?,
         })
     }
 
     fn view(&self) -> Value {
-        json!({"id": self.id, "role": self.role, "approval": self.approval, "expires": barque_api::world::format_time(self.expires)})
+        let expires = barque_api::world::format_time(self.expires);
+        let mut view = json!({"id": self.id, "role": self.role, "approval": self.approval, "expires": expires});
+        if let Some(old) = &self.replaces {
+            view["replaces"] = json!(old.name);
+        }
+        view
+    }
+
+    /// Fails unless the token and the joining machine name the same machine to replace, or none.
+    pub fn check_replaces(&self, asked: Option<&str>) -> Result<(), StatusError> {
+        let text = match (self.replaces.as_ref().map(|old| old.name.as_str()), asked) {
+            (Some(old), None) => format!("this token replaces {old}: pass --replace {old}"),
+            (old, Some(asked)) if old != Some(asked) => {
+                format!("this token cannot replace {asked:?}: create one with `barque cluster token create --replace`")
+            }
+            _ => return Ok(()),
+        };
+        Err(StatusError::new(Reason::Forbidden, text))
     }
 }
 
@@ -125,7 +171,7 @@ fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: S
     let seconds = i64::try_from(minutes.saturating_mul(60)).unwrap_or(i64::MAX);
     let expires = Timestamp::from_second(now.as_second().saturating_add(seconds)).unwrap_or(now);
     let secret_hash = hex::encode(&Sha256::digest(token.secret.as_bytes()));
-    let row = Row { id: token.id.clone(), secret_hash, role, approval, expires };
+    let row = Row { id: token.id.clone(), secret_hash, role, approval, expires, replaces: None };
     (token, row)
 }
 
@@ -133,9 +179,15 @@ fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: S
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct CreateBody {
     #[serde(default)]
-    role: Entrant,
+    role: Option<Entrant>,
     #[serde(default)]
     approval: bool,
+    /// The name of a dead machine.
+    #[serde(default)]
+    replace: Option<String>,
+    /// The administrator's confirmation that it is off.
+    #[serde(default)]
+    powered_off: bool,
     #[serde(default = "an_hour")]
     minutes: u64,
 }
@@ -153,12 +205,17 @@ impl ClusterPaths {
     }
 
     /// Voters and learners get the CA key, and a witness sees every Secret in the log.
-    /// So only a user who may do everything already can let a member in.
-    async fn check_escalation(&self, user: &User, role: Entrant) -> Result<(), StatusError> {
+    /// So only a user who may do everything already can let a member in, or have a machine removed.
+    async fn check_escalation(&self, user: &User, role: Entrant, replaces: bool) -> Result<(), StatusError> {
         let any = || "*".to_owned();
         let everything = Attributes { verb: any(), group: any(), resource: any(), ..Attributes::default() };
-        if role == Entrant::Node || matches!(self.pipeline.decide_finally(user, &everything).await, Decision::Allow) {
+        let is_harmless = role == Entrant::Node && !replaces;
+        if is_harmless || matches!(self.pipeline.decide_finally(user, &everything).await, Decision::Allow) {
             return Ok(());
+        }
+        if replaces {
+            let text = format!("user {:?} cannot replace a machine: that requires cluster-admin", user.name);
+            return Err(StatusError::new(Reason::Forbidden, text));
         }
         let text = format!(
             "user {:?} cannot create a {} token: that requires cluster-admin, because members hold the cluster's secrets",
@@ -169,17 +226,31 @@ impl ClusterPaths {
     }
 
     pub(super) async fn create_token(&self, user: &User, body: CreateBody) -> Result<OwnAnswer, StatusError> {
-        self.check_escalation(user, body.role).await?;
+        let role = body.role.unwrap_or_default();
+        self.check_escalation(user, role, body.replace.is_some()).await?;
+        if body.replace.is_some() && (body.role.is_some() || body.approval) {
+            return Err(StatusError::bad_request("replace excludes role and approval: the old machine's role is used"));
+        }
+        if body.powered_off && body.replace.is_none() {
+            return Err(StatusError::bad_request("poweredOff needs replace"));
+        }
         if body.minutes == 0 || body.minutes > MAX_MINUTES {
             return Err(StatusError::bad_request(format!("minutes must be between 1 and {MAX_MINUTES}")));
         }
-        if body.approval && body.role != Entrant::Node {
+        if body.approval && role != Entrant::Node {
             return Err(StatusError::bad_request("only node tokens can require approval"));
         }
         self.signing_authority()?;
         let authority =
             authority_hash(&self.authority()).ok_or_else(|| StatusError::internal("cannot read the CA certificate"))?;
         self.barrier().await?;
+        let (role, replaces, consequences) = match &body.replace {
+            Some(name) => {
+                let (role, old, consequences) = self.plan_replacement(name, body.powered_off).await?;
+                (role, Some(old), Some(consequences))
+            }
+            None => (role, None, None),
+        };
         let now = self.world.now();
         let (old, good): (Vec<Row>, Vec<Row>) =
             rows(&self.store.view().snapshot()).into_iter().partition(|row| row.expires <= now);
@@ -187,7 +258,8 @@ impl ClusterPaths {
             let text = format!("there are {MAX_TOKENS} tokens already: delete some, or wait until they expire");
             return Err(StatusError::new(Reason::Conflict, text));
         }
-        let (token, row) = make(&self.world, body.role, body.approval, body.minutes, authority);
+        let (token, row) = make(&self.world, role, body.approval, body.minutes, authority);
+        let row = Row { replaces, ..row };
         let mut ops: Vec<Op> = old.iter().map(|row| Op::Delete(key(&row.id))).collect();
         ops.push(Op::Put(key(&row.id), row.draft()));
         if !self.write(vec![Precondition::Absent(key(&row.id))], ops).await? {
@@ -195,7 +267,23 @@ impl ClusterPaths {
         }
         let mut answer = row.view();
         answer["token"] = json!(token.to_string());
+        if let Some(consequences) = consequences {
+            answer["consequences"] = json!(consequences);
+        }
         Ok(OwnAnswer::Json(StatusCode::CREATED, answer))
+    }
+
+    /// Records the member that a replacement token is about to admit, so that a repeated join can remove it.
+    /// `seen` is the snapshot that the token was read from: of two concurrent joins, one fails.
+    pub(super) async fn record_successor(&self, seen: &Snapshot, token: &Row, id: MasterId) -> Result<(), StatusError> {
+        let (Some(old), Some(record)) = (&token.replaces, seen.find(TOKENS, "", &token.id)) else { return Ok(()) };
+        let row = Row { replaces: Some(Replacement { successor: Some(id.0), ..old.clone() }), ..token.clone() };
+        let unchanged = Precondition::Revision(key(&row.id), record.revision());
+        if self.write(vec![unchanged], vec![Op::Put(key(&row.id), row.draft())]).await? {
+            Ok(())
+        } else {
+            Err(StatusError::new(Reason::Conflict, "the token was used or deleted at the same time"))
+        }
     }
 
     pub(super) async fn list_tokens(&self) -> Result<OwnAnswer, StatusError> {

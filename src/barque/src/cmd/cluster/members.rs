@@ -103,6 +103,12 @@ pub enum TokenAction {
         /// Lifetime in minutes, if --ttl is not given.
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=MAX_TTL_MINUTES))]
         minutes: u64,
+        /// Let the joining machine replace this dead one, in its role.
+        #[arg(long, value_name = "OLD", conflicts_with_all = ["role", "approval"])]
+        replace: Option<String>,
+        /// Confirm that the machine to replace is off. Without it, only list what would happen.
+        #[arg(long, short, requires = "replace", conflicts_with_all = ["role", "approval"])]
+        yes: bool,
     },
     /// List join tokens, without their secrets.
     List,
@@ -217,26 +223,45 @@ async fn transfer(remote: &Remote, output: Output, to: Option<String>) -> Result
 async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(), RemoteError> {
     const PATH: &str = "/barque/v1/cluster/tokens";
     match action {
-        TokenAction::Create { role, approval, ttl, minutes } => {
-            let body = json!({"role": role, "approval": approval, "minutes": ttl.unwrap_or(minutes)});
-            let answer = remote.json(Method::POST, PATH, Some(&body)).await?;
+        TokenAction::Create { role, approval, ttl, minutes, replace, yes } => {
+            let minutes = ttl.unwrap_or(minutes);
+            let body = match &replace {
+                Some(old) => json!({"replace": old, "poweredOff": yes, "minutes": minutes}),
+                None => json!({"role": role, "approval": approval, "minutes": minutes}),
+            };
+            let answer = match remote.json(Method::POST, PATH, Some(&body)).await {
+                Err(RemoteError::Refused { code: 400, message }) if message.contains("unknown field") => {
+                    let message = "this master is too old to replace a machine: upgrade it, or pass another --server";
+                    return Err(RemoteError::Refused { code: 400, message: message.to_owned() });
+                }
+                other => other?,
+            };
             output.print(&answer, text(&answer["token"]));
+            if let Some(consequences) = answer["consequences"].as_str() {
+                eprintln!("{consequences}");
+            }
+            let role = answer["role"].as_str().unwrap_or(&role);
+            let replace = replace.map(|old| format!(" --replace {old}")).unwrap_or_default();
             eprintln!("A {role} may join with it until {}:", text(&answer["expires"]));
-            let flag = match role.as_str() {
+            let flag = match role {
                 "node" => " --role node",
                 "witness" => " --role master",
                 _ => "",
             };
-            eprintln!("  sudo barque install --server {} TOKEN{flag}\nor, without systemd:", remote.responder());
+            eprintln!(
+                "  sudo barque install --server {} TOKEN{flag}{replace}\nor, without systemd:",
+                remote.responder()
+            );
             let command = if role == "node" { "join-node" } else { "join" };
-            eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST", remote.responder());
+            eprintln!("  barque {command} TOKEN --server {} --name NAME --address HOST{replace}", remote.responder());
         }
         TokenAction::List => {
             let answer = remote.json(Method::GET, PATH, None).await?;
             let mut lines = vec![format!("{:<8} {:<8} EXPIRES", "ID", "ROLE")];
             for token in answer["tokens"].as_array().into_iter().flatten() {
+                let replaces = token["replaces"].as_str().map(|old| format!("  replaces {old}")).unwrap_or_default();
                 lines.push(format!(
-                    "{:<8} {:<8} {}",
+                    "{:<8} {:<8} {}{replaces}",
                     text(&token["id"]),
                     text(&token["role"]),
                     text(&token["expires"])

@@ -1,0 +1,108 @@
+//! One command replaces a dead machine.
+
+use std::process::Stdio;
+
+use barque_tests::ports::PortRange;
+use barque_tests::wait::{DEADLINE, eventually_by_command};
+use barque_tests::{Cluster, Options, eventually, process};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+/// Runs a command against m1, which stays up. No argument contains a space, and paths are in the scratch directory.
+async fn barque(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let mut command = Command::new(process::barque());
+    let mut words = line.split(' ');
+    command.args(words.next()).arg("--server").arg(cluster.member("m1").url.unwrap()).args(words);
+    command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
+    command.env("XDG_CACHE_HOME", cluster.scratch()).env("BARQUE_SKIP_CHECKS", "true");
+    let output = process::run(command, b"", DEADLINE).await?;
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    if output.status.success() { Ok(out.trim().to_owned()) } else { Err(err.into_owned()) }
+}
+
+/// Repeats a command until it succeeds, as a user does after an election.
+async fn succeeds(cluster: &Cluster, line: &str) -> String {
+    eventually_by_command(line, || barque(cluster, line)).await
+}
+
+async fn is_refused(cluster: &Cluster, line: &str, reason: &str) {
+    eventually_by_command(line, || async {
+        match barque(cluster, line).await {
+            Err(error) if error.contains(reason) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+}
+
+/// Waits until the member m3 is as wanted, and returns it.
+async fn await_m3(cluster: &Cluster, wanted: impl Fn(&Value) -> bool) -> Value {
+    eventually_by_command("the state of m3", || async {
+        let text = barque(cluster, "cluster status -o json").await?;
+        let status: Value = serde_json::from_str(&text).unwrap();
+        let members = status["members"].as_array().unwrap();
+        members.iter().find(|it| it["name"] == "m3" && wanted(it)).cloned().ok_or(text)
+    })
+    .await
+}
+
+/// Keeps out: tokens that evict a live machine or one that nobody named, a node in a master's place,
+/// a replacement that cannot be repeated after a power cut, and one that evicts its own successor.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_master_and_a_dead_node_are_replaced() {
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    let (client, ports) = (cluster.client_of(&cluster.member("m1")), PortRange::reserve());
+    let create = |name: &str| format!("cluster token create --replace {name} --yes");
+    is_refused(&cluster, &create("../nobody"), "there is no member or Node").await;
+    is_refused(&cluster, &create("m1"), "m1 still responds").await;
+    is_refused(&cluster, &create("sim-0"), "the Node sim-0 is Ready").await;
+
+    let ready = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "2020-01-01T00:00:00Z"});
+    let node = json!({"metadata": {"name": "m3"}, "status": {"conditions": [ready]}});
+    eventually("m3 has a Node", || async {
+        let response = client.post("/api/v1/nodes", &node).await.map_err(|error| error.to_string())?;
+        if response.status == 201 || response.status == 409 { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
+    let old = await_m3(&cluster, |m3| m3["voter"] == true).await;
+    cluster.kill(&cluster.agents()[0]).await;
+    cluster.kill(&cluster.member("m3")).await;
+    is_refused(&cluster, "cluster token create --replace m3", "The Node m3 is deleted").await;
+    let token = succeeds(&cluster, &create("m3")).await;
+    let ordinary = succeeds(&cluster, "cluster token create").await;
+
+    // Under the old name, at the old address.
+    let join = |token: &str, dir: &str| {
+        format!(
+            "join {token} --name m3 --address 127.0.0.1 --zone z --dir {dir}/etc --data-dir {dir}/data \
+             --api-listen 127.0.0.1:{} --cluster-listen {}",
+            ports.base(),
+            old["address"].as_str().unwrap()
+        )
+    };
+    let join_node =
+        |token: &str, old: &str| format!("join-node {token} --replace {old} --name n1 --address 127.0.0.1 --dir n1");
+    is_refused(&cluster, &format!("{} --replace m3", join(&ordinary, "new")), "cannot replace").await;
+    is_refused(&cluster, &format!("{} --replace m2", join(&token, "new")), "cannot replace").await;
+    is_refused(&cluster, &join(&token, "new"), "pass --replace m3").await;
+    is_refused(&cluster, &join_node(&token, "m3"), "a node cannot replace it").await;
+    let replace = format!("{} --replace m3", join(&token, "new"));
+    succeeds(&cluster, &replace).await;
+    // A power cut after the admission, before a file has reached the disk.
+    std::fs::remove_dir_all(cluster.scratch().join("new")).unwrap();
+    succeeds(&cluster, &replace).await;
+    let mut server = Command::new(process::barque());
+    server.args(["server", "--config"]).arg(cluster.scratch().join("new/etc/server.yaml"));
+    let _server = server.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    await_m3(&cluster, |m3| m3["voter"] == true && m3["id"] != old["id"]).await;
+    is_refused(&cluster, &format!("{} --replace m3", join(&token, "third")), "has already replaced m3").await;
+
+    // Under a new name.
+    let token = succeeds(&cluster, &create("sim-0")).await;
+    is_refused(&cluster, &format!("{} --replace sim-0", join(&token, "third")), "the token is for a node").await;
+    succeeds(&cluster, &join_node(&token, "sim-0")).await;
+    let revoked = succeeds(&cluster, "cluster revocations").await.split_whitespace().collect::<Vec<_>>().join(" ");
+    for line in ["member m3 removed", "node m3 deleted", "node sim-0 deleted"] {
+        assert!(revoked.contains(line), "{revoked}");
+    }
+}
