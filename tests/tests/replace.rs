@@ -95,7 +95,7 @@ async fn a_dead_master_and_a_dead_node_are_replaced() {
     server.args(["server", "--config"]).arg(cluster.scratch().join("new/etc/server.yaml"));
     let _server = server.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     await_m3(&cluster, |m3| m3["voter"] == true && m3["id"] != old["id"]).await;
-    is_refused(&cluster, &format!("{} --replace m3", join(&token, "third")), "has already replaced m3").await;
+    is_refused(&cluster, &format!("{} --replace m3", join(&token, "third")), "there is a member m3").await;
 
     // Under a new name.
     let token = succeeds(&cluster, &create("sim-0")).await;

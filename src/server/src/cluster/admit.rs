@@ -101,7 +101,6 @@ impl ClusterPaths {
         let member = Member { name: asked.name, address: asked.address, zone: asked.zone, role, ..Member::default() };
         self.remove_replaced(&token, Some(&member)).await?;
         let id = self.take_id(&member.name, &member.address).await?;
-        self.record_successor(&snapshot, &token, id).await?;
         let names: Vec<String> = asked.names.into_iter().chain(networks.api_addresses()).collect();
         let mut subject = Subject::master(id.0, &names);
         if role == MemberRole::Witness {

@@ -2,7 +2,7 @@
 //!
 //! No ordinary token can do that. An administrator names the machine when creating the token, and
 //! confirms that it is off. The token records its member id and Node UID, so it never removes a later
-//! machine of the same name. Each step is skipped if it is done, so an interrupted join can be repeated.
+//! machine of the same name that has run. Each step is skipped if it is done, so an interrupted join can be repeated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,15 +65,14 @@ fn members_to_remove(
                 return Err(refused(format!("{name} is in the zone {zone}: pass --zone")));
             }
             leaving.push(*id);
-        } else if old.successor == Some(id.0) {
-            // Only the member of an interrupted join may go. A master publishes its URL when it starts.
+        } else if *name == new.name || *address == new.address {
+            // Only the member of this machine's interrupted join may go. A master publishes its URL when it starts.
+            let is_same = *name == new.name && *address == new.address && *role == new.role;
             let has_started = *voter || responding.contains(id) || !member.url.is_empty();
-            if has_started || *name != new.name {
-                return Err(refused(format!("{name} has already replaced {} with this token", old.name)));
+            if has_started || !is_same {
+                return Err(refused(format!("there is a member {name} at {address}: take another name and address")));
             }
             leaving.push(*id);
-        } else if *name == new.name || *address == new.address {
-            return Err(refused(format!("there is a member {name} at {address}: take another name and address")));
         }
     }
     Ok(leaving)
@@ -136,7 +135,6 @@ impl ClusterPaths {
             member: member.as_ref().map(|it| it.id.0),
             node_uid: node.map(|it| it.uid().to_owned()),
             ready_changed: node.map(|it| ready_changed(it.object()).to_owned()),
-            successor: None,
         };
         let consequences = consequences(&old, &snapshot);
         if !powered_off {
@@ -224,9 +222,9 @@ mod tests {
         Member { id: MasterId(id), name, address, zone: "z".to_owned(), url: String::new(), role: MemberRole::Voter }
     }
 
-    /// The token replaces the id 2, and has admitted the id 3. Ids below 3 vote.
+    /// The token replaces the id 2. Ids below 3 vote.
     fn check(new: Option<&Member>, members: &[&Member], responding: &[u64], expected: &str) {
-        let old = Replacement { name: "m2".to_owned(), member: Some(2), successor: Some(3), ..Replacement::default() };
+        let old = Replacement { name: "m2".to_owned(), member: Some(2), ..Replacement::default() };
         let members: Vec<_> = members
             .iter()
             .map(|&it| MemberStatus { member: it.clone(), voter: it.id.0 < 3, connected: false, lag: None })
@@ -260,9 +258,10 @@ mod tests {
         let started = Member { url: "https://b:6443".to_owned(), ..first.clone() };
         check(Some(&new), &[&m1], &[1], "[]");
         check(Some(&new), &[&m1, &first], &[1], "[3]");
-        check(Some(&new), &[&m1, &first], &[1, 3], "already replaced");
-        check(Some(&new), &[&m1, &started], &[1], "already replaced");
-        check(Some(&member(0, "m9", "c")), &[&m1, &first], &[1], "already replaced");
-        check(Some(&new), &[&m1, &member(4, "m2", "b")], &[1], "there is a member m2");
+        check(Some(&new), &[&m1, &first], &[1, 3], "there is a member m2");
+        check(Some(&new), &[&m1, &started], &[1], "there is a member m2");
+        check(Some(&member(0, "m2", "c")), &[&m1, &first], &[1], "there is a member m2");
+        check(Some(&member(0, "m9", "b")), &[&m1, &first], &[1], "there is a member m2");
+        check(Some(&Member { role: MemberRole::Witness, ..new }), &[&m1, &first], &[1], "there is a member m2");
     }
 }

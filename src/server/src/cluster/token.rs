@@ -11,7 +11,7 @@ use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::auth::{Attributes, Decision};
 use barque_apiserver::{OwnAnswer, User};
 use barque_raft::MemberRole;
-use barque_store::{Draft, Key, MasterId, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
+use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -71,8 +71,6 @@ pub(super) struct Replacement {
     pub node_uid: Option<String>,
     /// The `lastTransitionTime` of that Node's condition `Ready`.
     pub ready_changed: Option<String>,
-    /// The id of the member that the token has admitted last.
-    pub successor: Option<u64>,
 }
 
 impl Replacement {
@@ -271,19 +269,6 @@ impl ClusterPaths {
             answer["consequences"] = json!(consequences);
         }
         Ok(OwnAnswer::Json(StatusCode::CREATED, answer))
-    }
-
-    /// Records the member that a replacement token is about to admit, so that a repeated join can remove it.
-    /// `seen` is the snapshot that the token was read from: of two concurrent joins, one fails.
-    pub(super) async fn record_successor(&self, seen: &Snapshot, token: &Row, id: MasterId) -> Result<(), StatusError> {
-        let (Some(old), Some(record)) = (&token.replaces, seen.find(TOKENS, "", &token.id)) else { return Ok(()) };
-        let row = Row { replaces: Some(Replacement { successor: Some(id.0), ..old.clone() }), ..token.clone() };
-        let unchanged = Precondition::Revision(key(&row.id), record.revision());
-        if self.write(vec![unchanged], vec![Op::Put(key(&row.id), row.draft())]).await? {
-            Ok(())
-        } else {
-            Err(StatusError::new(Reason::Conflict, "the token was used or deleted at the same time"))
-        }
     }
 
     pub(super) async fn list_tokens(&self) -> Result<OwnAnswer, StatusError> {
