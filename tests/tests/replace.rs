@@ -55,7 +55,7 @@ async fn a_dead_master_and_a_dead_node_are_replaced() {
     let create = |name: &str| format!("cluster token create --replace {name} --yes");
     is_refused(&cluster, &create("../nobody"), "there is no member or Node").await;
     is_refused(&cluster, &create("m1"), "m1 still responds").await;
-    is_refused(&cluster, &create("sim-0"), "the Node sim-0 is Ready").await;
+    is_refused(&cluster, &create("sim-0"), "sim-0 still responds").await;
 
     let ready = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "2020-01-01T00:00:00Z"});
     let node = json!({"metadata": {"name": "m3"}, "status": {"conditions": [ready]}});

@@ -199,14 +199,16 @@ impl ClusterPaths {
 
     async fn check_node_is_dead(&self, node: &Object) -> Result<(), StatusError> {
         let name = node.name();
-        if node.has_condition("Ready", "True") {
-            return Err(refused(format!("the Node {name} is Ready: power it off, and wait until it is NotReady")));
+        // Not `False`, which a running agent reports. The leader sets `Unknown` when the heartbeats stop.
+        if !node.has_condition("Ready", "Unknown") {
+            return Err(still_responds(name));
         }
         if !node.finalizers().is_empty() {
             let finalizers = node.finalizers().join(", ");
             return Err(refused(format!("the Node {name} cannot be deleted: remove its finalizers ({finalizers})")));
         }
-        // This verifies the agent's certificate, so another machine at the old address does not count.
+        // A revoked agent is silent, but may run. This verifies the agent's
+        // certificate, so another machine at the old address does not count.
         let agents = NodeStreams::new(Arc::clone(self.pipeline.store()), self.certificates.clone());
         let responds = matches!(timeout(PROBE_TIMEOUT, agents.channel(name)).await, Ok(Ok(_)));
         if responds { Err(still_responds(name)) } else { Ok(()) }
