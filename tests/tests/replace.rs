@@ -52,22 +52,27 @@ async fn await_m3(cluster: &Cluster, wanted: impl Fn(&Value) -> bool) -> Value {
 async fn a_dead_master_and_a_dead_node_are_replaced() {
     let cluster = Cluster::start(Options::simulated(1)).await;
     let (client, ports) = (cluster.client_of(&cluster.member("m1")), PortRange::reserve());
-    let create = |name: &str| format!("cluster token create --replace {name} --yes");
-    is_refused(&cluster, &create("../nobody"), "there is no member or Node").await;
-    is_refused(&cluster, &create("m1"), "m1 still responds").await;
-    is_refused(&cluster, &create("sim-0"), "sim-0 still responds").await;
+    let preview = |name: &str| format!("cluster token create --replace {name}");
+    let create = |name: &str| format!("{} --yes", preview(name));
+    is_refused(&cluster, &preview("../nobody"), "there is no member or Node").await;
+    is_refused(&cluster, &preview("m1"), "m1 still responds").await;
+    is_refused(&cluster, &preview("sim-0"), "sim-0 still responds").await;
 
-    let ready = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "2020-01-01T00:00:00Z"});
-    let node = json!({"metadata": {"name": "m3"}, "status": {"conditions": [ready]}});
-    eventually("m3 has a Node", || async {
-        let response = client.post("/api/v1/nodes", &node).await.map_err(|error| error.to_string())?;
-        if response.status == 201 || response.status == 409 { Ok(()) } else { Err(response.text()) }
-    })
-    .await;
+    // These never had an agent, so no new leader can take them for alive and invalidate a token.
+    for name in ["m3", "w1"] {
+        let ready = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "2020-01-01T00:00:00Z"});
+        let node = json!({
+            "apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": {"conditions": [ready]},
+        });
+        eventually("a dead Node exists", || async {
+            let response = client.post("/api/v1/nodes", &node).await.map_err(|error| error.to_string())?;
+            if response.status == 201 || response.status == 409 { Ok(()) } else { Err(response.text()) }
+        })
+        .await;
+    }
     let old = await_m3(&cluster, |m3| m3["voter"] == true).await;
-    cluster.kill(&cluster.agents()[0]).await;
     cluster.kill(&cluster.member("m3")).await;
-    is_refused(&cluster, "cluster token create --replace m3", "The Node m3 is deleted").await;
+    is_refused(&cluster, &preview("m3"), "The Node m3 is deleted").await;
     let token = succeeds(&cluster, &create("m3")).await;
     let ordinary = succeeds(&cluster, "cluster token create").await;
 
@@ -93,16 +98,21 @@ async fn a_dead_master_and_a_dead_node_are_replaced() {
     succeeds(&cluster, &replace).await;
     let mut server = Command::new(process::barque());
     server.args(["server", "--config"]).arg(cluster.scratch().join("new/etc/server.yaml"));
-    let _server = server.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    // Under this name, a failing test shows it with the cluster's logs.
+    let log = std::fs::File::create(cluster.dir().join("output.log")).unwrap();
+    server.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+    let _server = server.kill_on_drop(true).spawn().unwrap();
     await_m3(&cluster, |m3| m3["voter"] == true && m3["id"] != old["id"]).await;
     is_refused(&cluster, &format!("{} --replace m3", join(&token, "third")), "there is a member m3").await;
 
     // Under a new name.
-    let token = succeeds(&cluster, &create("sim-0")).await;
-    is_refused(&cluster, &format!("{} --replace sim-0", join(&token, "third")), "the token is for a node").await;
-    succeeds(&cluster, &join_node(&token, "sim-0")).await;
-    let revoked = succeeds(&cluster, "cluster revocations").await.split_whitespace().collect::<Vec<_>>().join(" ");
-    for line in ["member m3 removed", "node m3 deleted", "node sim-0 deleted"] {
-        assert!(revoked.contains(line), "{revoked}");
-    }
+    let token = succeeds(&cluster, &create("w1")).await;
+    is_refused(&cluster, &format!("{} --replace w1", join(&token, "third")), "the token is for a node").await;
+    succeeds(&cluster, &join_node(&token, "w1")).await;
+    eventually_by_command("the old machines are revoked", || async {
+        let text = barque(&cluster, "cluster revocations").await?.split_whitespace().collect::<Vec<_>>().join(" ");
+        let expected = ["member m3 removed", "node m3 deleted", "node w1 deleted"];
+        if expected.iter().all(|line| text.contains(*line)) { Ok(()) } else { Err(text) }
+    })
+    .await;
 }
