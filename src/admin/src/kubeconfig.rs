@@ -62,7 +62,7 @@ pub fn write(
     files::write_secret(path, text.as_bytes())
 }
 
-/// Lists masters in a kubeconfig that [`write()`] has just written, for commands to fall back on.
+/// Lists masters in a kubeconfig that has just been written, for commands to fall back on.
 ///
 /// # Errors
 /// When it cannot be read or written.

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use barque_admin::kubeconfig::set_masters;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::user_kubeconfig::Template;
 use barque_api::k8s_openapi::ByteString;
@@ -101,7 +102,9 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
         api::create(remote, RECORDS, &record).await?;
         api::create(remote, &bindings, &binding).await?;
         create_empty(&file)?;
-        files::write_secret(&file, kubeconfig.as_bytes()).inspect_err(|_| drop(files::remove(&file)))?;
+        files::write_secret(&file, kubeconfig.as_bytes())
+            .and_then(|()| set_masters(&file, remote.fallbacks()))
+            .inspect_err(|_| drop(files::remove(&file)))?;
         Ok::<(), AccessError>(())
     };
     if let Err(error) = store.await {
