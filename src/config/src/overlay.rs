@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use barque_settings::{
-    AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig,
-    LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig, VolumesConfig,
+    AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, IngressConfig,
+    LoadBalancersConfig, LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig,
+    TracingConfig, VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,8 @@ pub struct Overlay {
     pub defaults: Option<Defaults>,
     /// See [`ServerConfig::failover`].
     pub failover: Option<FailoverConfig>,
+    /// See [`ServerConfig::fencing`].
+    pub fencing: Option<FenceCommandConfig>,
     /// See [`ServerConfig::leadership`].
     pub leadership: Option<LeadershipConfig>,
     /// See [`ServerConfig::services`].
@@ -116,6 +119,7 @@ impl Overlay {
         set(&mut config.timings, self.timings.as_ref());
         set(&mut config.defaults, self.defaults.as_ref());
         set(&mut config.failover, self.failover.as_ref());
+        set(&mut config.fencing, self.fencing.as_ref());
         set(&mut config.leadership, self.leadership.as_ref());
         set(&mut config.services, self.services.as_ref());
         set(&mut config.pod_networks, self.pod_networks.as_ref());

@@ -132,3 +132,12 @@ fn networks_for_pods_are_checked() {
         assert!(error.starts_with("option podNetworks.clusterCidrs") && error.contains(told), "{error}");
     }
 }
+
+#[test]
+fn an_overlay_sets_the_fence_command() {
+    let base = "{id: 1, name: m, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
+                tls: {ca: a, certificate: b, key: c}}";
+    let mut config: ServerConfig = serde_yaml::from_str(base).unwrap();
+    serde_yaml::from_str::<Overlay>("fencing: {command: [/bin/fence]}").unwrap().apply(&mut config);
+    assert_eq!(config.fencing.command, ["/bin/fence"]);
+}
