@@ -242,3 +242,17 @@ async fn stopping_removes_the_containers() {
     })
     .await;
 }
+
+/// Keeps out a `--fresh` that takes the directory of a failed start for someone else's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_start_can_be_repeated() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join("bad.yaml"), "nonsense: 1").unwrap();
+    for _ in 0..2 {
+        let mut command = Command::new(process::barque());
+        command.args(["dev", "--fresh", "--agents", "0", "--config", "bad.yaml"]).current_dir(root.path());
+        let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("unknown field `nonsense`"), "{error}");
+    }
+}

@@ -296,7 +296,8 @@ fn groups<'a>(prefix: &str, count: u32, zones: &'a [String]) -> Vec<(String, u32
 /// Removes what an earlier cluster left, and nothing else.
 fn clear(dir: &Path) -> Result<(), DevError> {
     let failed = |source| DevError::Directory { path: dir.to_owned(), source };
-    if std::fs::read_dir(dir).map_err(failed)?.next().is_none() {
+    // A start that failed early, as on a bad `--config`, leaves only its pid file.
+    if std::fs::read_dir(dir).map_err(failed)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "pid")) {
         return Ok(());
     }
     if !dir.join("pki").join("ca.crt").exists() {
