@@ -264,3 +264,37 @@ async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
     );
     assert_eq!(site.sh("h1", "cksum </etc/barque/saved-1-encryption.keys").await.ok(), keys);
 }
+
+/// The first machine, which holds the virtual IP, dies with a StatefulSet's Pod. `h4` takes its name.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_machine_is_replaced_and_cannot_return() {
+    let Some(site) = Site::boot(&[Role::Spare; 4]).await else { return };
+    let [a, b, c, _] = site.hosts.ipv4("h1").octets();
+    let vip = format!("{a}.{b}.{c}.200");
+    site.sh("h1", &format!("barque install --disable ingress --vip {vip}")).await.ok();
+    for host in ["h2", "h3"] {
+        site.sh(host, "barque install --server 10.0.0.1 TOKEN").await.ok();
+    }
+    let labels = json!({"app": "db"});
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": {
+            "nodeSelector": {"kubernetes.io/hostname": "h1"},
+            "containers": [{"name": "main", "image": docker::IMAGE, "command": ["sleep", "9999"]}]}}}});
+    site.until("h2", &format!("echo '{set}' | {KUBECTL} apply --validate=false -f -")).await;
+    let runs = "docker ps -q --filter label=barque.io/namespace=default | grep .";
+    site.until("h1", runs).await;
+
+    site.hosts.bed().power_off("h1").unwrap();
+
+    site.until("h2", &format!("{KUBECTL} get node h1 | grep NotReady")).await;
+    site.until("h2", "barque cluster token create --replace h1 --yes >token").await;
+    site.sh("h4", &format!("barque install --server {vip} $(cat token) --name h1 --replace h1")).await.ok();
+    site.until("h4", runs).await;
+    site.until("h2", "barque cluster status | grep '3 of 3 voters'").await;
+    assert_eq!(site.config("h4", "/etc/barque/server.yaml").await["vip"], vip);
+
+    site.hosts.bed().boot("h1").unwrap();
+    site.until("h1", "journalctl --unit=barque-agent | grep -i revoked").await;
+    site.until("h2", &format!("{KUBECTL} get node h1 -o wide | grep ' Ready .* 10.0.0.4 '")).await;
+}
