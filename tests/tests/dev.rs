@@ -250,7 +250,7 @@ async fn a_failed_start_can_be_repeated() {
     std::fs::write(root.path().join("bad.yaml"), "nonsense: 1").unwrap();
     for _ in 0..2 {
         let mut command = Command::new(process::barque());
-        command.args(["dev", "--fresh", "--agents", "0", "--config", "bad.yaml"]).current_dir(root.path());
+        command.args(["dev", "--dir=cluster", "--fresh", "--agents=0", "--config=bad.yaml"]).current_dir(root.path());
         let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains("unknown field `nonsense`"), "{error}");

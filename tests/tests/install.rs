@@ -289,12 +289,15 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
 
     site.until("h2", &format!("{KUBECTL} get node h1 | grep NotReady")).await;
     site.until("h2", "barque cluster token create --replace h1 --yes >token").await;
-    site.sh("h4", &format!("barque install --server {vip} $(cat token) --name h1 --replace h1")).await.ok();
+    // An election, or a taint that is added to the old Node meanwhile, asks for another try.
+    let install = format!("barque install --server {vip} $(cat token) --name h1 --replace h1");
+    site.sh("h4", &format!("until {install}; do sleep 0.5; done")).await.ok();
     site.until("h4", runs).await;
     site.until("h2", "barque cluster status | grep '3 of 3 voters'").await;
     assert_eq!(site.config("h4", "/etc/barque/server.yaml").await["vip"], vip);
 
     site.hosts.bed().boot("h1").unwrap();
     site.until("h1", "journalctl --unit=barque-agent | grep -i revoked").await;
+    site.until("h1", &format!("! {runs} && ! ip address | grep ' {vip}/'")).await;
     site.until("h2", &format!("{KUBECTL} get node h1 -o wide | grep ' Ready .* 10.0.0.4 '")).await;
 }

@@ -135,10 +135,11 @@ async fn a_drain_waits_for_the_budget(browser: &Browser, kubectl: &Kubectl) {
     await_pods(browser, "12", "0").await;
 }
 
-/// The longest stall that the page shows for a takeover from a master, in milliseconds.
+/// The longest stall that the page shows since a takeover from a master, in milliseconds.
+/// If the first successor commits nothing, the stall is in the row of a later election.
 fn stall_after(table: &str, master: &str) -> f64 {
     let takeover = format!("took over from {master}");
-    let stalls = table.lines().filter(|row| row.contains(&takeover)).filter_map(|row| {
+    let stalls = table.lines().rev().skip_while(|row| !row.contains(&takeover)).filter_map(|row| {
         let mut words = row.split_whitespace().rev();
         let unit = if words.next()? == "ms" { 1.0 } else { 1e3 };
         Some(words.next()?.parse::<f64>().ok()? * unit)
@@ -157,7 +158,11 @@ async fn a_viewer_sees_the_outage_and_changes_nothing(browser: &Browser, cluster
     browser.await_text("#user", &["viewer"]).await;
     await_pods(browser, "8", "4").await;
     assert_eq!(browser.text("#nodes-ready").await.unwrap(), "–", "hidden nodes are not 0/0");
-    let _ = console.client().delete("/api/v1/namespaces/default/services/web").await.unwrap().expect(403);
+    eventually("the viewer's deletion is refused", || async {
+        let response = console.client().delete("/api/v1/namespaces/default/services/web").await.unwrap();
+        if response.status == 403 { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
 }
 
 /// Keeps out green Pods on dead nodes, a write gap without the failure's detection, and
@@ -176,7 +181,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
     kubectl.ok("create clusterrolebinding viewers --clusterrole view --group viewers").await;
     let browser = Browser::start(cluster.scratch()).await;
 
-    // The context names only the leader.
+    // The context's server is the leader.
     let mut console = Console::start(&cluster, &cluster.kubeconfig(), &cluster.leader().await.name).await;
     the_listener_serves_only_its_own_page(&console).await;
     load(&browser, &console.link).await;
@@ -206,10 +211,12 @@ async fn the_console_tells_the_truth_in_an_outage() {
     cluster.kill(&leader).await;
     a_viewer_sees_the_outage_and_changes_nothing(&browser, &cluster, &leader.name).await;
 
-    // Without a quorum the page still loads, and says so.
+    // Without a quorum the page still loads, and says so. The state that it shows can no longer settle then.
+    load(&browser, &console.link).await;
+    await_pods(&browser, "8", "4").await;
     let second = cluster.masters().into_iter().find(|master| master.name != leader.name).unwrap();
     cluster.kill(&second).await;
-    load(&browser, &console.link).await;
+    reload(&browser).await;
     browser.await_text("#banner", &["No quorum", "stale data as of"]).await;
     await_pods(&browser, "8", "4").await;
     picture(&browser, "console-no-quorum.png").await;

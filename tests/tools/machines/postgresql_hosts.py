@@ -94,8 +94,9 @@ def rolling_restart(hosts: Hosts, database: Database) -> None:
         for member in hosts.members():
             hosts.restart(member)
         time.sleep(LEASE_WAIT_SECONDS)
+        end = time.monotonic()
     expect("PostgreSQL's start after a rolling restart", database.query(address, started), before)
-    gap = max(later - earlier for earlier, later in itertools.pairwise(sent))
+    gap = max(later - earlier for earlier, later in itertools.pairwise([*sent, end]))
     print(f"{database.name}: a rolling restart left it running; longest time between writes: {gap:.1f} s", flush=True)
 
 
