@@ -7,6 +7,7 @@ use barque_admin::expiry::notice;
 use barque_admin::masters::url_of;
 use barque_admin::remote::{Attempt, Remote};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use futures::future::join_all;
 use reqwest::Method;
@@ -19,7 +20,7 @@ const MAX_LINES: usize = 8;
 
 /// Adds to the problems of a status document. Masters that do not respond, or refuse, are left out.
 pub async fn add_to(status: &mut Value, remote: &Remote) {
-    let reachable = items(&status["members"]).filter(|member| member["reachable"] == true);
+    let reachable = status.list("members").iter().filter(|member| member["reachable"] == true);
     let masters: Vec<Remote> = reachable.filter_map(url_of).filter_map(|url| remote.at(url)).collect();
     let mut reports: Vec<Value> = join_all(masters.iter().map(fetch)).await.into_iter().flatten().collect();
     if reports.is_empty() {
@@ -38,19 +39,11 @@ async fn fetch(master: &Remote) -> Option<Value> {
     }
 }
 
-fn items(list: &Value) -> std::slice::Iter<'_, Value> {
-    list.as_array().map(Vec::as_slice).unwrap_or_default().iter()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
-    let time = |field: &str| text(&certificate[field]).parse::<Timestamp>().ok();
+    let time = |field: &str| certificate.text(field).parse::<Timestamp>().ok();
     let when = notice(time("notBefore"), time("notAfter")?, now)?;
-    let (subject, path) = (text(&certificate["subject"]), text(&certificate["path"]));
-    let what = match text(&certificate["role"]) {
+    let (subject, path) = (certificate.text("subject"), certificate.text("path"));
+    let what = match certificate.text("role") {
         "authority" => return Some(format!("the CA {subject} {when}: run `barque cluster rotate-ca`")),
         "front-proxy-authority" => return Some(format!("the CA of the front proxy {when}: replace it")),
         "agent" | "witness" => format!("the certificate of {subject}"),
@@ -62,13 +55,13 @@ fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
 fn lines(reports: &[Value], now: Timestamp) -> Vec<String> {
     let mut found = BTreeSet::new();
     for report in reports {
-        found.extend(items(&report["certificates"]).filter_map(|it| line(text(&report["answeredBy"]), it, now)));
+        found.extend(report.list("certificates").iter().filter_map(|it| line(report.text("answeredBy"), it, now)));
     }
     // Of the masters' reports about one agent, the latest counts.
     let age = |shown: &Value| shown["secondsAgo"].as_u64().unwrap_or_default();
     let mut latest: BTreeMap<&str, &Value> = BTreeMap::new();
-    for shown in reports.iter().flat_map(|report| items(&report["agents"]).chain(items(&report["witnesses"]))) {
-        let known = latest.entry(text(&shown["subject"])).or_insert(shown);
+    for shown in reports.iter().flat_map(|report| report.list("agents").iter().chain(report.list("witnesses"))) {
+        let known = latest.entry(shown.text("subject")).or_insert(shown);
         if age(shown) < age(known) {
             *known = shown;
         }
