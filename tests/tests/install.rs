@@ -1,12 +1,12 @@
 //! `barque install`, `doctor` and `reset` on hosts with systemd, by the commands of docs/installation.md.
 
-use barque_tests::hosts::{Hosts, NO_EVICTION, Plan, Role};
-use barque_tests::kubectl::Output;
+use barque_tests::docker;
+use barque_tests::hosts::Role;
 use barque_tests::markdown::Page;
-use barque_tests::{docker, process};
 use serde_json::{Value, json};
 
-const KUBECTL: &str = "kubectl --kubeconfig /etc/barque/kubeconfig";
+use crate::site::{KUBECTL, Site, assert_has};
+
 /// What a reset must leave as it was before the installation.
 const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net
     find /etc/systemd/system /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent ! -type d
@@ -14,97 +14,19 @@ const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print
     { nft list tables; iptables -S; ip6tables -S; cat /proc/[0-9]*/comm; } | sed -n /barque/p
     awk '$2 ~ /^.var.lib.(barque|kubelet)/ {print $2}' /proc/mounts";
 
-#[track_caller]
-fn assert_has(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is missing from:\n{text}");
-}
-
-struct Site {
-    hosts: Hosts,
-    /// The first one that a command has printed.
-    token: std::sync::OnceLock<String>,
-    /// The one printed after it, for nodes.
-    node_token: std::sync::OnceLock<String>,
-}
-
-impl Site {
-    async fn boot(roles: &[Role]) -> Option<Self> {
-        let hosts = Hosts::with_systemd(Plan { ingress: true, ..Plan::new(roles) }).await?;
-        std::os::unix::fs::symlink(process::barque(), hosts.bed().dir().join("barque")).unwrap();
-        for host in hosts.bed().names() {
-            hosts
-                .sh(
-                    host,
-                    &format!("echo {} >/etc/barque-agent/environment", NO_EVICTION.replace("--set", "BARQUE_SET")),
-                )
-                .await
-                .ok();
+/// Runs a section's commands, and finds each line of output that it shows.
+async fn follow(site: &Site, heading: &str) {
+    for command in Page::read("docs/installation.md").commands(heading) {
+        let printed = site.sh(&command.host, &command.text).await.ok();
+        for line in command.output.iter().filter(|line| *line != "...") {
+            assert_has(&printed, &site.fill(line));
         }
-        Some(Self { hosts, token: std::sync::OnceLock::new(), node_token: std::sync::OnceLock::new() })
-    }
-
-    /// Replaces the page's addresses, image and token.
-    fn fill(&self, text: &str) -> String {
-        let text = text.replace("NODE_TOKEN", self.node_token.get().map_or("NODE_TOKEN", String::as_str));
-        let text =
-            text.replace("TOKEN", self.token.get().map_or("TOKEN", String::as_str)).replace("app:1.4", docker::IMAGE);
-        self.hosts
-            .bed()
-            .names()
-            .fold(text, |text, host| text.replace(&host.replace('h', "10.0.0."), &self.hosts.ipv4(host).to_string()))
-    }
-
-    /// Runs as root without a kubeconfig, in a directory that the hosts share.
-    async fn sh(&self, host: &str, script: &str) -> Output {
-        let setup = format!(
-            "cd '{}'; PATH=$PWD:$PATH; unset KUBECONFIG; sudo() {{ \"$@\"; }}",
-            self.hosts.bed().dir().display()
-        );
-        let output = self.hosts.sh(host, &format!("{setup}\n{}", self.fill(script))).await;
-        eprint!("{host}$ {script}\n{}{}", output.stdout, output.stderr);
-        let tokens = output.stdout.split_whitespace().filter(|word| word.starts_with("barque1."));
-        for (slot, token) in [&self.token, &self.node_token].into_iter().zip(tokens) {
-            slot.get_or_init(|| token.to_owned());
-        }
-        output
-    }
-
-    async fn until(&self, host: &str, script: &str) {
-        self.sh(host, &format!("until {script}; do sleep 0.5; done >/dev/null 2>&1")).await.ok();
-    }
-
-    async fn refused(&self, host: &str, script: &str, reason: &str) {
-        let output = self.sh(host, script).await;
-        assert_has(&[output.stdout.clone(), output.fails()].concat(), reason);
-    }
-
-    /// Runs a section's commands, and finds each line of output that it shows.
-    async fn follow(&self, heading: &str) {
-        for command in Page::read("docs/installation.md").commands(heading) {
-            let printed = self.sh(&command.host, &command.text).await.ok();
-            for line in command.output.iter().filter(|line| *line != "...") {
-                assert_has(&printed, &self.fill(line));
-            }
-        }
-    }
-
-    async fn await_voters(&self, reachable: usize) {
-        for host in ["h1", "h3"] {
-            self.until(host, &format!("barque cluster status -o json | grep '\"reachable\": {reachable}'")).await;
-        }
-    }
-
-    async fn config(&self, host: &str, path: &str) -> Value {
-        serde_yaml::from_str(&self.sh(host, &format!("cat {path}")).await.ok()).unwrap()
     }
 }
 
-impl Drop for Site {
-    fn drop(&mut self) {
-        let bed = self.hosts.bed();
-        for host in bed.names().filter(|_| std::thread::panicking()).filter_map(|name| bed.host(name).ok()) {
-            let _ = host.command("journalctl").args(["--unit=barque*", "--lines=30", "--no-pager"]).status();
-        }
+async fn await_voters(site: &Site, reachable: usize) {
+    for host in ["h1", "h3"] {
+        site.await_voters(host, reachable).await;
     }
 }
 
@@ -114,10 +36,10 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     let pristine = site.sh("h3", TRACES).await.ok();
     site.sh("h2", "docker rmi app:1.4").await.ok();
     for heading in ["Air gap", "Install three machines", "Add a node"] {
-        site.follow(heading).await;
+        follow(&site, heading).await;
     }
     site.until("h2", "barque doctor | grep 'reaches h1, h3, h4' && barque doctor").await;
-    site.follow("Check a machine").await;
+    follow(&site, "Check a machine").await;
     site.sh("h3", "grep override_rc /etc/needrestart/conf.d/barque-install.conf").await.ok();
     only_choices_are_written(&site).await;
     start_pods(&site).await;
@@ -128,7 +50,7 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     site.refused("h3", "echo n | barque reset", "nothing was changed").await;
     site.refused("h3", "barque reset", "--yes").await;
     site.until("h1", "barque cluster status | grep 'h3 *leader' || barque cluster transfer-leader h3").await;
-    site.follow("Uninstall").await;
+    follow(&site, "Uninstall").await;
     assert_eq!(site.sh("h3", TRACES).await.ok(), pristine);
     assert_has(&site.sh("h3", "barque reset").await.ok(), "not installed");
     assert_has(&site.sh("h3", "barque install -s 10.0.0.2 TOKEN").await.ok(), "Voting masters: 3");
@@ -205,13 +127,13 @@ async fn a_blocked_tunnel_is_found(site: &Site) {
 }
 
 async fn quorum_is_kept_and_services_start_at_boot(site: &Site) {
-    site.hosts.bed().power_off("h2").unwrap();
-    site.await_voters(2).await;
+    site.power_off("h2");
+    await_voters(site, 2).await;
     site.refused("h3", "barque reset --yes", "quorum").await;
     site.sh("h3", "systemctl is-active barque; systemctl is-active barque-agent").await.ok();
-    site.hosts.bed().boot("h2").unwrap();
+    site.power_on("h2");
     site.until("h2", "barque doctor").await;
-    site.await_voters(3).await;
+    await_voters(site, 3).await;
 }
 
 async fn a_node_keeps_its_volumes(site: &Site) {
@@ -271,10 +193,7 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     let Some(site) = Site::boot(&[Role::Spare; 4]).await else { return };
     let [a, b, c, _] = site.hosts.ipv4("h1").octets();
     let vip = format!("{a}.{b}.{c}.200");
-    site.sh("h1", &format!("barque install --disable ingress --vip {vip}")).await.ok();
-    for host in ["h2", "h3"] {
-        site.sh(host, "barque install --server 10.0.0.1 TOKEN").await.ok();
-    }
+    site.install_three(&format!("--vip {vip}"), "").await;
     let labels = json!({"app": "db"});
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
         "selector": {"matchLabels": labels},
@@ -285,7 +204,7 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     let runs = "docker ps -q --filter label=barque.io/namespace=default | grep .";
     site.until("h1", runs).await;
 
-    site.hosts.bed().power_off("h1").unwrap();
+    site.power_off("h1");
 
     site.until("h2", &format!("{KUBECTL} get node h1 | grep NotReady")).await;
     site.until("h2", "barque cluster token create --replace h1 --yes >token").await;
@@ -296,7 +215,7 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     site.until("h2", "barque cluster status | grep '3 of 3 voters'").await;
     assert_eq!(site.config("h4", "/etc/barque/server.yaml").await["vip"], vip);
 
-    site.hosts.bed().boot("h1").unwrap();
+    site.power_on("h1");
     site.until("h1", "journalctl --unit=barque-agent | grep -i revoked").await;
     site.until("h1", &format!("! {runs} && ! ip address | grep ' {vip}/'")).await;
     site.until("h2", &format!("{KUBECTL} get node h1 -o wide | grep ' Ready .* 10.0.0.4 '")).await;

@@ -1,0 +1,1 @@
+//! Operating an installed cluster, by the commands of the guides.
