@@ -21,6 +21,7 @@ pub mod load;
 pub mod markdown;
 pub mod ports;
 pub mod process;
+pub mod s3;
 pub mod script;
 pub mod server;
 pub mod suite;

@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod authority;
+pub mod backups;
 pub mod bootstrap;
 pub mod clients;
 pub mod context;

@@ -133,7 +133,7 @@ impl Overlay {
             config.audit = Some(AuditConfig { log_file, ..audit.clone() });
         }
         if let Some(backup) = &self.backup {
-            let directory = config.data_dir.join(&backup.directory);
+            let directory = backup.chosen_directory().map(|path| config.data_dir.join(path)).unwrap_or_default();
             config.backup = Some(BackupConfig { directory, ..backup.clone() });
         }
     }

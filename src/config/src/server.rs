@@ -121,7 +121,7 @@ pub struct ServerConfig {
     /// The audit log; without it there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditConfig>,
-    /// Backups by the clock; without it there are none.
+    /// Scheduled backups; see [`ServerConfig::backups`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupConfig>,
 }
@@ -183,6 +183,13 @@ impl ServerConfig {
     #[must_use]
     pub fn serves_load_balancers(&self) -> bool {
         self.load_balancers.is_enabled(self.defaults)
+    }
+
+    /// The `backup` section in effect. Without one, backups are scheduled from `defaults: 3` on.
+    #[must_use]
+    pub fn backups(&self) -> BackupConfig {
+        let implied = || BackupConfig { enabled: self.defaults >= Defaults::V3, ..BackupConfig::default() };
+        self.backup.clone().unwrap_or_else(implied)
     }
 
     /// The file with the authority's key, if this master has it.
@@ -316,15 +323,7 @@ impl ServerConfig {
             return fail("auth.oidc.issuerUrl", "must begin with https://".into());
         }
         if let Some(backup) = &self.backup {
-            if !(1..=60 * 24 * 366).contains(&backup.every_minutes) {
-                return fail("backup.everyMinutes", "must be between 1 and a year".into());
-            }
-            if backup.keep == 0 {
-                return fail("backup.keep", "must be at least 1".into());
-            }
-            if backup.mib_per_second > 1 << 20 {
-                return fail("backup.mibPerSecond", "must be at most 1048576".into());
-            }
+            backup.check()?;
         }
         switched_off(&self.duties)?;
         self.scheduler.options()?;

@@ -1,34 +1,174 @@
-//! `backup`: scheduled backups.
+//! `backup`: scheduled backups, and the bucket that receives them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Backups by the clock.
+use crate::error::ConfigError;
+
+const DEFAULT_KEEP: usize = 48;
+
+/// Scheduled backups.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BackupConfig {
-    /// Where this master's backups go; best on another disk.
+    /// Whether they are taken. Backups on request work regardless.
+    #[serde(skip_serializing_if = "is_true")]
+    pub enabled: bool,
+    /// Where this master's backups go; best on another disk. Empty for [`BackupConfig::DEFAULT_DIRECTORY`].
+    #[serde(skip_serializing_if = "is_empty")]
     pub directory: PathBuf,
     /// A backup is made this often.
-    #[serde(default = "an_hour")]
     pub every_minutes: u64,
     /// The newest so many are kept.
-    #[serde(default = "two_days")]
     pub keep: usize,
     /// MiB a second at most; 0 is no limit.
-    #[serde(default = "calm")]
     pub mib_per_second: u64,
+    /// The bucket that gets one backup in each period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3Config>,
 }
 
-fn an_hour() -> u64 {
-    60
+fn is_true(value: &bool) -> bool {
+    *value
 }
 
-fn two_days() -> usize {
-    48
+fn is_empty(path: &Path) -> bool {
+    path.as_os_str().is_empty()
 }
 
-fn calm() -> u64 {
-    32
+impl Default for BackupConfig {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            directory: PathBuf::new(),
+            every_minutes: 60,
+            keep: DEFAULT_KEEP,
+            mib_per_second: 32,
+            s3: None,
+        }
+    }
+}
+
+impl BackupConfig {
+    /// Where backups go without `directory`, in the data directory.
+    pub const DEFAULT_DIRECTORY: &str = "backups";
+
+    /// `directory`, if it is set.
+    pub fn chosen_directory(&self) -> Option<&Path> {
+        Some(self.directory.as_path()).filter(|path| !is_empty(path))
+    }
+
+    /// Checks what the types do not.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        require(
+            (1..=60 * 24 * 366).contains(&self.every_minutes),
+            "backup.everyMinutes",
+            "must be between 1 and a year",
+        )?;
+        require(self.keep > 0, "backup.keep", "must be at least 1")?;
+        require(self.mib_per_second <= 1 << 20, "backup.mibPerSecond", "must be at most 1048576")?;
+        self.s3.as_ref().map_or(Ok(()), S3Config::check)
+    }
+}
+
+/// A bucket of S3-compatible storage.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct S3Config {
+    /// The server's URL, without the bucket.
+    pub endpoint: String,
+    /// The bucket's name. It must exist.
+    pub bucket: String,
+    /// The region that requests are signed for.
+    pub region: String,
+    /// The folder in the bucket.
+    pub prefix: String,
+    /// A file that sets `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; without it, the environment does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials_file: Option<PathBuf>,
+    /// The CA of the server's certificate (PEM); without it, the machine's CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// The newest so many are kept; 0 keeps all.
+    pub keep: usize,
+}
+
+impl Default for S3Config {
+    fn default() -> Self {
+        Self {
+            endpoint: String::new(),
+            bucket: String::new(),
+            region: "us-east-1".to_owned(),
+            prefix: String::new(),
+            credentials_file: None,
+            ca_file: None,
+            keep: DEFAULT_KEEP,
+        }
+    }
+}
+
+impl S3Config {
+    /// `s3://BUCKET/PREFIX`
+    pub fn location(&self) -> String {
+        format!("s3://{}/{}", self.bucket, self.prefix.trim_matches('/')).trim_end_matches('/').to_owned()
+    }
+
+    /// Checks what the types do not.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let is_name = |text: &str| {
+            !matches!(text, "" | "." | "..") && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        let host = self.endpoint.strip_prefix("https://").or_else(|| self.endpoint.strip_prefix("http://"));
+        require(
+            host.is_some_and(|host| !host.is_empty() && !host.contains(['@', '?', '#', ' '])),
+            "backup.s3.endpoint",
+            "must be a URL such as https://s3.eu-central-1.amazonaws.com, without credentials or a query",
+        )?;
+        require(is_name(&self.bucket), "backup.s3.bucket", "must be a name of letters, digits and -_.")?;
+        require(is_name(&self.region), "backup.s3.region", "must be a name such as us-east-1")?;
+        require(
+            self.prefix.split('/').filter(|part| !part.is_empty()).all(is_name),
+            "backup.s3.prefix",
+            "must be names of letters, digits and -_. between slashes",
+        )
+    }
+}
+
+fn require(holds: bool, option: &'static str, problem: &str) -> Result<(), ConfigError> {
+    if holds { Ok(()) } else { Err(ConfigError::Option { option, problem: problem.to_owned() }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_section_without_new_options_is_written_as_releases_read_it() {
+        let config: BackupConfig = serde_json::from_value(json!({"directory": "/b"})).unwrap();
+        assert_eq!(json!(config), json!({"directory": "/b", "everyMinutes": 60, "keep": 48, "mibPerSecond": 32}));
+    }
+
+    #[test]
+    fn a_bad_bucket_option_is_named() {
+        let good = json!({"endpoint": "https://s3.example.com:9000/", "bucket": "backups", "prefix": "a/b/"});
+        let config: S3Config = serde_json::from_value(good.clone()).unwrap();
+        config.check().unwrap();
+        assert_eq!(config.location(), "s3://backups/a/b");
+        for (option, value) in [
+            ("endpoint", "s3.example.com"),
+            ("endpoint", "https://id:secret@s3.example.com"),
+            ("bucket", ""),
+            ("bucket", "s3://backups"),
+            ("region", "eu/1"),
+            ("prefix", "a/../b"),
+        ] {
+            let mut bad = good.clone();
+            bad[option] = json!(value);
+            let error = serde_json::from_value::<S3Config>(bad).unwrap().check().unwrap_err().to_string();
+            assert!(error.contains(&format!("backup.s3.{option}")) && !error.contains("secret"), "{error}");
+        }
+    }
 }

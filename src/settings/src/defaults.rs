@@ -13,7 +13,8 @@ pub enum Defaults {
     /// Adds fast failover, LoadBalancer Services and the ingress controller.
     V2 = 2,
     /// Adds the cleanup finalizer of LoadBalancer Services. Versions that would never
-    /// remove it refuse this generation. The class `node-local` enforces sizes.
+    /// remove it refuse this generation. The class `node-local` enforces sizes. Masters take
+    /// scheduled backups, under a recovery key.
     V3 = 3,
 }
 

@@ -37,7 +37,7 @@ pub use auth::{
     AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig, OidcConfig, RequestHeaderConfig, ReviewVersion,
     ServiceAccountsConfig, TokenWebhookConfig,
 };
-pub use backup::BackupConfig;
+pub use backup::{BackupConfig, S3Config};
 pub use barque_network::records::Backend as PodNetworkBackend;
 pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
 pub use defaults::Defaults;

@@ -1,0 +1,18 @@
+//! Backups that are enough to restore a cluster: the recovery key, the format that seals
+//! the CA, keys and settings under it, and the client of S3-compatible storage.
+//!
+//! The objects themselves are encoded by `barque_raft::backup`. When backups are taken
+//! is decided in `barque-server`.
+
+mod bundle;
+mod format;
+mod key;
+mod name;
+mod s3;
+
+pub use barque_settings::S3Config;
+pub use bundle::Bundle;
+pub use format::{Backup, FormatError, Sealer, Unsealed, verify};
+pub use key::{KeyError, RecoveryKey};
+pub use name::BackupName;
+pub use s3::{Bucket, S3Error, Stored};

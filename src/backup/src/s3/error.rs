@@ -1,0 +1,56 @@
+//! Why a bucket cannot be used. No error holds a signed URL or a credential.
+
+use barque_process::files::FileError;
+use barque_settings::ConfigError;
+
+/// Why a bucket cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum S3Error {
+    /// An option, or the file that it names.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// A local file.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The connection failed.
+    #[error("cannot reach the bucket")]
+    Unreachable(#[source] reqwest::Error),
+    /// The server is silent.
+    #[error("cannot reach the bucket: the request timed out")]
+    Timeout,
+    /// The server refused.
+    #[error("the bucket refuses to {action} (HTTP {status}, {code}){advice}")]
+    Refused {
+        /// What was tried.
+        action: &'static str,
+        /// The HTTP status.
+        status: u16,
+        /// S3's error code, such as `NoSuchBucket`.
+        code: String,
+        /// What to do, after a colon; may be empty.
+        advice: &'static str,
+    },
+    /// The server does not behave like S3.
+    #[error("the bucket sent an invalid response: {0}")]
+    Invalid(&'static str),
+    /// An upload was corrupted.
+    #[error("the backup that was read back from the bucket differs from the one that was uploaded")]
+    Mismatch,
+}
+
+impl S3Error {
+    /// The URL is signed, so it is a credential.
+    pub(super) fn unreachable(error: reqwest::Error) -> Self {
+        Self::Unreachable(error.without_url())
+    }
+
+    pub(super) fn refused(action: &'static str, status: u16, code: &str) -> Self {
+        let advice = match (status, code) {
+            (_, "NoSuchBucket") => ": create the bucket, or correct its name",
+            (300..=399, _) | (_, "AuthorizationQueryParametersError") => ": check the endpoint and the region",
+            (401 | 403, _) => ": check the credentials, their rights, and this machine's clock",
+            _ => "",
+        };
+        Self::Refused { action, status, code: code.to_owned(), advice }
+    }
+}
