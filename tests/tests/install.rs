@@ -208,7 +208,7 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
 
     site.until("h2", &format!("{KUBECTL} get node h1 | grep NotReady")).await;
     site.until("h2", "barque cluster token create --replace h1 --yes >token").await;
-    // An election, or a taint that is added to the old Node meanwhile, asks for another try.
+    // An election asks for another try.
     let install = format!("barque install --server {vip} $(cat token) --name h1 --replace h1");
     site.sh("h4", &format!("until {install}; do sleep 0.5; done")).await.ok();
     site.until("h4", runs).await;

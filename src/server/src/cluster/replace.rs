@@ -25,6 +25,8 @@ use crate::nodes::NodeStreams;
 
 /// How long the old machine's agent gets to accept a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Controllers taint a dead Node a few times. Each attempt may take [`PROBE_TIMEOUT`].
+const REVOKE_ATTEMPTS: usize = 6;
 
 /// When a Node's condition `Ready` last changed, or "".
 fn ready_changed(node: &Object) -> &str {
@@ -162,13 +164,8 @@ impl ClusterPaths {
             // Never forced: the leader refuses a removal that would cost the quorum.
             self.store.remove(id, false, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
         }
-        // Again, because a removal takes time.
-        if let Some(node) = self.replaced_node(old).await? {
-            // Once it is revoked, its agent cannot make it Ready before the deletion.
-            let unchanged = Precondition::Revision(node.key().clone(), node.revision());
-            if !self.write(vec![unchanged], vec![RevokedNode::default().put(&old.name)]).await? {
-                return Err(refused(format!("the Node {} was changed at the same time; try again", old.name)));
-            }
+        // Once it is revoked, its agent cannot make it Ready before the deletion.
+        if self.revoke_replaced_node(old).await? {
             self.barrier().await?;
             let context = RequestContext::internal("machine-replacement", None);
             let target = self.pipeline.target("nodes", "", &old.name)?;
@@ -177,6 +174,18 @@ impl ClusterPaths {
         }
         info!(machine = old.name, token = token.id, "the replaced machine is removed");
         self.barrier().await
+    }
+
+    /// Revokes the old machine's Node in the state that was checked. False if there is none.
+    async fn revoke_replaced_node(&self, old: &Replacement) -> Result<bool, StatusError> {
+        for _ in 0..REVOKE_ATTEMPTS {
+            let Some(node) = self.replaced_node(old).await? else { return Ok(false) };
+            let unchanged = Precondition::Revision(node.key().clone(), node.revision());
+            if self.write(vec![unchanged], vec![RevokedNode::default().put(&old.name)]).await? {
+                return Ok(true);
+            }
+        }
+        Err(refused(format!("the Node {} keeps changing: stop what updates it, and repeat this command", old.name)))
     }
 
     /// The members that any reachable master is connected to: one broken link makes no member dead.
