@@ -35,6 +35,11 @@ pub(crate) fn masters_of(cluster: &Value) -> Vec<String> {
     servers.split(',').filter(valid).take(MAX_MASTERS).map(str::to_owned).collect()
 }
 
+/// The entry of `extensions` that lists masters.
+pub(crate) fn masters_extension(masters: &[String]) -> Value {
+    json!({"name": MASTERS, "extension": {"servers": masters.join(",")}})
+}
+
 /// A kubeconfig's text, and what it parses to.
 pub(crate) struct Document {
     pub text: String,
@@ -65,7 +70,7 @@ impl Document {
             self.set(&format!("{pointer}/extensions/{at}/extension/servers"), &servers);
             return;
         }
-        extensions.push(json!({"name": MASTERS, "extension": {"servers": servers}}));
+        extensions.push(masters_extension(masters));
         let extensions = Value::Array(extensions);
         let line = format!("extensions: {extensions}");
         cluster["extensions"] = extensions;

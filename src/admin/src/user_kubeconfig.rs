@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::context::ContextError;
+use crate::document::masters_extension;
 use crate::remote::RemoteArgs;
 
 /// How the caller's kubeconfig verifies the cluster. It holds none of the caller's credentials.
@@ -25,11 +26,23 @@ impl Template {
         Ok(Self { ca, server_name: context.selected.server_name })
     }
 
-    /// A self-contained kubeconfig in YAML. `certificate` and `key` are PEM.
-    pub fn render(&self, server: &str, user: &str, namespace: Option<&str>, certificate: &str, key: &str) -> String {
+    /// A self-contained kubeconfig in YAML. `certificate` and `key` are PEM. Commands fall back on
+    /// `masters` when `server` is down.
+    pub fn render(
+        &self,
+        server: &str,
+        masters: &[String],
+        user: &str,
+        namespace: Option<&str>,
+        certificate: &str,
+        key: &str,
+    ) -> String {
         let mut cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(&self.ca)});
         if let Some(name) = &self.server_name {
             cluster["tls-server-name"] = json!(name);
+        }
+        if !masters.is_empty() {
+            cluster["extensions"] = json!([masters_extension(masters)]);
         }
         let name = format!("{user}@barque");
         let context = json!({"cluster": "barque", "user": name, "namespace": namespace.unwrap_or("default")});

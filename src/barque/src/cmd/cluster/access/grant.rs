@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_admin::kubeconfig::set_masters;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::user_kubeconfig::Template;
 use barque_api::k8s_openapi::ByteString;
@@ -97,14 +96,16 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
     let (key, request) = barque_pki::request_for_user(&name, &id)?;
     let grant = issue(remote, &id, request, ttl).await?;
     let record = json!({"metadata": metadata, "immutable": true, "data": {"certificate": grant.certificate}});
-    let kubeconfig = template.render(remote.server(), &name, namespace, &grant.certificate, &key);
     let store = async {
         api::create(remote, RECORDS, &record).await?;
         api::create(remote, &bindings, &binding).await?;
         create_empty(&file)?;
-        files::write_secret(&file, kubeconfig.as_bytes())
-            .and_then(|()| set_masters(&file, remote.fallbacks()))
-            .inspect_err(|_| drop(files::remove(&file)))?;
+        // kubectl does not fall back, so it gets a server that responds.
+        let server = remote.responder();
+        let known = std::iter::once(remote.server()).chain(remote.fallbacks().iter().map(String::as_str));
+        let others: Vec<String> = known.filter(|url| *url != server).map(str::to_owned).collect();
+        let kubeconfig = template.render(server, &others, &name, namespace, &grant.certificate, &key);
+        files::write_secret(&file, kubeconfig.as_bytes()).inspect_err(|_| drop(files::remove(&file)))?;
         Ok::<(), AccessError>(())
     };
     if let Err(error) = store.await {
@@ -114,7 +115,7 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
         return Err(error);
     }
 
-    let (expires, file, server) = (format_time(grant.expires), file.display().to_string(), remote.server());
+    let (expires, file, server) = (format_time(grant.expires), file.display().to_string(), remote.responder());
     let scope = namespace.map_or_else(|| "cluster-wide".to_owned(), |namespace| format!("in namespace {namespace}"));
     let result = json!({
         "id": id, "name": name, "role": role.name, "roleKind": kind, "namespace": namespace,
