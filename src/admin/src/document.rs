@@ -1,4 +1,4 @@
-//! Edits of a kubeconfig that keep its comments and layout.
+//! Edits of a kubeconfig or configuration file that keep its comments and layout.
 //!
 //! An edit is made to the parsed value and tried on the text. The text is
 //! serialized again only if no textual change parses to that value.
@@ -40,13 +40,36 @@ pub(crate) fn masters_extension(masters: &[String]) -> Value {
     json!({"name": MASTERS, "extension": {"servers": masters.join(",")}})
 }
 
-/// A kubeconfig's text, and what it parses to.
-pub(crate) struct Document {
+/// Replaces the lines of a top-level key by `entry`, or appends that. Their comments stay.
+fn with_entry(text: &str, key: &str, entry: &str) -> String {
+    let (mut edited, mut found, mut inside) = (String::new(), false, false);
+    for line in text.lines() {
+        let starts = line.strip_prefix(key).is_some_and(|rest| rest.starts_with(':'));
+        let is_filler = line.trim().is_empty() || line.trim_start().starts_with('#');
+        inside = starts || inside && (is_filler || line.starts_with([' ', '-']));
+        found |= starts;
+        let comment = line.find(" #").map_or("", |at| &line[at..]);
+        if starts {
+            edited += &format!("{entry}{comment}\n");
+        } else if !inside || is_filler {
+            edited += &format!("{line}\n");
+        } else if !comment.is_empty() {
+            edited += &format!("{}\n", comment.trim_start());
+        }
+    }
+    if found { edited } else { format!("{edited}{entry}\n") }
+}
+
+/// A YAML text, and what it parses to.
+pub struct Document {
+    /// With the edits so far.
     pub text: String,
+    /// Its content.
     pub value: Value,
 }
 
 impl Document {
+    /// `None` if it is not YAML.
     pub fn parse(text: &str) -> Option<Self> {
         Some(Self { text: text.to_owned(), value: serde_yaml::from_str(text).ok()? })
     }
@@ -56,7 +79,22 @@ impl Document {
         let Some(field) = self.value.pointer_mut(pointer).filter(|field| field.as_str() != Some(new)) else { return };
         let old = std::mem::replace(field, json!(new));
         let old = old.as_str().unwrap_or_default();
-        self.rewrite(old, |before, after| format!("{before}{new}{after}"));
+        self.rewrite(old, |before, after| {
+            // Unquoted, an IPv6 address with a port would begin a list.
+            let quote = if new.starts_with('[') && !before.ends_with(['"', '\'']) { "\"" } else { "" };
+            format!("{before}{quote}{new}{quote}{after}")
+        });
+    }
+
+    /// Sets a top-level key. One that is absent counts as null.
+    pub fn put(&mut self, key: &str, new: Value) {
+        if self.value[key] == new {
+            return;
+        }
+        let Some(fields) = self.value.as_object_mut() else { return };
+        let edited = with_entry(&self.text, key, &format!("{key}: {new}"));
+        fields.insert(key.to_owned(), new);
+        self.text = self.matching_text(std::iter::once(edited));
     }
 
     /// Lists the masters in the entry of `clusters` with this index.
@@ -82,16 +120,18 @@ impl Document {
 
     /// Makes the text agree with the value. `edit` gets the text around an occurrence of `anchor`.
     fn rewrite(&mut self, anchor: &str, edit: impl Fn(&str, &str) -> String) {
-        let edited = self
-            .text
-            .match_indices(anchor)
-            .take(MAX_CANDIDATES)
-            .map(|(at, _)| edit(&self.text[..at], &self.text[at + anchor.len()..]))
+        let places = self.text.match_indices(anchor).take(MAX_CANDIDATES);
+        let text = self.matching_text(places.map(|(at, _)| edit(&self.text[..at], &self.text[at + anchor.len()..])));
+        self.text = text;
+    }
+
+    /// The first candidate that parses to the value, or else the value serialized.
+    fn matching_text(&self, candidates: impl Iterator<Item = String>) -> String {
+        candidates
             // Unlike JSON's value, YAML's refuses a duplicate key.
             .filter(|text| serde_yaml::from_str::<serde_yaml::Value>(text).is_ok())
-            .find(|text| serde_yaml::from_str::<Value>(text).is_ok_and(|value| value == self.value));
-        self.text = edited
-            .unwrap_or_else(|| serde_yaml::to_string(&self.value).expect("a JSON value is representable in YAML"));
+            .find(|text| serde_yaml::from_str::<Value>(text).is_ok_and(|value| value == self.value))
+            .unwrap_or_else(|| serde_yaml::to_string(&self.value).expect("a JSON value is representable in YAML"))
     }
 }
 
@@ -111,6 +151,21 @@ mod tests {
         }
         assert!(document.text.starts_with(&format!("clusters:\n{entry}")), "{}", document.text);
         assert_eq!(document.text.matches("# mine\n    server: https://a:1\n").count(), 2);
+    }
+
+    #[test]
+    fn keys_are_replaced_and_added_around_comments() {
+        let text =
+            "# top\nmasters: # all\n- a:1 # first\n\n# more\n- b:1\ncluster:\n  advertise: a:1 # own\naddressName: a";
+        let mut document = Document::parse(text).unwrap();
+        document.put("masters", json!(["c:1"]));
+        document.put("address", json!("::1"));
+        document.put("addressName", Value::Null);
+        document.put("absent", Value::Null);
+        document.set("/cluster/advertise", "[::1]:1");
+        let expected = "# top\nmasters: [\"c:1\"] # all\n# first\n\n# more\ncluster:\n  advertise: \"[::1]:1\" # own\n\
+                        addressName: null\naddress: \"::1\"\n";
+        assert_eq!(document.text, expected);
     }
 
     #[test]

@@ -7,7 +7,7 @@ pub mod backups;
 pub mod bootstrap;
 pub mod clients;
 pub mod context;
-mod document;
+pub mod document;
 pub mod expiry;
 pub mod join;
 pub mod kubeconfig;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_admin::kubeconfig::{self, Endpoint};
-use barque_admin::remote::{Attempt, Remote, RemoteArgs};
+use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
 use barque_admin::status::ClusterStatus;
 use barque_api::world::World;
 use barque_config::ServerConfig;
@@ -31,6 +31,23 @@ pub fn as_admin(config: &ServerConfig, url: &str) -> Result<Option<Remote>, Erro
 /// A client with the node's identity.
 pub fn as_node(node: &barque_agent::Options, url: &str) -> Result<Remote, Error> {
     connect(&node.tls.ca, &CertificatePaths { certificate: node.tls.cert.clone(), key: node.tls.key.clone() }, url)
+}
+
+/// A client with a member's own identity.
+pub fn as_member(config: &ServerConfig, url: &str) -> Result<Remote, Error> {
+    let own = CertificatePaths { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
+    connect(&config.tls.ca, &own, url)
+}
+
+/// The cluster ports (`host:port`) of all masters but witnesses.
+pub async fn masters(remote: &Remote) -> Result<Vec<String>, Error> {
+    let response = remote.json(Method::GET, "/barque/v1/masters", None).await?;
+    let masters: Vec<String> = serde_json::from_value(response["masters"].clone()).unwrap_or_default();
+    if masters.is_empty() {
+        let (server, problem) = (remote.server().to_owned(), "it knows no masters yet".to_owned());
+        return Err(RemoteError::Answer { server, problem }.into());
+    }
+    Ok(masters)
 }
 
 fn connect(ca: &Path, user: &CertificatePaths, url: &str) -> Result<Remote, Error> {

@@ -1,6 +1,6 @@
 //! This machine's name and addresses.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use nix::net::if_::InterfaceFlags;
 
@@ -38,6 +38,13 @@ pub fn addresses() -> Vec<(IpAddr, String)> {
         Some((v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))?, interface.interface_name))
     })
     .collect()
+}
+
+/// The address of this machine that a host name or address stands for, unless that is loopback.
+pub fn own_ip(host: &str) -> Option<IpAddr> {
+    let own = addresses();
+    let resolved = (host, 0).to_socket_addrs().ok()?.map(|it| it.ip());
+    resolved.filter(|ip| !ip.is_loopback() && own.iter().any(|it| it.0 == *ip)).min()
 }
 
 /// The addresses that other machines may reach; IPv6 only if there is no IPv4.
@@ -79,6 +86,11 @@ pub fn address(server: Option<&str>) -> Result<IpAddr, Error> {
 /// The host of `host:port`, without brackets.
 pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |parts| parts.0).trim_matches(['[', ']'])
+}
+
+/// Whether two host names or addresses differ only in spelling.
+pub fn is_same_host(one: &str, other: &str) -> bool {
+    one.eq_ignore_ascii_case(other) || one.parse::<IpAddr>().is_ok_and(|ip| other.parse::<IpAddr>() == Ok(ip))
 }
 
 #[cfg(test)]

@@ -29,6 +29,36 @@ pub enum Error {
     Name(String),
     #[error("cannot tell which address others reach this machine at: pass --address")]
     NoAddress,
+    #[error(
+        "a join token is required, because this machine is not installed: create one with `barque cluster token create`"
+    )]
+    NotInstalled,
+    #[error("{address} is not an address of this machine ({own}); nothing was changed. Behind NAT, pass --skip-checks")]
+    ForeignAddress { address: String, own: String },
+    #[error("{address} is the address of {member}; nothing was changed. If that has moved too, pass --skip-checks")]
+    AddressTaken { address: String, member: String },
+    #[error(
+        "{name} still responds at {address}, so this machine may be a copy of it; nothing was changed. \
+             Behind NAT, pass --skip-checks"
+    )]
+    RespondsElsewhere { name: String, address: String },
+    #[error(
+        "the master {0} is no longer a member: it was removed, or the cluster was restored without it; nothing was changed. \
+             Copy its data directory if you may need writes that the cluster lacks. Then remove the master with \
+             `barque reset --force --dir /etc/barque`, which keeps a node with its containers and volumes, and repeat this command"
+    )]
+    FormerMember(String),
+    #[error(
+        "cannot get the list of masters from {server}: {reason}; nothing was changed. Check --server. \
+             If this node's certificate has expired or was revoked, add a token from `barque cluster token create --role node`"
+    )]
+    NoMasters { server: String, reason: String },
+    #[error(
+        "this master has no CA key: put a certificate for {0} in place (see docs/certificates.md), and repeat this command"
+    )]
+    NeedsCertificate(String),
+    #[error("{} cannot be edited safely; nothing was changed. Make it plain YAML in which no key is repeated", .0.display())]
+    Uneditable(PathBuf),
     #[error("this command needs root: run it with sudo")]
     NotRoot,
     #[error("systemd is not running: use `barque init`, `join` or `join-node` with your own service manager")]

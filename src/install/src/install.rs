@@ -18,7 +18,7 @@ use crate::doctor::{self, Target};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
-use crate::{api, detect, master, needrestart, node, ready, systemd};
+use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
 
 const TOKENS: &str = "/barque/v1/cluster/tokens";
 const TOKEN_MINUTES: u64 = 60;
@@ -29,11 +29,13 @@ const APPROVAL_TIMEOUT: Duration = Duration::from_hours(1);
 pub struct Request {
     /// The cluster to join; without one, a new cluster is initialized.
     pub invitation: Option<Invitation>,
+    /// A master's URL: that of the invitation, or where an installed machine finds its cluster again.
+    pub server: Option<String>,
     /// By default both, except on a witness and on a machine that is only a node already.
     pub roles: Option<doctor::Roles>,
     /// Name of master and node.
     pub name: Option<String>,
-    /// Host name or address at which others reach this machine.
+    /// Host name or address at which others reach this machine. An installed machine moves to it.
     pub address: Option<String>,
     /// Failure zone.
     pub zone: Option<String>,
@@ -77,10 +79,19 @@ pub async fn run(request: &Request) -> Result<(), Error> {
         print!("{report}");
         report.into_preflight_result()?;
     }
+    let change = relocate::Change {
+        identity: &identity,
+        is_address_given: request.address.is_some(),
+        server: request.server.as_deref(),
+        invitation: request.invitation.as_ref(),
+        skip_checks: request.skip_checks,
+        approval_timeout: APPROVAL_TIMEOUT,
+    };
+    let pending = relocate::apply(&change, &mut installed).await?;
     let mut admin = None;
     if roles.master {
         let config = set_up_master(request, &identity, installed.master.take()).await?;
-        admin = start_master(&config, request.timeout).await?;
+        admin = start_master(&config, &pending, request.timeout).await?;
         installed.master = Some(config);
     } else if let Some(config) = &installed.master {
         admin = local_admin(config)?;
@@ -95,11 +106,11 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     if roles.node && !(request.roles.is_none() && is_witness(&installed)) {
         let options = set_up_node(request, identity, installed.node.take(), admin.as_ref()).await?;
         installed.node = Some(options.clone());
-        let urls = request.invitation.iter().map(|it| it.server.clone()).chain(installed.api_urls());
+        let urls = request.server.iter().cloned().chain(installed.api_urls());
         let masters = urls.map(|url| api::as_node(&options, &url)).collect::<Result<Vec<_>, _>>()?;
         println!("Starting {}", systemd::NODE.name);
         systemd::NODE.start().await?;
-        ready::wait(&systemd::NODE, request.timeout, async || ready::node(&options, &masters).await).await?;
+        ready::wait(&systemd::NODE, request.timeout, async || pending.node_is_ready(&options, &masters).await).await?;
         println!("Node {} is ready", options.node_name);
     }
     if let Some(admin) = &admin {
@@ -126,6 +137,7 @@ fn roles(request: &Request, installed: &Installed) -> Result<doctor::Roles, Erro
         Some(it) if installed.ca().is_some_and(|ca| it.token.trusted(&ca).is_empty()) => {
             Err(Error::OtherCluster("token: run `barque reset` first"))
         }
+        None if installed.is_empty() && request.server.is_some() => Err(Error::NotInstalled),
         None if only_node && roles.master => Err(Error::NeedsToken("a node")),
         None if installed.is_empty() && !roles.master => Err(Error::NodeAlone),
         _ => Ok(roles),
@@ -141,9 +153,9 @@ fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> R
     if roles.master && installed.master.is_none() && !detect::is_member_name(&name) {
         return Err(Error::Name(name));
     }
-    let address = match choose("--address", &request.address, installed.address())? {
+    let address = match request.address.clone().or_else(|| installed.address()) {
         Some(address) => address,
-        None => detect::address(request.invitation.as_ref().map(|it| it.server.as_str()))?.to_string(),
+        None => detect::address(request.server.as_deref())?.to_string(),
     };
     barque_config::advertised(&address, 0)?;
     let zone = choose("--zone", &request.zone, installed.zone())?.unwrap_or_default();
@@ -185,11 +197,15 @@ fn local_admin(config: &ServerConfig) -> Result<Option<Remote>, Error> {
     barque_server::announce::client_url(config).map_or(Ok(None), |url| api::as_admin(config, &url))
 }
 
-async fn start_master(config: &ServerConfig, timeout: Duration) -> Result<Option<Remote>, Error> {
+async fn start_master(
+    config: &ServerConfig,
+    pending: &relocate::Pending,
+    timeout: Duration,
+) -> Result<Option<Remote>, Error> {
     println!("Starting {}", systemd::MASTER.name);
     systemd::MASTER.start().await?;
     let admin = local_admin(config)?;
-    ready::wait(&systemd::MASTER, timeout, async || ready::master(config, admin.as_ref()).await).await?;
+    ready::wait(&systemd::MASTER, timeout, async || pending.master_is_ready(config, admin.as_ref()).await).await?;
     if admin.is_some() {
         println!("Master {} is ready", config.name);
     } else {

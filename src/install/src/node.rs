@@ -72,37 +72,12 @@ pub fn check_absent(dir: &Path) -> Result<(), Error> {
 
 /// Joins, after approval if the token requires it.
 pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Result<Joined, Error> {
-    let Invitation { token, server, .. } = invitation;
     let identity = &spec.identity;
     check_absent(&spec.dir)?;
     files::create_dir(&spec.dir)?;
     let dir = std::path::absolute(&spec.dir).map_err(Error::file("find", &spec.dir))?;
     let names: Vec<String> = std::iter::once(identity.address.clone()).chain(identity.also.iter().cloned()).collect();
-    let (key, request) = barque_pki::request_for(&Subject::node(&identity.name, &names))?;
-    let asked = NodeAsked {
-        token_id: token.id.clone(),
-        token_secret: token.secret.clone(),
-        name: identity.name.clone(),
-        names,
-        request,
-    };
-    let client = bootstrap::client(server, token).await?;
-    let start = Instant::now();
-    let mut told = false;
-    let admitted: NodeAdmitted = loop {
-        let answer = invitation.post(&client, "/barque/v1/join/node", json!(asked)).await?;
-        let Some(waits_for) = answer["waitsFor"].as_str() else {
-            break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
-        };
-        if !told {
-            println!("{} is waiting for approval: kubectl certificate approve {waits_for}", identity.name);
-            told = true;
-        }
-        if start.elapsed() > spec.approval_timeout {
-            return Err(RequestError::Refused(format!("timed out waiting for approval of {waits_for}")).into());
-        }
-        sleep(PAUSE).await;
-    };
+    let (key, admitted) = request_certificate(&identity.name, &names, invitation, spec.approval_timeout).await?;
     let paths = CertificatePaths::new(&dir, "agent");
     let ca = dir.join("ca.crt");
     files::write_secret(&paths.key, key.as_bytes())?;
@@ -123,7 +98,42 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
     config_file::write(&path, &config.to_document(), detail, |document| AgentConfig::from_document(document).ok())?;
     let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
-    let requested =
-        asked.names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
+    let requested = names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
     Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })
+}
+
+/// Has a new key certified for a node. Returns the key (PEM) and the response.
+pub(crate) async fn request_certificate(
+    name: &str,
+    names: &[String],
+    invitation: &Invitation,
+    approval_timeout: Duration,
+) -> Result<(String, NodeAdmitted), Error> {
+    let Invitation { token, server, .. } = invitation;
+    let (key, request) = barque_pki::request_for(&Subject::node(name, names))?;
+    let asked = NodeAsked {
+        token_id: token.id.clone(),
+        token_secret: token.secret.clone(),
+        name: name.to_owned(),
+        names: names.to_vec(),
+        request,
+    };
+    let client = bootstrap::client(server, token).await?;
+    let start = Instant::now();
+    let mut told = false;
+    let admitted: NodeAdmitted = loop {
+        let answer = invitation.post(&client, "/barque/v1/join/node", json!(asked)).await?;
+        let Some(waits_for) = answer["waitsFor"].as_str() else {
+            break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
+        };
+        if !told {
+            println!("{name} is waiting for approval: kubectl certificate approve {waits_for}");
+            told = true;
+        }
+        if start.elapsed() > approval_timeout {
+            return Err(RequestError::Refused(format!("timed out waiting for approval of {waits_for}")).into());
+        }
+        sleep(PAUSE).await;
+    };
+    Ok((key, admitted))
 }

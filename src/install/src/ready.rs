@@ -1,5 +1,6 @@
 //! Waits until a service that was started does its job.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use barque_admin::remote::Remote;
@@ -53,6 +54,15 @@ pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(),
 
 /// A node takes Pods, according to the first of the masters that responds.
 pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
+    node_at(options, masters, None).await
+}
+
+/// As [`node`], and its Node reports `address`.
+pub async fn node_at(
+    options: &barque_agent::Options,
+    masters: &[Remote],
+    address: Option<IpAddr>,
+) -> Result<(), String> {
     // The Node stays Ready for a while after its agent has stopped.
     if options.logs_listen.port() != 0 {
         listens(options.logs_listen).await?;
@@ -60,7 +70,7 @@ pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result
     let mut reason = "no master is known".to_owned();
     for master in masters {
         match api::get(master, &format!("/api/v1/nodes/{}", options.node_name)).await {
-            Ok(node) => return takes_pods(&node),
+            Ok(node) => return address.map_or(Ok(()), |ip| reports(&node, ip)).and(takes_pods(&node)),
             Err(error) => reason = error,
         }
     }
@@ -70,6 +80,11 @@ pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result
 async fn listens(address: std::net::SocketAddr) -> Result<(), String> {
     let connected = tokio::net::TcpStream::connect(address).await;
     connected.map(drop).map_err(|error| format!("it does not listen on {address}: {error}"))
+}
+
+fn reports(node: &Value, ip: IpAddr) -> Result<(), String> {
+    let (ip, mut addresses) = (ip.to_string(), node["status"]["addresses"].as_array().into_iter().flatten());
+    if addresses.any(|it| it["address"] == ip) { Ok(()) } else { Err(format!("the Node does not report {ip} yet")) }
 }
 
 fn takes_pods(node: &Value) -> Result<(), String> {

@@ -58,6 +58,18 @@ impl Unit {
         Ok(())
     }
 
+    /// Runs `change` while it is stopped. If it was running, it is started again, also after an error.
+    pub async fn while_stopped(&self, change: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
+        if self.property("ActiveState").await == "inactive" {
+            return change();
+        }
+        println!("Restarting {}", self.name);
+        run("systemctl", &["stop", self.name]).await?;
+        let changed = change();
+        run("systemctl", &["start", self.name]).await?;
+        changed
+    }
+
     /// Stops, disables and removes it, if it runs with this configuration file.
     pub async fn remove(&self, config: &Path) -> Result<(), Error> {
         if !is_running() || !self.property("ExecStart").await.split([' ', '=']).any(|word| Path::new(word) == config) {

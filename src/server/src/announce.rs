@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use barque_apiserver::{MasterIdentity, Pipeline, RequestContext};
 use barque_config::ServerConfig;
+use barque_pki::CertificatePaths;
 use barque_process::files;
+use barque_proto::v1::DescribeRequest;
+use barque_proto::v1::peers_client::PeersClient;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -18,6 +21,9 @@ const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 /// An address outside (of the block for documentation): nothing is sent there,
 /// it only tells which way out the system would take.
 const OUTSIDE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
+/// The header in which Raft peers give their own address. Released versions read it, so it never changes.
+const ADDRESS_HEADER: &str = "barque-address";
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Who this master is.
 pub fn identity(config: &ServerConfig) -> MasterIdentity {
@@ -75,6 +81,19 @@ pub fn client_url(config: &ServerConfig) -> Option<String> {
         None => on_cluster_host(config).or_else(|| advertised(config).map(|address| address.to_string()))?,
     };
     Some(format!("https://{address}"))
+}
+
+/// Tells the member at `peer` (`host:port`) this master's address, so that it connects and gives its own.
+/// A running master does that too, but only at the addresses that it has stored. False without a response.
+pub async fn introduce(config: &ServerConfig, peer: &str) -> bool {
+    let own = CertificatePaths { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
+    let Ok(channel) = barque_pki::tls::lazy_channel(peer, &config.tls.ca, &own) else { return false };
+    let Some(address) = &config.cluster.advertise else { return false };
+    let Ok(address) = address.parse::<tonic::metadata::AsciiMetadataValue>() else { return false };
+    let mut request = tonic::Request::new(DescribeRequest {});
+    request.metadata_mut().insert(ADDRESS_HEADER, address);
+    let mut client = PeersClient::new(channel);
+    matches!(tokio::time::timeout(INTRODUCTION_TIMEOUT, client.describe(request)).await, Ok(Ok(_)))
 }
 
 /// Announces the master, again and again, until `shutdown`.

@@ -7,10 +7,11 @@
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::document::Document;
 use barque_admin::kubeconfig;
 use barque_admin::renewal::Renewal;
 use barque_api::world::World;
@@ -38,12 +39,29 @@ const MAX_BYTES: u64 = 1 << 20;
 static SHOWN: Mutex<Vec<Shown>> = Mutex::new(Vec::new());
 
 /// The certificates of these kubeconfigs, as last read.
-pub fn shown() -> Vec<Shown> {
+pub(crate) fn shown() -> Vec<Shown> {
     SHOWN.lock().clone()
 }
 
+/// Replaces a master's old URL in its kubeconfigs. Returns those that could not be updated.
+pub fn replace_server(config: &ServerConfig, old_url: &str, new_url: &str) -> Vec<(PathBuf, io::Error)> {
+    let edit = |path: &Path| -> io::Result<()> {
+        let (old, metadata) = read(path)?;
+        let mut document = Document::parse(&old).ok_or_else(|| io::Error::other("it is not YAML"))?;
+        let clusters = document.value["clusters"].as_array().map_or(0, Vec::len);
+        for index in 0..clusters {
+            if document.value["clusters"][index]["cluster"]["server"] == old_url {
+                document.set(&format!("/clusters/{index}/cluster/server"), new_url);
+            }
+        }
+        if document.text == old { Ok(()) } else { replace(path, &old, &document.text, &metadata, config.id) }
+    };
+    let paths = kubeconfig::managed(config.tls.ca.parent().unwrap_or(Path::new("")));
+    paths.into_iter().filter(|path| path.exists()).filter_map(|path| edit(&path).err().map(|it| (path, it))).collect()
+}
+
 /// The task that updates the files.
-pub struct Kubeconfigs {
+pub(crate) struct Kubeconfigs {
     pub store: RaftStore,
     pub certificates: Certificates,
     pub config: ServerConfig,
@@ -177,7 +195,6 @@ fn replace(path: &Path, old: &str, new: &str, metadata: &Metadata, master: u64) 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{PermissionsExt, chown, symlink};
-    use std::path::PathBuf;
 
     use super::*;
 

@@ -10,7 +10,7 @@ mod cluster_port;
 mod duties;
 mod error;
 mod fencing;
-mod kubeconfigs;
+pub mod kubeconfigs;
 mod leadership;
 mod master_names;
 mod member_endpoint;

@@ -1,1 +1,3 @@
 //! Operating an installed cluster, by the commands of the guides.
+
+mod address;

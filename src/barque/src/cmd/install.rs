@@ -19,8 +19,8 @@ pub struct InstallArgs {
     /// Join token. Without one, a new cluster is initialized.
     #[arg(env = "BARQUE_JOIN_TOKEN", hide_env_values = true, requires = "server", conflicts_with_all = cluster_flags())]
     token: Option<String>,
-    /// A master of the cluster to join, or its load balancer.
-    #[arg(long, short = 's', requires = "token", conflicts_with_all = cluster_flags())]
+    /// A master of the cluster to join, or its load balancer. An installed machine needs no token to find its cluster there.
+    #[arg(long, short = 's', conflicts_with_all = cluster_flags())]
     server: Option<String>,
     /// Replace this dead machine; needs a token from `barque cluster token create --replace`.
     #[arg(long, value_name = "OLD", requires = "token", conflicts_with_all = cluster_flags())]
@@ -31,7 +31,7 @@ pub struct InstallArgs {
     /// Name of this machine in the cluster; default: its host name.
     #[arg(long, env = "BARQUE_NAME")]
     name: Option<String>,
-    /// Host name or address at which others reach this machine; default: detected.
+    /// Host name or address at which others reach this machine; default: detected. An installed machine moves to it.
     #[arg(long)]
     address: Option<String>,
     /// Failure zone of this machine.
@@ -73,6 +73,7 @@ fn cluster_flags() -> Vec<clap::Id> {
 pub async fn run(args: InstallArgs) -> Result<(), Error> {
     let InstallArgs { data_dir, api_listen, cluster_listen, .. } = args;
     let request = install::Request {
+        server: args.server.as_deref().map(barque_admin::address::server_url).transpose()?,
         invitation: args
             .token
             .zip(args.server)

@@ -115,6 +115,7 @@ impl ClusterPaths {
         let delete = request.method == Method::DELETE;
         match path.as_slice() {
             ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
+            ["v1", "masters"] if get => self.masters(&request.user),
             ["v1", "join"] if post => {
                 let known_defaults = request.parameter("defaults").and_then(|number| number.parse::<u8>().ok());
                 let (asked, replace) = join_body(&request)?;
@@ -147,7 +148,7 @@ impl ClusterPaths {
                 self.replace_authority(request.flag("begin")?, &body(&request)?).await
             }
             ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
-            ["v1", "ca" | "join" | "cluster" | "revocations"]
+            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations"]
             | ["v1", "revocations", "readmit"]
             | ["v1", "join", "node"]
             | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority"]
@@ -247,7 +248,7 @@ impl OwnPaths for ClusterPaths {
         let path: Vec<&str> = path.iter().map(String::as_str).collect();
         matches!(
             path.as_slice(),
-            ["v1", "ca" | "join" | "cluster" | "revocations"]
+            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations"]
                 | ["v1", "revocations", "readmit"]
                 | ["v1", "join", "node"]
                 | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority", ..]
@@ -257,7 +258,7 @@ impl OwnPaths for ClusterPaths {
     fn is_open(&self, method: &Method, path: &[String]) -> bool {
         let path: Vec<&str> = path.iter().map(String::as_str).collect();
         match path.as_slice() {
-            ["v1", "ca"] => matches!(*method, Method::GET | Method::HEAD),
+            ["v1", "ca" | "masters"] => matches!(*method, Method::GET | Method::HEAD),
             ["v1", "join"] | ["v1", "join", "node"] => *method == Method::POST,
             _ => false,
         }

@@ -3,7 +3,7 @@
 
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::{OwnAnswer, RequestContext};
+use barque_apiserver::{OwnAnswer, RequestContext, User};
 use barque_pki::Subject;
 use barque_revocation::records::{self, RevokedNode};
 use barque_store::{Draft, Key, Op, Precondition, Snapshot, Store};
@@ -101,6 +101,14 @@ fn fate(request: &Object) -> Fate {
 }
 
 impl ClusterPaths {
+    /// Where agents connect, for a machine that has lost track. No role is needed, because nodes and witnesses have none for it.
+    pub(super) fn masters(&self, user: &User) -> Result<OwnAnswer, StatusError> {
+        if !user.is_authenticated() {
+            return Err(StatusError::new(Reason::Unauthorized, "Unauthorized"));
+        }
+        Ok(OwnAnswer::Json(StatusCode::OK, json!({"masters": sessions::serving(&self.store)})))
+    }
+
     pub(super) async fn admit_node(&self, asked: NodeAsked, replace: Option<&str>) -> Result<OwnAnswer, StatusError> {
         self.barrier().await?;
         let now = self.world.now();
