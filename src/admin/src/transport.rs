@@ -10,10 +10,10 @@ use barque_tls::Verifier;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
-use http::header::{ACCEPT, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_TYPE, UPGRADE};
 use http::{Method, Request, Uri};
 use http_body_util::BodyExt;
-use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
@@ -162,20 +162,33 @@ impl Transport {
         if let Some(ca) = selected.ca.as_ref().filter(|_| !selected.insecure) {
             tls.dangerous().set_certificate_verifier(Verifier::control_plane(barque_tls::roots(ca.as_bytes())?));
         }
-        let mut tls = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-        if let Some(name) = &selected.server_name {
-            let name = ServerName::try_from(name.clone()).map_err(|error| format!("tls-server-name: {error}"))?;
-            tls = tls.with_server_name_resolver(FixedServerNameResolver::new(name));
-        }
-        // Covers the handshake too: a hung master still accepts TCP connections.
-        let mut connector = TimeoutConnector::new(tls.enable_all_versions().wrap_connector(tcp));
-        connector.set_connect_timeout(Some(connect_timeout));
-        let pool: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new()).build(connector);
+        let name = selected.server_name.clone().map(ServerName::try_from).transpose();
+        let name = name.map_err(|error| format!("tls-server-name: {error}"))?;
+        let pool = |http2: bool| -> legacy::Client<TimeoutConnector<HttpsConnector<HttpConnector>>, Body> {
+            let mut builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
+            if let Some(name) = &name {
+                builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
+            }
+            let https = if http2 {
+                builder.enable_all_versions().wrap_connector(tcp.clone())
+            } else {
+                builder.enable_http1().wrap_connector(tcp.clone())
+            };
+            // Covers the handshake too: a hung master still accepts TCP connections.
+            let mut connector = TimeoutConnector::new(https);
+            connector.set_connect_timeout(Some(connect_timeout));
+            legacy::Client::builder(TokioExecutor::new()).build(connector)
+        };
+        // HTTP/2 has no `Upgrade`.
+        let (requests, upgrades) = (pool(true), pool(false));
+        let send = move |request: Request<Body>| {
+            if request.headers().contains_key(UPGRADE) { upgrades.request(request) } else { requests.request(request) }
+        };
         let service = ServiceBuilder::new()
             .option_layer(auth)
             .layer(config.extra_headers_layer()?)
             .map_err(BoxError::from)
-            .service(pool);
+            .service_fn(send);
         Ok(Self { client: kube::Client::new(service, config.default_namespace), idempotency_key: None })
     }
 
