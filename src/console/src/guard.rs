@@ -16,6 +16,12 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
+/// The subprotocols that a WebSocket offers.
+pub fn subprotocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let list = text(headers, &SEC_WEBSOCKET_PROTOCOL).unwrap_or_default();
+    list.split(',').map(str::trim)
+}
+
 /// Refuses other pages, and names that were rebound to loopback. Any port passes, for `ssh -L`.
 pub fn is_same_origin(headers: &HeaderMap) -> bool {
     let Some(host) = text(headers, &HOST) else { return false };
@@ -36,10 +42,13 @@ impl Guard {
         if is_name && namespace != "default" { format!("{link}&namespace={namespace}") } else { link }
     }
 
-    /// Whether a request has the key. A WebSocket can only offer it as its subprotocol.
+    /// Whether a request has the key. A WebSocket can only offer it as a subprotocol.
     pub fn admits(&self, headers: &HeaderMap) -> bool {
         let bearer = text(headers, &AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-        let offered = bearer.or_else(|| text(headers, &SEC_WEBSOCKET_PROTOCOL));
-        offered.is_some_and(|key| verify_slices_are_equal(key.as_bytes(), self.key.as_bytes()).is_ok())
+        let is_key = |key: &str| verify_slices_are_equal(key.as_bytes(), self.key.as_bytes()).is_ok();
+        match bearer {
+            Some(key) => is_key(key),
+            None => subprotocols(headers).any(is_key),
+        }
     }
 }

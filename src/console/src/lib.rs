@@ -6,6 +6,7 @@ mod browser;
 mod guard;
 mod proxy;
 mod stream;
+mod tunnel;
 mod upstream;
 
 use std::io;

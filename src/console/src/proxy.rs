@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_console_page::console_asset;
 use barque_process::errors::chain;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, SEC_WEBSOCKET_PROTOCOL, UPGRADE, WARNING};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -20,12 +20,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
 use crate::guard::{Guard, is_same_origin};
-use crate::stream;
-use crate::upstream::Upstream;
+use crate::upstream::{Master, Upstream};
+use crate::{stream, tunnel};
 
 const MAX_CONNECTIONS: usize = 512;
 const MAX_BODY_BYTES: usize = 3 << 20;
-const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+/// Long enough for a backup. The page gives up on other requests much sooner.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(10);
 /// After a failed `accept`, as when descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -44,6 +45,10 @@ fn failure(code: StatusCode, message: &str) -> Response<Body> {
     response
 }
 
+fn no_response(master: &Master, problem: &str) -> Response<Body> {
+    failure(StatusCode::BAD_GATEWAY, &format!("no response from {}: {problem}", master.url))
+}
+
 impl Proxy {
     /// Accepts connections, forever.
     pub async fn serve(self: &Arc<Self>, listener: TcpListener) {
@@ -53,6 +58,8 @@ impl Proxy {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+            // Or a shell's echo would lag.
+            let _ = connection.set_nodelay(true);
             let (proxy, slot) = (Arc::clone(self), Arc::new(slot));
             let service = service_fn(move |request| Arc::clone(&proxy).respond(request, Arc::clone(&slot)));
             // The timer enables hyper's timeout for request headers.
@@ -82,7 +89,7 @@ impl Proxy {
         } else if !self.guard.admits(request.headers()) {
             failure(StatusCode::UNAUTHORIZED, "open the link that `barque console` printed")
         } else if request.headers().contains_key(UPGRADE) {
-            self.upgrade(request, slot)
+            self.upgrade(request, slot).await
         } else {
             self.forward(request).await
         };
@@ -90,22 +97,43 @@ impl Proxy {
         Ok(response)
     }
 
-    fn upgrade(self: Arc<Self>, mut request: Request<Incoming>, slot: Arc<OwnedSemaphorePermit>) -> Response<Body> {
+    async fn upgrade(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+        slot: Arc<OwnedSemaphorePermit>,
+    ) -> Response<Body> {
         let mut response = match create_response_with_body(&request, || Body::from("")) {
             Ok(response) => response,
             Err(error) => return failure(StatusCode::BAD_REQUEST, &error.to_string()),
         };
-        if let Some(protocol) = request.headers().get(SEC_WEBSOCKET_PROTOCOL) {
-            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol.clone());
-        }
         let upgraded = hyper::upgrade::on(&mut request);
         let (head, _) = request.into_parts();
-        tokio::spawn(async move {
-            if let Ok(connection) = upgraded.await {
-                stream::relay(&self.upstream, &head, connection).await;
-            }
-            drop(slot);
-        });
+        let protocol = if let Some(channels) = tunnel::channel_protocols(&head.headers) {
+            let master = self.upstream.current();
+            let accepted = match self.upstream.upgrade(&master, &head, &channels).await {
+                Ok(accepted) if accepted.status() == StatusCode::SWITCHING_PROTOCOLS => accepted,
+                Ok(refusal) => return relayed(refusal.into()),
+                Err(error) => return no_response(&master, &chain(&error)),
+            };
+            let chosen = accepted.headers().get(SEC_WEBSOCKET_PROTOCOL).cloned();
+            tokio::spawn(async move {
+                tunnel::splice(upgraded, accepted).await;
+                drop(slot);
+            });
+            chosen
+        } else {
+            let offered = head.headers.get(SEC_WEBSOCKET_PROTOCOL).cloned();
+            tokio::spawn(async move {
+                if let Ok(connection) = upgraded.await {
+                    stream::relay(&self.upstream, &head, connection).await;
+                }
+                drop(slot);
+            });
+            offered
+        };
+        if let Some(protocol) = protocol {
+            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
+        }
         response
     }
 
@@ -124,7 +152,7 @@ impl Proxy {
             // A write may still succeed, so its response is worth waiting for.
             () = master.replaced.cancelled(), if head.method == Method::GET => "switching masters".to_owned(),
         };
-        failure(StatusCode::BAD_GATEWAY, &format!("no response from {}: {problem}", master.url))
+        no_response(&master, &problem)
     }
 }
 
@@ -133,8 +161,10 @@ fn relayed(upstream: Response<Body>) -> Response<Body> {
     let (head, body) = upstream.into_parts();
     let mut response = Response::new(body);
     *response.status_mut() = head.status;
-    if let Some(media_type) = head.headers.get(CONTENT_TYPE) {
-        response.headers_mut().insert(CONTENT_TYPE, media_type.clone());
+    for name in [CONTENT_TYPE, WARNING] {
+        for value in head.headers.get_all(&name) {
+            response.headers_mut().append(name.clone(), value.clone());
+        }
     }
     response
 }

@@ -9,8 +9,11 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::transport::TransportError;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use http::header::{ACCEPT, CONTENT_TYPE};
-use http::request::Parts;
+use http::header::{
+    ACCEPT, CONNECTION, CONTENT_TYPE, HeaderName, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
+    UPGRADE,
+};
+use http::request::{Builder, Parts};
 use http::{Method, Request};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -21,6 +24,7 @@ const PROBE_PERIOD: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_KNOWN_MASTERS: usize = 32;
 
 /// The master in use.
@@ -80,15 +84,23 @@ impl Upstream {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<reqwest::Response, TransportError> {
-        let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-        let url = format!("{}/{}", master.url, target.trim_start_matches('/'));
-        let mut request = Request::builder().method(head.method.clone()).uri(url);
-        for name in [ACCEPT, CONTENT_TYPE] {
-            if let Some(value) = head.headers.get(&name) {
-                request = request.header(name, value);
-            }
-        }
-        self.remote.forward(request.body(body)?, timeout).await
+        let request = request_to(master, head, [ACCEPT, CONTENT_TYPE]).body(body)?;
+        self.remote.forward(request, timeout).await
+    }
+
+    /// Forwards a WebSocket handshake, offering only `protocols`.
+    pub async fn upgrade(
+        &self,
+        master: &Master,
+        head: &Parts,
+        protocols: &str,
+    ) -> Result<reqwest::Response, TransportError> {
+        let request = request_to(master, head, [SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION])
+            .header(CONNECTION, "Upgrade")
+            .header(UPGRADE, "websocket")
+            .header(SEC_WEBSOCKET_PROTOCOL, protocols)
+            .body(Vec::new())?;
+        self.remote.forward(request, HANDSHAKE_TIMEOUT).await
     }
 
     /// Follows the masters' health and membership, forever.
@@ -161,6 +173,19 @@ impl Upstream {
             add_endpoints(&mut self.known.lock(), &endpoints);
         }
     }
+}
+
+/// The browser's request, addressed to a master, with only the named headers.
+fn request_to(master: &Master, head: &Parts, headers: [HeaderName; 2]) -> Builder {
+    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    let url = format!("{}/{}", master.url, target.trim_start_matches('/'));
+    let mut request = Request::builder().method(head.method.clone()).uri(url);
+    for name in headers {
+        if let Some(value) = head.headers.get(&name) {
+            request = request.header(name, value);
+        }
+    }
+    request
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
