@@ -66,6 +66,7 @@ stage_prefix() {
   install -D -m 644 -t share/doc/barque "$source"/{README.md,CHANGELOG.md}
   install -D -m 644 -t share/doc/barque/docs "$source"/docs/*.md
   install -m 644 "$source/LICENSE" share/doc/barque/copyright
+  install -D -m 644 -t share/doc/barque/third-party "$source"/src/console-page/vendor/*.copyright
 }
 
 # Turns the current directory, which has that prefix as usr/, into a Debian package's tree.
