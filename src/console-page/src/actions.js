@@ -20,6 +20,12 @@ export function confirm(title, ...details) {
   });
 }
 
+// What to say about a write that was not confirmed.
+export function failure(error) {
+  const isUnknown = !error.status || error.status === 502 || error.status === 504;
+  return `${isUnknown ? "outcome unknown" : "failed"}: ${error.message}`;
+}
+
 // Runs `work` as a task that stays on the page until it is dismissed.
 export async function runTask(state, title, work) {
   const task = { title, text: "in progress", tone: "warn", running: true };
@@ -31,8 +37,7 @@ export async function runTask(state, title, work) {
   try {
     report({ text: "accepted", tone: "good", ...await work(report), running: false });
   } catch (error) {
-    const isUnknown = !error.status || error.status === 502 || error.status === 504;
-    report({ text: `${isUnknown ? "outcome unknown" : "failed"}: ${error.message}`, tone: "bad", running: false });
+    report({ text: failure(error), tone: "bad", running: false });
   }
 }
 

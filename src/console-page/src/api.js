@@ -47,7 +47,7 @@ export async function request(path, { method = "GET", body, type = "application/
     method,
     headers,
     signal: signal || AbortSignal.timeout(TIMEOUT_MS),
-    body: body === undefined ? undefined : JSON.stringify(body),
+    body: typeof body === "object" ? JSON.stringify(body) : body,
     // Neither cookies nor a client certificate: the token alone identifies the user.
     credentials: "omit",
     cache: "no-store",
@@ -55,6 +55,19 @@ export async function request(path, { method = "GET", body, type = "application/
 }
 
 export const json = async (path, options) => (await request(path, options)).json();
+
+// Without `managedFields`, as `kubectl get -o yaml` does. An update that omits them keeps them.
+export const yamlOf = async (response) =>
+  (await response.text()).replace(/^metadata:\n(?:(?: .*)?\n)*/m, (metadata) => metadata.replace(/^ {2}managedFields:\n(?: {2}[- ].*\n)*/m, ""));
+
+// A WebSocket for `exec`. It can have no headers, so the token is offered as a subprotocol.
+export function openChannels(path) {
+  const base64url = btoa(token).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  const credential = isLocal ? token : `base64url.bearer.authorization.k8s.io.${base64url}`;
+  const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${path}`, ["v5.channel.k8s.io", "v4.channel.k8s.io", credential]);
+  socket.binaryType = "arraybuffer";
+  return socket;
+}
 
 // The protocol is described in src/console, stream.rs.
 function overWebSocket(path, signal) {
@@ -90,12 +103,11 @@ export async function stream(path, signal) {
 }
 
 // Whether the API lets the user do something; false until that is known.
-export function may(verb, { group, plural }, { namespace, name } = {}, subresource = "") {
-  const resourceAttributes = { verb, group, resource: plural, subresource, namespace, name };
-  const key = JSON.stringify(resourceAttributes);
+function isAllowed(spec) {
+  const key = JSON.stringify(spec);
   if (!permissions.has(key)) {
     permissions.set(key, false);
-    const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec: { resourceAttributes } };
+    const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec };
     json("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { method: "POST", body }).then((review) => {
       permissions.set(key, review.status.allowed === true);
       onPermission();
@@ -103,3 +115,8 @@ export function may(verb, { group, plural }, { namespace, name } = {}, subresour
   }
   return permissions.get(key);
 }
+
+export const may = (verb, { group, plural }, { namespace, name } = {}, subresource = "") =>
+  isAllowed({ resourceAttributes: { verb, group, resource: plural, subresource, namespace, name } });
+
+export const mayCall = (verb, path) => isAllowed({ nonResourceAttributes: { verb, path } });

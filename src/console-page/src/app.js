@@ -72,7 +72,8 @@ function replaceState(next) {
   state?.close();
   state = next;
   element("tabs").hidden = element("session").hidden = !next;
-  document.querySelector("dialog")?.close();
+  // An editor stays, or an expired token would cost the user's text.
+  document.querySelector("dialog:not(.editor)")?.close();
   showProblem(null);
   show("tasks");
   show("main");
@@ -118,7 +119,7 @@ window.addEventListener("hashchange", () => {
   render();
 });
 window.addEventListener("beforeunload", (event) => {
-  if (state?.tasks.some((task) => task.running)) event.preventDefault();
+  if (state?.tasks.some((task) => task.running) || document.querySelector("[data-unsaved]")) event.preventDefault();
 });
 
 acceptLink();

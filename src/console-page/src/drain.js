@@ -41,42 +41,52 @@ async function evict({ metadata }) {
   return "terminating";
 }
 
-async function evictAll(state, name, targets, report) {
-  let isStopped = false;
-  report({ stop: () => { isStopped = true; } });
-  while (!isStopped) {
+// One round of evictions. Resolves to the drain's result, or to nothing while Pods are left.
+async function evictAll(state, name, targets, report, signal) {
+  if (!(await json(apiPath(NODES, { name }))).spec.unschedulable) return { text: "stopped: the node was uncordoned", tone: "warn" };
+  const pods = await evictablePods(name);
+  const left = pods.filter((pod) => targets.has(pod.metadata.uid));
+  if (pods.length === 0) return { text: "drained" };
+  if (left.length === 0) return { text: `incomplete: ${pods.map((pod) => qualified(pod.metadata)).join(", ")} arrived meanwhile`, tone: "warn" };
+  if (nodeFault(state.watch(NODES), name) && left.every((pod) => pod.metadata.deletionTimestamp)) {
+    return { text: "Pods are evicted, but the node cannot confirm that they stopped", tone: "warn" };
+  }
+  const waiting = [];
+  for (const pod of left) if (!signal.aborted) waiting.push(`${qualified(pod.metadata)}: ${await evict(pod)}`);
+  report({ text: [`${left.length} left`, ...waiting].join("\n") });
+  return undefined;
+}
+
+// Repeats a step, also after transient errors, until it has a result. Resolves to nothing if the user stops it.
+async function repeat(step, report, signal) {
+  while (!signal.aborted) {
     try {
-      if (!(await json(apiPath(NODES, { name }))).spec.unschedulable) return { text: "stopped: the node was uncordoned", tone: "warn" };
-      const pods = await evictablePods(name);
-      const left = pods.filter((pod) => targets.has(pod.metadata.uid));
-      if (pods.length === 0) return { text: "drained" };
-      if (left.length === 0) return { text: `incomplete: ${pods.map((pod) => qualified(pod.metadata)).join(", ")} arrived meanwhile`, tone: "warn" };
-      if (nodeFault(state.watch(NODES), name) && left.every((pod) => pod.metadata.deletionTimestamp)) {
-        return { text: "Pods are evicted, but the node cannot confirm that they stopped", tone: "warn" };
-      }
-      const waiting = [];
-      for (const pod of left) if (!isStopped) waiting.push(`${qualified(pod.metadata)}: ${await evict(pod)}`);
-      report({ text: [`${left.length} left`, ...waiting].join("\n") });
+      const result = await step();
+      if (result) return result;
     } catch (error) {
       if (!isTransient(error)) throw error;
       report({ text: `retrying: ${error.message}` });
     }
     await pause(RETRY_MS);
   }
-  return { text: "stopped; the node stays cordoned", tone: "warn" };
+  return undefined;
 }
 
 export function drain(state, node) {
   const { name } = node.metadata;
   return runTask(state, `Drain ${name}`, async (report) => {
-    const pods = await evictablePods(name);
-    const agreed = await confirm(`Drain ${name}`,
+    const stopper = new AbortController();
+    const { signal } = stopper;
+    report({ stop: () => stopper.abort() });
+    const pods = await repeat(() => evictablePods(name), report, signal);
+    const agreed = !signal.aborted && await confirm(`Drain ${name}`,
       h("p", null, "This cordons the node and evicts its Pods, except those of DaemonSets. Keep the page open until it ends."),
       h("ul", null, pods.map((pod) => h("li", null, qualified(pod.metadata), " ", h("b", { class: "bad" }, loss(pod))))));
     if (!agreed) return { text: "cancelled", tone: "faint" };
-    await cordon(node, true);
+    if (!await repeat(() => cordon(node, true), report, signal)) return { text: "stopped; the node may be cordoned", tone: "warn" };
     // A Pod that arrived while the dialog was open goes too, unless that loses something.
-    const harmless = (await evictablePods(name)).filter((pod) => !loss(pod));
-    return evictAll(state, name, uids([...pods, ...harmless]), report);
+    const present = await repeat(() => evictablePods(name), report, signal) || [];
+    const targets = uids([...pods, ...present.filter((pod) => !loss(pod))]);
+    return await repeat(() => evictAll(state, name, targets, report, signal), report, signal) || { text: "stopped; the node stays cordoned", tone: "warn" };
   });
 }

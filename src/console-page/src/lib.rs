@@ -12,14 +12,16 @@ use http::header::{
 };
 use http::{HeaderMap, Response};
 
-/// Only what comes from here, and nothing that is written into the page.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Only what comes from here, and no inline scripts. xterm.js needs inline styles, which
+/// can load nothing from elsewhere.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const LOOKS: &str = "text/css; charset=utf-8";
 const IMAGE: &str = "image/svg+xml";
+const TEXT: &str = "text/plain; charset=utf-8";
 
 /// File name, content type, content.
 const ASSETS: &[(&str, &str, &str)] = &[
@@ -27,11 +29,15 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("actions.js", SCRIPT, include_str!("actions.js")),
     ("api.js", SCRIPT, include_str!("api.js")),
     ("app.js", SCRIPT, include_str!("app.js")),
+    ("backups.js", SCRIPT, include_str!("backups.js")),
     ("claims.js", SCRIPT, include_str!("claims.js")),
+    ("diff.js", SCRIPT, include_str!("diff.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
     ("drain.js", SCRIPT, include_str!("drain.js")),
+    ("editor.js", SCRIPT, include_str!("editor.js")),
     ("health.js", SCRIPT, include_str!("health.js")),
     ("kinds.js", SCRIPT, include_str!("kinds.js")),
+    ("libraries.js", SCRIPT, include_str!("libraries.js")),
     ("nodes.js", SCRIPT, include_str!("nodes.js")),
     ("overview.js", SCRIPT, include_str!("overview.js")),
     ("parts.js", SCRIPT, include_str!("parts.js")),
@@ -39,6 +45,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("resources.js", SCRIPT, include_str!("resources.js")),
     ("services.js", SCRIPT, include_str!("services.js")),
     ("session.js", SCRIPT, include_str!("session.js")),
+    ("shell.js", SCRIPT, include_str!("shell.js")),
     ("sources.js", SCRIPT, include_str!("sources.js")),
     ("state.js", SCRIPT, include_str!("state.js")),
     ("status.js", SCRIPT, include_str!("status.js")),
@@ -50,9 +57,30 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("icon.svg", IMAGE, include_str!("icon.svg")),
 ];
 
+/// Unmodified third-party files; `vendor/ORIGINS` has their versions and checksums.
+const VENDORED: &[(&str, &str, &str)] = &[
+    ("codemirror.css", LOOKS, include_str!("../vendor/codemirror.css")),
+    ("codemirror.js", SCRIPT, include_str!("../vendor/codemirror.js")),
+    ("codemirror-yaml.js", SCRIPT, include_str!("../vendor/codemirror-yaml.js")),
+    ("jsdiff.js", SCRIPT, include_str!("../vendor/jsdiff.js")),
+    ("xterm.css", LOOKS, include_str!("../vendor/xterm.css")),
+    ("xterm.js", SCRIPT, include_str!("../vendor/xterm.js")),
+    ("xterm-fit.js", SCRIPT, include_str!("../vendor/xterm-fit.js")),
+    ("licenses.txt", TEXT, LICENSES),
+];
+
+/// The notices that must accompany copies of those files, and so the binary.
+const LICENSES: &str = concat!(
+    include_str!("../vendor/libjs-codemirror.copyright"),
+    "\n",
+    include_str!("../vendor/libjs-xterm.copyright"),
+    "\n",
+    include_str!("../vendor/node-diff.copyright"),
+);
+
 /// A file below `/console/`, with its security headers. The page has the empty name.
 pub fn console_asset(name: &str) -> Option<Response<&'static str>> {
-    let (_, content_type, content) = ASSETS.iter().find(|(known, ..)| *known == name)?;
+    let (_, content_type, content) = ASSETS.iter().chain(VENDORED).find(|(known, ..)| *known == name)?;
     let mut response = Response::new(*content);
     set(
         response.headers_mut(),
@@ -87,11 +115,11 @@ mod tests {
             for part in text.split("/console/").skip(1) {
                 let name: String =
                     part.chars().take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-')).collect();
-                assert!(ASSETS.iter().any(|(known, ..)| *known == name), "/console/{name} is not served");
+                assert!(console_asset(&name).is_some(), "/console/{name} is not served");
             }
             for part in text.split("from \"./").skip(1) {
                 let name = part.split('"').next().unwrap_or_default();
-                assert!(ASSETS.iter().any(|(known, ..)| *known == name), "{name} is not served");
+                assert!(console_asset(name).is_some(), "{name} is not served");
             }
             for foreign in ["http://", "https://", "innerHTML", "insertAdjacentHTML", "sessionStorage"] {
                 assert!(!text.replace("http://www.w3.org/2000/svg", "").contains(foreign), "{foreign}");
@@ -102,6 +130,20 @@ mod tests {
         }
         let response = console_asset("").expect("the page");
         assert_eq!(response.headers()[CONTENT_SECURITY_POLICY], POLICY);
+        assert!(POLICY.contains("script-src 'self';"), "{POLICY}");
         assert!(console_asset("../secret").is_none());
+    }
+
+    /// Keeps out edits of third-party code, which the next refresh would undo.
+    #[test]
+    fn vendored_files_match_their_origins() {
+        let vendor = concat!(env!("CARGO_MANIFEST_DIR"), "/vendor");
+        let mut check = std::process::Command::new("sha256sum");
+        let output = check.args(["--check", "ORIGINS"]).env("LC_ALL", "C").current_dir(vendor).output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{report}");
+        for (name, ..) in VENDORED.iter().filter(|(name, ..)| *name != "licenses.txt") {
+            assert!(report.contains(&format!("{name}: OK")), "{name} is not in ORIGINS");
+        }
     }
 }

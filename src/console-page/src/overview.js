@@ -1,5 +1,6 @@
 // The first page: what is broken, the masters, and when writes stalled.
 
+import { backupSummary } from "./backups.js";
 import { badge, card, h } from "./dom.js";
 import { DEPLOYMENTS, NODES, PODS, SERVICES, SLICES } from "./kinds.js";
 import { isReady, zoneOf } from "./nodes.js";
@@ -85,6 +86,7 @@ export function overview(state) {
       h("div", { class: "cards", id: "masters" }, group.masters.map((master) => masterCard(group, master, leadership.error || state.health.problem()))),
       failovers(state, group),
     ],
+    h("div", null, backupSummary(state)),
     h("h2", null, "Latest warnings"),
     eventTable(state, latestEvents(state, (event) => event.type === "Warning").slice(0, SHOWN)),
   ];

@@ -1,7 +1,9 @@
 // Pieces that several views share.
 
-import { json, request } from "./api.js";
+import { button } from "./actions.js";
+import { json, may, request, yamlOf } from "./api.js";
 import { badge, h, table } from "./dom.js";
+import { edit } from "./editor.js";
 import { EVENTS, NODES, PODS, apiPath, pagePath, qualified } from "./kinds.js";
 import { podStatus } from "./status.js";
 import { age, bytes, cores, quantity } from "./units.js";
@@ -75,18 +77,16 @@ export function eventTable(state, events) {
   }), "No events.");
 }
 
-// As `kubectl get -o yaml` does.
-const withoutManagedFields = (yaml) =>
-  yaml.replace(/^metadata:\n(?:(?: .*)?\n)*/m, (metadata) => metadata.replace(/^ {2}managedFields:\n(?: {2}[- ].*\n)*/m, ""));
-
 export function yamlSection(state, kind, metadata) {
   const heading = h("h2", null, "YAML");
   if (kind.plural === "secrets" && !state.revealed) {
     return [heading, h("button", { type: "button", id: "reveal", onclick: () => state.set({ revealed: true }) }, "Reveal the Secret")];
   }
   const path = `${apiPath(kind, metadata)}?resourceVersion=0`;
-  const yaml = state.poll(path, async () => withoutManagedFields(await (await request(path, { accept: "application/yaml" })).text()), YAML_PERIOD_MS);
-  return [heading, unavailable(yaml, "The object") || [h("pre", { class: "object", id: "yaml" }, yaml.value), yaml.error && notice(`Not current: ${yaml.error}`)]];
+  const yaml = state.poll(path, async () => yamlOf(await request(path, { accept: "application/yaml" })), YAML_PERIOD_MS);
+  const mayEdit = yaml.loaded && !kind.isReadOnly && may("update", kind, metadata);
+  const actions = h("div", { class: "actions" }, mayEdit && button(state, "Edit", () => edit(state, kind, metadata)));
+  return [heading, actions, unavailable(yaml, "The object") || [h("pre", { class: "object", id: "yaml" }, yaml.value), yaml.error && notice(`Not current: ${yaml.error}`)]];
 }
 
 export function eventSection(state, kind, metadata) {

@@ -5,6 +5,7 @@ import { json, may, stream } from "./api.js";
 import { card, h } from "./dom.js";
 import { NODES, PODS, apiPath, qualified } from "./kinds.js";
 import { byName, created, filtered, link, objectPage, podTable, statusBadge } from "./parts.js";
+import { shellPanel } from "./shell.js";
 import { condition, podStatus } from "./status.js";
 
 const LOG_CHARACTERS = 400_000;
@@ -41,6 +42,8 @@ export const podPage = (state, namespace, name) => objectPage(state, PODS, { nam
     h("div", { class: "cards" },
       card("Placement", [["Node", link(NODES, { name: pod.spec.nodeName })], ["Address", pod.status?.podIP], ["Service account", pod.spec.serviceAccountName], ["Age", created(pod)]]),
       containers(pod).map((container) => containerCard(pod, container, status.isOutdated))),
+    // Always there, so that the log's panel keeps its place.
+    h("div", null, may("create", PODS, pod.metadata, "exec") && [h("h2", null, "Shell"), state.panel(`shell/${uid}`, () => shellPanel(pod, containers(pod)))]),
     h("h2", null, "Logs"),
     state.panel(`log/${uid}`, () => logPanel(state, pod)),
   ];

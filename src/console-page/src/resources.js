@@ -16,7 +16,7 @@ async function discover() {
     // The preferred version comes first.
     for (const { version, resources = [] } of versions) {
       for (const { resource, responseKind, scope, verbs } of resources) {
-        const kind = { kind: responseKind?.kind, group: metadata?.name || "", version, plural: resource, namespaced: scope === "Namespaced" };
+        const kind = { kind: responseKind?.kind, group: metadata?.name || "", version, plural: resource, namespaced: scope === "Namespaced", isReadOnly: !verbs?.includes("update") };
         if (verbs?.includes("list") && !kinds.has(resourceName(kind))) kinds.set(resourceName(kind), kind);
       }
     }

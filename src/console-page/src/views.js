@@ -1,5 +1,6 @@
 // From the address to its view.
 
+import { backupPage } from "./backups.js";
 import { claimList } from "./claims.js";
 import { nodeList, nodePage } from "./nodes.js";
 import { overview } from "./overview.js";
@@ -21,6 +22,7 @@ export function view(state, [section, ...rest]) {
     case "ingresses": return ingressList(state);
     case "claims": return claimList(state);
     case "events": return eventList(state);
+    case "backups": return backupPage(state);
     // kubectl's columns would show the Pods of a dead node as running.
     case "resources": return rest.join("/") === "pods" ? podList(state) : resourceView(state, ...rest);
     default: return overview(state);

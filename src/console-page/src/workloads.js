@@ -57,8 +57,9 @@ function history(state, kind, object) {
   const own = revisions.list().filter((revision) => revision.metadata.ownerReferences?.some((owner) => owner.uid === object.metadata.uid));
   const rows = own.sort((a, b) => revisionOf(b) - revisionOf(a)).map((revision, index) => {
     const title = `Roll back ${qualified(object.metadata)} to revision ${revisionOf(revision)}`;
+    const action = index === 0 ? "current" : mayRollOut(kind, object) && button(state, "Roll back", () => act(state, title, () => rollBack(kind, object, revision)));
     return [revisionOf(revision), link(kind.history, revision.metadata), images((revision.data || revision).spec), revision.metadata.annotations?.[CHANGE_CAUSE], created(revision),
-      index === 0 ? "current" : mayRollOut(kind, object) && button(state, "Roll back", () => act(state, title, () => rollBack(kind, object, revision)))];
+      h("span", { "data-revision": revisionOf(revision) }, action)];
   });
   return [h("h2", null, "Revisions"), unavailable(revisions, "Revisions") || table(["Revision", "Name", "Images", "Cause", "Age", ""], rows)];
 }

@@ -1,0 +1,82 @@
+// The state of backups: each master's schedule and files, and the bucket's.
+
+import { button, confirm, runTask } from "./actions.js";
+import { json, mayCall } from "./api.js";
+import { badge, h, table } from "./dom.js";
+import { MAX_ROWS, notice, unavailable } from "./parts.js";
+import { UNKNOWN, age, bytes } from "./units.js";
+
+const PATH = "/barque/v1/backups";
+const PERIOD_MS = 10_000;
+// Listing a bucket may cost money.
+const BUCKET_PERIOD_MS = 300_000;
+const TAKE_TIMEOUT_MS = 600_000;
+
+const ago = (time) => (time ? `${age(time)} ago` : "never");
+const newestFirst = (backups) => backups.sort((a, b) => Date.parse(b.takenAt) - Date.parse(a.takenAt));
+const onMasters = ({ masters }) => newestFirst(masters.flatMap((master) => master.backups || []));
+const backupState = (state) => state.poll(PATH, () => json(PATH), PERIOD_MS);
+
+function summary({ value, error }) {
+  const [newest] = onMasters(value);
+  const isWell = value.problems.length === 0 && value.masters.some((master) => master.everyMinutes);
+  const tone = error ? "faint" : !newest ? "bad" : isWell ? "good" : "warn";
+  return badge(newest ? `newest ${ago(newest.takenAt)}` : "none on the masters", tone);
+}
+
+const problems = ({ value, error }) => h("div", null, Boolean(error) && notice(`Not current: ${error}`), value.problems.map((text) => notice(text)));
+
+// For the overview; nothing for users who may not see backups.
+export function backupSummary(state) {
+  const backups = backupState(state);
+  return backups.loaded && [h("h2", null, h("a", { href: "#/backups" }, "Backups"), " ", summary(backups)), problems(backups)];
+}
+
+async function takeNow(state) {
+  const title = "Back up now";
+  if (!await confirm(title)) return;
+  await runTask(state, title, async () => {
+    const { master, file, uploaded, uploadError } = await json(PATH, { method: "POST", signal: AbortSignal.timeout(TAKE_TIMEOUT_MS) });
+    const wrote = `${master} wrote ${file}`;
+    if (uploadError) return { text: `${wrote}, but the upload failed: ${uploadError}`, tone: "bad" };
+    return { text: uploaded ? `${wrote} and uploaded it to ${uploaded}` : wrote };
+  });
+}
+
+function masterRow({ name, error, everyMinutes, directory, bucket, newestUpload, backups }) {
+  if (error) return [name, h("span", { class: "bad" }, error), UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN];
+  return [name, everyMinutes ? `every ${everyMinutes} min` : badge("off", "warn"), ago(backups[0]?.takenAt), directory, bucket || "none", bucket && ago(newestUpload)];
+}
+
+const fileTable = (backups) => [
+  table(["Taken", "Master", "Revision", "Size", "Name"],
+    backups.slice(0, MAX_ROWS).map((backup) => [ago(backup.takenAt), backup.master, backup.revision, bytes(backup.bytes), backup.name]), "No backups."),
+  backups.length > MAX_ROWS && h("p", { class: "faint" }, `Newest ${MAX_ROWS} of ${backups.length}.`),
+];
+
+function bucketSection(state) {
+  if (!state.revealed) return h("button", { type: "button", id: "reveal", onclick: () => state.set({ revealed: true }) }, "List the bucket");
+  const path = `${PATH}?bucket=true`;
+  const listing = state.poll(path, () => json(path), BUCKET_PERIOD_MS);
+  if (!listing.loaded) return unavailable(listing, "The bucket");
+  const { bucket } = listing.value;
+  const error = listing.error || (bucket ? bucket.error : "the responding master has no bucket");
+  return error ? notice(`The bucket cannot be listed: ${error}`) : fileTable(newestFirst(bucket.backups));
+}
+
+export function backupPage(state) {
+  const backups = backupState(state);
+  if (!backups.loaded) return unavailable(backups, "Backups");
+  const { masters, recoveryKeyId } = backups.value;
+  return [
+    h("h2", null, "Backups ", summary(backups)),
+    problems(backups),
+    h("div", { class: "actions" },
+      mayCall("post", PATH) && button(state, "Back up now", () => takeNow(state)),
+      recoveryKeyId ? h("span", { class: "faint" }, `Recovery key ID: ${recoveryKeyId}`) : badge("no recovery key", "warn")),
+    table(["Master", "Schedule", "Newest backup", "Directory", "Bucket", "Newest upload"], masters.map(masterRow)),
+    masters.some((master) => master.bucket) && [h("h2", null, "In the bucket"), bucketSection(state)],
+    h("h2", null, "On the masters"),
+    fileTable(onMasters(backups.value)),
+  ];
+}
