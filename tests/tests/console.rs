@@ -1,6 +1,7 @@
 //! The web console in a real browser.
 
 mod command;
+mod repairs;
 
 use std::path::PathBuf;
 
@@ -9,6 +10,9 @@ use barque_tests::docker::IMAGE;
 use barque_tests::{Client, Cluster, Member, Options, eventually, process, skip_unless};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+
+use self::command::Console;
+use self::repairs::Repairs;
 
 const TOKENS: &str = "admin-token,admin,1,\"system:masters\"\nviewer-token,viewer,2,\"viewers\"\n";
 const ZONES: [&str; 3] = ["east", "middle", "west"];
@@ -88,6 +92,41 @@ async fn press(browser: &Browser, selector: &str) {
         .await;
 }
 
+async fn visit(browser: &Browser, page: &str, expected: &[&str]) -> String {
+    // Emptied, so that the previous page cannot satisfy the wait.
+    browser.script(&format!("document.querySelector('main').replaceChildren(); location.hash = '#/{page}'")).await;
+    browser.await_text("main", expected).await
+}
+
+async fn confirm(browser: &Browser, action: &str) {
+    browser.await_text("dialog", &[action]).await;
+    browser.click("#confirm").await;
+}
+
+/// Takes an action whose button is within `scope`, and returns what the page reports. An election
+/// may fail it, so it is repeated until it succeeds, or its button is gone because it took effect.
+async fn perform(browser: &Browser, scope: &str, action: &str) -> String {
+    let button = format!("{scope} [data-action='{action}']");
+    browser.await_text(&button, &[action]).await;
+    // Earlier reports are dismissed first, so that none passes for this one's.
+    let script = format!(
+        "const dismiss = document.querySelector('#tasks button'), button = document.querySelector({button:?});
+         if (!button) return 'gone';
+         (dismiss ?? button).click();
+         return dismiss ? dismiss.parentNode.textContent : button.disabled ? 'disabled' : 'pressed'"
+    );
+    eventually(action, || async {
+        match browser.script(&script).await.as_str().unwrap() {
+            "gone" => return Ok(String::new()),
+            "pressed" => confirm(browser, action).await,
+            other => return Err(other.to_owned()),
+        }
+        let report = browser.await_text("#tasks .good, #tasks .bad", &[]).await;
+        if browser.count("#tasks .good").await > 0 { Ok(report) } else { Err(report) }
+    })
+    .await
+}
+
 async fn log_in(browser: &Browser, url: &str, token: &str) {
     load(browser, &format!("{url}/console/")).await;
     browser.await_text("h1", &["Log in"]).await;
@@ -154,7 +193,7 @@ async fn assert_no_faults(browser: &Browser) {
 }
 
 /// Keeps out a console that shows nothing, shows what is old, keeps tokens,
-/// or offers what its user may not do.
+/// offers what its user may not do, or cannot fix what it shows.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_console_shows_the_cluster_live() {
     skip_unless!(browser::available(), "chromium with chromedriver");
@@ -238,6 +277,7 @@ async fn the_console_shows_the_cluster_live() {
     }
     browser.click("a[href='#/events']").await;
     browser.await_text("main", &["SuccessfulCreate", "LeaderElection"]).await;
+    Repairs { browser: &browser, client: &client, namespace: &namespace, name: "direct" }.run(runs_pods).await;
     assert_no_faults(&browser).await;
 
     // The token is gone with the page.
@@ -265,8 +305,15 @@ async fn the_console_shows_the_cluster_live() {
     })
     .await;
     assert!(!browser.text("main").await.unwrap().contains("Delete"), "a viewer is offered to delete");
+    assert_eq!(browser.count("#shell-toggle, [data-action=Edit]").await, 0, "a viewer is offered a shell or an editor");
     // Kubernetes' `view` does not include nodes.
     browser.click("a[href='#/nodes']").await;
     browser.await_text("main", &["Nodes cannot be shown"]).await;
+    visit(&browser, "backups", &["Backups cannot be shown"]).await;
+
+    // The same repairs through `barque console`.
+    let console = Console::start(&cluster, &cluster.kubeconfig(), &cluster.leader().await.name).await;
+    load(&browser, &console.link).await;
+    Repairs { browser: &browser, client: &client, namespace: &namespace, name: "proxied" }.run(runs_pods).await;
     assert_no_faults(&browser).await;
 }

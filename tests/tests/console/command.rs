@@ -12,16 +12,16 @@ use nix::sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{TOKENS, assert_no_faults, load, picture, press};
+use super::{TOKENS, assert_no_faults, confirm, load, perform, picture, press, visit};
 
 /// A running `barque console`.
-struct Console {
+pub struct Console {
     process: Child,
-    link: String,
+    pub link: String,
 }
 
 impl Console {
-    async fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Self {
+    pub async fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Self {
         let mut command = Command::new(process::barque());
         command.args(["console", "--no-browser", "--context", context]).env("KUBECONFIG", kubeconfig);
         command.env("XDG_CACHE_HOME", cluster.scratch()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -36,22 +36,10 @@ impl Console {
     }
 }
 
-async fn visit(browser: &Browser, page: &str, expected: &[&str]) -> String {
-    // Emptied, so that the previous page cannot satisfy the wait.
-    browser.script(&format!("document.querySelector('main').replaceChildren(); location.hash = '#/{page}'")).await;
-    browser.await_text("main", expected).await
-}
-
 async fn reload(browser: &Browser) {
     let address = browser.script("return location.href").await;
     assert!(!address.to_string().contains("key="), "the key stays in the address bar");
     load(browser, address.as_str().unwrap()).await;
-}
-
-async fn perform(browser: &Browser, action: &str) {
-    press(browser, &format!("[data-action='{action}']:enabled")).await;
-    browser.await_text("dialog", &[action]).await;
-    browser.click("#confirm").await;
 }
 
 async fn await_pods(browser: &Browser, running: &str, in_trouble: &str) {
@@ -86,6 +74,35 @@ async fn the_listener_serves_only_its_own_page(console: &Console) {
     }
 }
 
+async fn the_listener_guards_shells_too(console: &Console) {
+    let client = console.client();
+    let key = console.link.split_once("#key=").unwrap().1;
+    let cases: &[(&str, &[(&str, &str)], u16)] = &[
+        // The master's own response.
+        (key, &[], 404),
+        ("wrong", &[], 401),
+        ("base64url.bearer.authorization.k8s.io.YWRtaW4tdG9rZW4", &[], 401),
+        (key, &[("origin", "http://127.0.0.1:1")], 403),
+        (key, &[("host", "rebound.example.com")], 403),
+    ];
+    for (credential, headers, expected) in cases {
+        eventually(&format!("a shell with {credential} and {headers:?} gets {expected}"), || async {
+            let request = client
+                .request(Method::GET, "/api/v1/namespaces/default/pods/missing/exec?command=sh&stdout=true")
+                .header("authorization", "")
+                .header("connection", "Upgrade")
+                .header("upgrade", "websocket")
+                .header("sec-websocket-version", "13")
+                .header("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA==")
+                .header("sec-websocket-protocol", &format!("v5.channel.k8s.io, {credential}"));
+            let request = headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+            let response = request.send().await.map_err(|error| error.to_string())?;
+            if response.status == *expected { Ok(()) } else { Err(response.text()) }
+        })
+        .await;
+    }
+}
+
 async fn views_show_their_objects(browser: &Browser) {
     visit(browser, "services", &["6/6 ready", "80/TCP → 8080"]).await;
     visit(browser, "ingresses", &["shop.example.com/ → web:80 6/6 ready", "no such port", "no such Service"]).await;
@@ -100,17 +117,10 @@ async fn views_show_their_objects(browser: &Browser) {
     browser.await_text("#yaml", &["password: c2VzYW1l"]).await;
 }
 
-async fn workloads_roll_back_and_restart(browser: &Browser, kubectl: &Kubectl) {
+async fn workloads_restart(browser: &Browser, kubectl: &Kubectl) {
     for (plural, name) in [("deployments", "web"), ("daemonsets", "logs")] {
-        let template = format!("get {plural}/{name} -o jsonpath={{.spec.template}}");
-        let original = kubectl.ok(&template).await;
-        // A field that a merge of the old template would leave in place.
-        kubectl.ok(&format!("set env {plural}/{name} MISTAKE=1")).await;
-        visit(browser, &format!("workloads/{plural}/default/{name}"), &["MISTAKE"]).await;
-        perform(browser, "Roll back").await;
-        browser.await_text("#tasks", &[&format!("{name} to revision 1: accepted")]).await;
-        assert_eq!(kubectl.ok(&template).await, original);
-        perform(browser, "Restart").await;
+        visit(browser, &format!("workloads/{plural}/default/{name}"), &["Revisions"]).await;
+        perform(browser, "main", "Restart").await;
         browser.await_text("#yaml", &["restartedAt"]).await;
         kubectl.ok(&format!("rollout status {plural}/{name}")).await;
     }
@@ -120,7 +130,9 @@ async fn a_drain_waits_for_the_budget(browser: &Browser, kubectl: &Kubectl) {
     let node = kubectl.ok("get nodes -o jsonpath={.items[0].metadata.name}").await;
     let pods = format!("get pods -o name --field-selector spec.nodeName={node}");
     visit(browser, &format!("nodes/{node}"), &["web-", "logs-"]).await;
-    perform(browser, "Drain").await;
+    // A drain retries by itself.
+    press(browser, "[data-action=Drain]:enabled").await;
+    confirm(browser, "Drain").await;
     browser.await_text("#tasks", &["1 left", "disruption budget"]).await;
     assert!(kubectl.ok(&pods).await.contains("web-"));
     picture(browser, "console-drain.png").await;
@@ -129,7 +141,7 @@ async fn a_drain_waits_for_the_budget(browser: &Browser, kubectl: &Kubectl) {
     let left = kubectl.ok(&pods).await;
     assert!(left.contains("logs-") && !left.contains("web-"), "{left}");
     for action in ["Uncordon", "Cordon", "Uncordon"] {
-        perform(browser, action).await;
+        perform(browser, "main", action).await;
     }
     visit(browser, "", &["Masters"]).await;
     await_pods(browser, "12", "0").await;
@@ -184,12 +196,12 @@ async fn the_console_tells_the_truth_in_an_outage() {
     // The context's server is the leader.
     let mut console = Console::start(&cluster, &cluster.kubeconfig(), &cluster.leader().await.name).await;
     the_listener_serves_only_its_own_page(&console).await;
+    the_listener_guards_shells_too(&console).await;
     load(&browser, &console.link).await;
     await_pods(&browser, "12", "0").await;
     views_show_their_objects(&browser).await;
-    workloads_roll_back_and_restart(&browser, &kubectl).await;
+    workloads_restart(&browser, &kubectl).await;
     a_drain_waits_for_the_budget(&browser, &kubectl).await;
-    browser.await_text("#tasks", &["Dismiss"]).await;
     reload(&browser).await;
     await_pods(&browser, "12", "0").await;
 
