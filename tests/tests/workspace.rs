@@ -36,7 +36,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "agent",
         &[
             "api", "cgroups", "csi", "dns", "eviction", "faults", "images", "input", "kubelet", "model", "mounts",
-            "network", "node", "process", "proto", "settings", "tls", "watchdog",
+            "network", "node", "process", "proto", "settings", "tls", "upgrade", "watchdog",
         ],
     ),
     ("network", &["input", "model"]),
@@ -44,6 +44,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("kubelet", &[]),
     ("process", &["input"]),
     ("tls", &[]),
+    ("upgrade", &["model", "process"]),
     ("watchdog", &[]),
     ("config", &["apiserver", "controllers", "input", "node", "process", "raft", "scheduler", "settings"]),
     ("backup", &["model", "process", "raft", "settings"]),
@@ -75,6 +76,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "sessions",
             "store",
             "tls",
+            "upgrade",
         ],
     ),
     (
@@ -114,6 +116,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "scheduler",
             "server",
             "store",
+            "upgrade",
             "watchdog",
         ],
     ),

@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use barque_api::names;
 use barque_api::world::World;
+use barque_upgrade::Upgrader;
+use barque_upgrade::rpc::UpgradeService;
 use nix::sys::statvfs::statvfs;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::Request;
+use tonic::service::Routes;
 
 use crate::address::Selector;
 use crate::assignments::Assignments;
@@ -90,6 +94,14 @@ fn look_after_certificates(
 ) -> impl Future<Output = ()> + use<> {
     let period = Duration::from_secs(options.certificate_check_seconds.max(1));
     renewal::keep(Arc::clone(masters), options.tls.clone(), period, shutdown.clone())
+}
+
+/// The service responds only once the agent has had a session, which makes it healthy.
+fn upgrade_routes(options: &Options, masters: &Masters) -> Routes {
+    let upgrader = Upgrader::new(&options.data_dir, options.upgrades.enabled, 0);
+    upgrader.serving(|| Ok(()));
+    let allowed = Arc::clone(&masters.allowed);
+    Routes::new(UpgradeService::new(upgrader, move |request: &Request<()>| allowed.admit_named(request).map(drop)))
 }
 
 fn fence_after(options: &Options) -> Option<Duration> {
@@ -191,9 +203,8 @@ async fn run_docker(
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
     let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
-    let served =
-        logs::serve(listener, &options.tls, masters, as_runtime, vec![options.node_name.clone()], shutdown.clone())
-            .await;
+    let (names, routes) = (vec![options.node_name.clone()], upgrade_routes(options, &masters));
+    let served = logs::serve(listener, &options.tls, masters, as_runtime, names, routes, shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;
@@ -286,7 +297,8 @@ async fn run_simulated(
     };
     tasks.spawn(opener);
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
-    let served = logs::serve(listener, &options.tls, masters, as_runtime, names, shutdown.clone()).await;
+    let served =
+        logs::serve(listener, &options.tls, masters, as_runtime, names, Routes::default(), shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;

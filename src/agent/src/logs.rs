@@ -35,13 +35,14 @@ struct Streams {
     shutdown: CancellationToken,
 }
 
-/// Serves the streams and the kubelet endpoints until `shutdown`.
+/// Serves the streams, the kubelet endpoints and the services of `routes` until `shutdown`.
 pub async fn serve(
     listener: TcpListener,
     tls: &Tls,
     masters: Arc<Masters>,
     runtime: Arc<dyn PodRuntime>,
     nodes: Vec<String>,
+    routes: Routes,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
     // What is wrong from the beginning is said at the beginning.
@@ -50,7 +51,7 @@ pub async fn serve(
     let allowed = Arc::clone(&masters.allowed);
     let access = Access::new(masters, nodes.first().cloned().unwrap_or_default());
     let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
-    let routes = Arc::clone(&runtime).add_services(Routes::default(), Arc::clone(&allowed));
+    let routes = Arc::clone(&runtime).add_services(routes, Arc::clone(&allowed));
     let service = Streams { allowed, runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
     let grpc = routes.add_service(AgentStreamsServer::new(service)).prepare();
     Server { grpc, endpoints, shutdown }.run(incoming::incoming(listener, tls.clone())).await;
@@ -201,10 +202,9 @@ mod tests {
         let allowed = Arc::clone(&shared.allowed);
         allowed.set(vec![1, 2]).await;
         let (tls, token) = (all.tls(), shutdown.clone());
-        let server =
-            tokio::spawn(
-                async move { serve(listener, &tls, shared, Arc::new(Talker), vec!["n".to_owned()], token).await },
-            );
+        let server = tokio::spawn(async move {
+            serve(listener, &tls, shared, Arc::new(Talker), vec!["n".to_owned()], Routes::default(), token).await
+        });
         assert_eq!(read(&all, port, MASTER, "n").await.expect("may read"), 2 * MAX_CHUNK);
         let removed = ["barque:master:2", "system:masters"];
         let mut client = connect(&all, port, removed).await;

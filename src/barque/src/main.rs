@@ -42,6 +42,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
                 println!("ok");
                 return Ok(());
             }
+            barque_upgrade::launch(&config.options.data_dir);
             logging::install(&config.log)?;
             Ok(runtime()?.block_on(agent::run(config))?)
         }

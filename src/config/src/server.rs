@@ -10,7 +10,7 @@ use barque_settings::{
     ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
     ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
     LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
-    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, VolumesConfig,
+    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig, VolumesConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +118,9 @@ pub struct ServerConfig {
     /// Disk use.
     #[serde(default)]
     pub storage: StorageConfig,
+    /// Whether `barque cluster upgrade` may act on this master.
+    #[serde(default, skip_serializing_if = "UpgradesConfig::is_default")]
+    pub upgrades: UpgradesConfig,
     /// The audit log; without it there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditConfig>,
@@ -168,6 +171,7 @@ impl ServerConfig {
             volumes: VolumesConfig::default(),
             autoscaling: AutoscalingConfig::default(),
             storage: StorageConfig::default(),
+            upgrades: UpgradesConfig::default(),
             audit: None,
             backup: None,
         }

@@ -273,6 +273,7 @@ fn configuration(place: &Place, master: Newcomer<'_>) -> Result<ServerConfig, Er
     config.load_balancers = master.networks.load_balancers;
     config.vip = master.networks.vip;
     config.defaults = master.networks.defaults;
+    config.upgrades.enabled = config.defaults >= Defaults::V3;
     config.ingress = master.networks.ingress;
     config.volumes = master.networks.volumes;
     config.failover = master.networks.failover;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_agent::Options;
-use barque_agent::options::{ShutdownOptions, Tls};
+use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
 use barque_config::{AgentConfig, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::files;
@@ -93,6 +93,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         address_name: Some(identity.address.clone()).filter(|address| address.parse::<IpAddr>().is_err()),
         logs_listen: spec.logs_listen,
         shutdown: ShutdownOptions::recommended(),
+        upgrades: UpgradesConfig { enabled: true },
         ..Options::default()
     };
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));

@@ -3,6 +3,7 @@
 //! on disk, for a restart while no leader is reachable.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use barque_process::files;
 use tokio::sync::{Mutex, watch};
@@ -34,6 +35,8 @@ impl Allowed {
 #[derive(Default)]
 pub struct AllowedMasters {
     allowed: watch::Sender<Allowed>,
+    /// Whether a leader has sent ids to this process.
+    is_current: AtomicBool,
     /// Locked during a write, so that writes keep their order.
     file: Mutex<Option<PathBuf>>,
 }
@@ -51,14 +54,16 @@ impl AllowedMasters {
                 Allowed::Only(Vec::new())
             }
         };
-        Self { allowed: watch::Sender::new(allowed), file: Mutex::new(Some(path)) }
+        Self { allowed: watch::Sender::new(allowed), is_current: AtomicBool::new(false), file: Mutex::new(Some(path)) }
     }
 
     /// Takes the ids that the leader sent. An old leader sends none, and would not
     /// announce new masters either, so the previous list cannot be kept.
     pub async fn set(&self, ids: Vec<u64>) {
         let new = if ids.is_empty() { Allowed::Any } else { Allowed::Only(ids) };
-        if !self.allowed.send_if_modified(|held| std::mem::replace(held, new.clone()) != new) {
+        let is_changed = self.allowed.send_if_modified(|held| std::mem::replace(held, new.clone()) != new);
+        self.is_current.store(new != Allowed::Any, Ordering::Release);
+        if !is_changed {
             return;
         }
         let file = self.file.lock().await;
@@ -75,6 +80,13 @@ impl AllowedMasters {
         let id = request.peer_certs().and_then(|chain| master_id(chain.first()?));
         id.filter(|id| self.allowed.borrow().contains(*id))
             .ok_or_else(|| Status::permission_denied("only current masters may open streams"))
+    }
+
+    /// As [`Self::admit`], but nobody is admitted before a leader has named the masters.
+    pub fn admit_named<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let is_current = self.is_current.load(Ordering::Acquire);
+        let id = self.admit(request)?;
+        is_current.then_some(id).ok_or_else(|| Status::unavailable("the agent has had no session with the leader yet"))
     }
 
     /// Completes when a master is no longer admitted.

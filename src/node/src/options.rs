@@ -12,6 +12,7 @@ pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
 pub use barque_network::external::ExternalTraffic;
 use barque_settings::AgentError;
+pub use barque_settings::UpgradesConfig;
 pub use barque_watchdog::{FencingOptions, Watchdog};
 use serde::{Deserialize, Serialize};
 
@@ -88,6 +89,9 @@ pub struct Options {
     /// The lease and the watchdog for Pods that opt in to automatic failover.
     #[serde(skip_serializing_if = "is_default")]
     pub fencing: FencingOptions,
+    /// Whether `barque cluster upgrade` may act on this agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub upgrades: UpgradesConfig,
     /// Sessions that share one connection. Servers limit streams on a
     /// connection, commonly to 200.
     pub sessions_per_connection: usize,
@@ -127,6 +131,7 @@ impl Default for Options {
             shutdown: ShutdownOptions::default(),
             fence_after_seconds: None,
             fencing: FencingOptions::default(),
+            upgrades: UpgradesConfig::default(),
             sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
         }

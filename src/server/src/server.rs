@@ -18,6 +18,7 @@ use barque_process::{parent, shutdown};
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
 use barque_store::Store;
+use barque_upgrade::Upgrader;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +38,7 @@ use crate::renewals::{CertificatesPage, Issuer, ReservedNames};
 use crate::replica::{check_certificate, form, open, replica_options_with};
 use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
+use crate::upgrades::{self, UpgradePaths};
 use crate::usage::UsageMetrics;
 use crate::vip::{self, VirtualIp};
 use crate::volumes::VolumePaths;
@@ -111,12 +113,14 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     };
     let api_listener = listen(config.api.listen)?;
     let raft = Threads::start("raft", raft_threads()).map_err(ServerError::Threads)?;
-    let options = replica_options_with(&config, &authority, peer_tls.clone())?;
+    let upgrader = Upgrader::new(&config.data_dir, config.upgrades.enabled, barque_raft::FEATURE_LEVEL);
+    let mut options = replica_options_with(&config, &authority, peer_tls.clone())?;
+    options.reads = options.reads.min(upgrader.writable_level());
     let opened = raft.spawn(open(options)).await;
     let store = opened.map_err(|error| ServerError::Stopped(error.to_string()))??;
     if config.role() == MemberRole::Witness {
         drop(api_listener);
-        return witness::run(&config, store, cluster, certificates, token).await;
+        return witness::run(&config, store, cluster, certificates, upgrader, token).await;
     }
 
     // The write pipeline, and the door of the leader duties into it.
@@ -140,6 +144,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
+    let routes = routes.add_service(upgrades::service(&upgrader, &store));
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     let routes = crate::node_links::start(routes, &store, &machines, &certificates, &token);
     let cluster_token = CancellationToken::new();
@@ -211,9 +216,21 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
     tokio::spawn(Arc::clone(&readiness).follow(Arc::clone(pipeline.quorum()), token.clone()));
-    let vip = config.vip.map(|ip| VirtualIp::start(ip, store.clone(), readiness.clone(), World::system(), &for_agents));
+    let vip = config
+        .vip
+        .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), readiness.clone(), World::system(), &for_agents));
     let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
     let volumes = VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams));
+    let upgrade_paths = UpgradePaths {
+        store: store.clone(),
+        pipeline: Arc::clone(&pipeline),
+        nodes: Arc::clone(&node_streams),
+        certificates: certificates.clone(),
+        upgrader: Arc::clone(&upgrader),
+        world: World::system(),
+    };
+    let health = Arc::clone(&readiness);
+    upgrader.serving(move || barque_apiserver::HealthCheck::check(&*health));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))
         .identity(identity)
@@ -229,6 +246,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
             restart.clone(),
         )?))
         .own_paths(Arc::new(volumes))
+        .own_paths(Arc::new(upgrade_paths))
         .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
         .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))

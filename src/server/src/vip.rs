@@ -9,7 +9,9 @@
 //! quorum, and in the record if it has lost its link to the segment.
 
 mod contact;
+mod syn_filter;
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +26,8 @@ use barque_process::{errors, files};
 use barque_raft::{MemberRole, RaftStore};
 use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Snapshot, Store, Txn};
 use serde_json::{Value, json};
+use socket2::{SockRef, Socket};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -47,6 +51,8 @@ const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master that stops waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for requests in progress to finish before the address moves.
+const QUIESCE: Duration = Duration::from_secs(1);
 /// Time for the successor to announce itself, and for GOAWAY frames to leave.
 const OVERLAP: Duration = Duration::from_millis(300);
 
@@ -84,6 +90,10 @@ pub fn ensure_in_certificate(config: &ServerConfig, world: &World) -> Result<(),
 
 /// This master's part in holding the address.
 pub struct VirtualIp {
+    address: IpAddr,
+    store: RaftStore,
+    /// A duplicate of the API's socket, which keeps that open.
+    listener: io::Result<Socket>,
     stop: CancellationToken,
     task: JoinHandle<Announcer>,
 }
@@ -92,6 +102,7 @@ impl VirtualIp {
     /// `threads` should be free of long work: a late claim moves the address.
     pub fn start(
         address: IpAddr,
+        listener: &TcpListener,
         store: RaftStore,
         readiness: Arc<dyn HealthCheck>,
         world: World,
@@ -100,14 +111,25 @@ impl VirtualIp {
         let stop = CancellationToken::new();
         let (sender, receiver) = watch::channel(None);
         drop(threads.spawn(contact::probe(store.clone(), sender)));
-        Self { task: threads.spawn(hold(address, store, readiness, receiver, world, stop.clone())), stop }
+        let task = threads.spawn(hold(address, store.clone(), readiness, receiver, world, stop.clone()));
+        Self { address, store, listener: SockRef::from(listener).try_clone(), stop, task }
     }
 
     /// Lets another master take the address. `close` then runs while this machine
     /// still has it too, so that idle clients are told to reconnect.
     pub async fn hand_over(self, close: impl FnOnce()) {
-        self.stop.cancel();
-        let Ok(mut announcer) = self.task.await else { return };
+        let Self { address, store, listener, stop, task } = self;
+        let holds = holder(&store.view().snapshot(), address).is_some_and(|(id, _)| id == store.id());
+        if holds && store.members().len() > 1 {
+            match listener.and_then(|listener| syn_filter::attach(&listener, address)) {
+                Ok(()) => sleep(QUIESCE).await,
+                Err(error) => warn!(%address, %error, "cannot hold new connections back while the virtual IP moves"),
+            }
+        } else {
+            drop(listener);
+        }
+        stop.cancel();
+        let Ok(mut announcer) = task.await else { return };
         sleep(OVERLAP).await;
         close();
         sleep(OVERLAP).await;

@@ -2,6 +2,7 @@
 //! loss of either. It keeps no objects, so it serves neither clients nor
 //! agents, and does no duties.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use barque_config::ServerConfig;
@@ -11,12 +12,14 @@ use barque_node::renewal;
 use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
 use barque_raft::RaftStore;
+use barque_store::Store as _;
+use barque_upgrade::Upgrader;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::error::ServerError;
-use crate::{cluster_port, replica, sessions};
+use crate::{cluster_port, replica, sessions, upgrades};
 
 /// Between two questions to masters whether the certificate is due.
 const ASK_PERIOD: Duration = Duration::from_mins(1);
@@ -32,9 +35,11 @@ pub async fn run(
     store: RaftStore,
     cluster: TcpListener,
     certificates: Certificates,
+    upgrader: Arc<Upgrader>,
     token: CancellationToken,
 ) -> Result<(), ServerError> {
     let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
+    let router = router.add_service(upgrades::service(&upgrader, &store));
     let ending = CancellationToken::new();
     let until = ending.clone();
     let incoming = barque_raft::incoming(cluster, certificates.peers());
@@ -42,6 +47,8 @@ pub async fn run(
         until.cancelled().await;
     }));
     replica::form(&store, config).await?;
+    let leadership = store.leadership();
+    upgrader.serving(move || leadership.borrow().leader.map(drop).ok_or_else(|| "no leader is known".to_owned()));
     tokio::spawn(keep_certificate(config.clone(), certificates, store.clone(), ending.clone()));
     info!(name = config.name, id = config.id, cluster = %config.cluster.listen, "witness runs");
     let result = tokio::select! {

@@ -28,6 +28,7 @@ mod storage;
 mod telemetry;
 mod timings;
 mod tls;
+mod upgrades;
 mod volumes;
 
 pub use agent_error::AgentError;
@@ -56,4 +57,5 @@ pub use storage::StorageConfig;
 pub use telemetry::{LogConfig, TracingConfig};
 pub use timings::TimingsConfig;
 pub use tls::{FrontProxyConfig, TlsConfig};
+pub use upgrades::UpgradesConfig;
 pub use volumes::{InvalidNfsExport, NfsExport, VolumesConfig};

@@ -86,6 +86,8 @@ const ROWS: Rows = &[
             Post("/barque/v1/volumes/none/cleanup", "?"),
         ],
     ),
+    ("upgrade the cluster", &[Post("/barque/v1/upgrade/masters/none/status", "")]),
+    ("upgrade a member", &[ClusterPort("Upgrades/Call", &[])]),
     (
         "exchange keys during a rotation",
         &[Post("/barque/v1/cluster/authority/own", "?"), Post("/barque/v1/cluster/keys/own", "?")],
@@ -121,18 +123,21 @@ const ROWS: Rows = &[
 ];
 
 /// Simulated nodes do not serve these. The empty messages name no volume.
-const DOCKER_ROWS: Rows = &[(
-    "inspect, copy and delete node-local volumes",
-    &[
-        AgentPort("AgentVolumes/Inspect"),
-        AgentPort("AgentVolumes/CheckSource"),
-        AgentPort("AgentVolumes/CheckTarget"),
-        AgentPort("AgentVolumes/Export"),
-        AgentPort("AgentVolumes/Import"),
-        AgentPort("AgentVolumes/RemoveSource"),
-        AgentPort("AgentVolumes/DiscardCopy"),
-    ],
-)];
+const DOCKER_ROWS: Rows = &[
+    ("upgrade an agent", &[AgentPort("Upgrades/Call")]),
+    (
+        "inspect, copy and delete node-local volumes",
+        &[
+            AgentPort("AgentVolumes/Inspect"),
+            AgentPort("AgentVolumes/CheckSource"),
+            AgentPort("AgentVolumes/CheckTarget"),
+            AgentPort("AgentVolumes/Export"),
+            AgentPort("AgentVolumes/Import"),
+            AgentPort("AgentVolumes/RemoveSource"),
+            AgentPort("AgentVolumes/DiscardCopy"),
+        ],
+    ),
+];
 
 struct Ports {
     api: String,

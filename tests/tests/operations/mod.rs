@@ -1,3 +1,4 @@
 //! Operating an installed cluster, by the commands of the guides.
 
 mod address;
+mod upgrade;

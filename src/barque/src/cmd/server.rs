@@ -160,6 +160,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
         println!("ok");
         return Ok(());
     }
+    barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
     match barque_server::runtime()?.block_on(barque_server::run(config)) {
         // Begin again; if there is a later epoch, as part of it.

@@ -31,6 +31,7 @@ pub const MASTER_STATE: &[&str] = &[
     "state.old",
     "state.torn-#",
     "trust.json",
+    "upgrade",
 ];
 pub const NODE_CREDENTIALS: &[&str] = &["agent.crt", "agent.key", "ca.crt"];
 pub const NODE_STATE: &[&str] = &[
@@ -49,6 +50,7 @@ pub const NODE_STATE: &[&str] = &[
     "network",
     "pid",
     "pods",
+    "upgrade",
 ];
 /// In a node's data directory.
 pub const VOLUMES: &str = "volumes";

@@ -8,7 +8,6 @@ use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::auth::{Attributes, Decision};
 use barque_apiserver::{OwnAnswer, User};
 use barque_raft::MemberRole;
 use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
@@ -18,6 +17,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::{ClusterPaths, WAIT, store_error};
+use crate::cluster_admin::is_cluster_admin;
 
 /// Where tokens are kept; no kind of the API is stored under it.
 const TOKENS: &str = "jointokens.barque";
@@ -205,10 +205,8 @@ impl ClusterPaths {
     /// Voters and learners get the CA key, and a witness sees every Secret in the log.
     /// So only a user who may do everything already can let a member in, or have a machine removed.
     async fn check_escalation(&self, user: &User, role: Entrant, replaces: bool) -> Result<(), StatusError> {
-        let any = || "*".to_owned();
-        let everything = Attributes { verb: any(), group: any(), resource: any(), ..Attributes::default() };
         let is_harmless = role == Entrant::Node && !replaces;
-        if is_harmless || matches!(self.pipeline.decide_finally(user, &everything).await, Decision::Allow) {
+        if is_harmless || is_cluster_admin(&self.pipeline, user).await {
             return Ok(());
         }
         if replaces {

@@ -12,6 +12,7 @@ mod revoke;
 mod survive;
 mod top;
 mod ttl;
+mod upgrade;
 
 use std::error::Error;
 
@@ -24,6 +25,7 @@ use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
 use crate::cmd::cluster::revoke::RevocationAction;
 use crate::cmd::cluster::top::TopArgs;
+use crate::cmd::cluster::upgrade::UpgradeArgs;
 use crate::cmd::output::Output;
 
 /// Options of `barque cluster`.
@@ -57,6 +59,8 @@ pub enum ClusterAction {
     /// Grant, list and revoke the access of people.
     #[command(subcommand)]
     Access(AccessAction),
+    /// Upgrade all masters and agents, one at a time.
+    Upgrade(UpgradeArgs),
 }
 
 /// Commands that ask all masters.
@@ -76,6 +80,7 @@ pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<
         ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
         ClusterAction::Access(action) => access::run(remote, action, output).await,
+        ClusterAction::Upgrade(args) => Ok(upgrade::run(args, remote, output).await?),
         ClusterAction::Members(action) => Ok(members::run(remote, action, output).await?),
     }
 }
