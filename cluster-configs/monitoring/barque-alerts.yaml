@@ -96,6 +96,20 @@ groups:
         annotations:
           summary: "The newest scheduled backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           action: "Its log says why; a directory in the network may hang. `barque cluster backup` makes one now."
+      - alert: BarqueBackupUploadFails
+        expr: barque_backup_upload_failing{job="barque"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot upload backups to the bucket"
+          action: "`barque cluster status` says why. `barque cluster backup now` tries again."
+      - alert: BarqueBackupUploadOld
+        expr: time() - max(barque_backup_newest_upload_timestamp_seconds{job="barque"} > 0) > 3 * max(barque_backup_period_seconds{job="barque"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup in the bucket is {{ $value | humanizeDuration }} old"
+          action: "`barque cluster backup list` shows what the masters and the bucket have, and what fails."
   - name: barque-api
     rules:
       - alert: BarqueErrors

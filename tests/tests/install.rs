@@ -179,7 +179,9 @@ async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
     site.sh("h2", "barque reset --yes --kubeconfig h1/etc/barque/kubeconfig").await.ok();
     site.sh("h1", "barque reset --yes --force --dir etc; test ! -e data; systemctl is-active barque").await.ok();
     let keys = site.sh("h1", "cksum </etc/barque/pki/encryption.keys").await.ok();
+    site.until("h1", "barque cluster backup now").await;
     assert_has(&site.sh("h1", "barque reset --yes").await.ok(), "DESTROY THE CLUSTER");
+    site.sh("h1", "ls /var/lib/barque/backups/*.backup; rm -r /var/lib/barque/backups").await.ok();
     assert_eq!(
         site.sh("h1", "find /etc/barque /var/lib/barque -mindepth 1").await.ok(),
         "/etc/barque/saved-1-encryption.keys\n"

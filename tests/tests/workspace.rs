@@ -89,8 +89,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (
         "install",
         &[
-            "admin", "agent", "api", "config", "mounts", "network", "pki", "process", "raft", "server", "store",
-            "watchdog",
+            "admin", "agent", "api", "backup", "config", "mounts", "network", "pki", "process", "raft", "server",
+            "store", "watchdog",
         ],
     ),
     (

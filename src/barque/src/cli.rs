@@ -180,6 +180,7 @@ mod tests {
         let parse = |args: &[&str]| Cli::try_parse_from([&["barque", "cluster"], args].concat());
         assert!(parse(&["backup", "--to", "f"]).is_ok());
         assert!(parse(&["backup", "verify", "f"]).is_ok());
+        assert!(parse(&["backup", "list"]).is_ok() && parse(&["backup", "now", "-o", "json"]).is_ok());
         assert!(parse(&["backup"]).is_err(), "a backup goes somewhere");
         assert!(parse(&["history", "cm", "a", "-n", "b", "--kubeconfig", "k"]).is_ok());
         assert!(parse(&["undelete", "cm", "a", "--revision", "7"]).is_ok());

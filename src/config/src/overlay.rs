@@ -95,6 +95,9 @@ impl Overlay {
         named.extend(overlay.storage.as_mut().and_then(|storage| storage.encryption_keys.as_mut()));
         named.extend(overlay.scheduler.as_mut().and_then(|scheduler| scheduler.config_file.as_mut()));
         named.extend(overlay.audit.as_mut().map(|audit| &mut audit.policy_file));
+        if let Some(s3) = overlay.backup.as_mut().and_then(|backup| backup.s3.as_mut()) {
+            named.extend(s3.credentials_file.iter_mut().chain(&mut s3.ca_file));
+        }
         for file in named {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);

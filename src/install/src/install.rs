@@ -115,6 +115,9 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     }
     if let Some(admin) = &admin {
         print_summary(admin).await;
+        if new_master && request.invitation.is_none() {
+            crate::recovery_key::print(admin).await;
+        }
     }
     // A rerun creates no token, because their number is limited. A node does not repeat its own, which may admit masters.
     match admin.as_ref().filter(|_| new_master) {

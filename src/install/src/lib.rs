@@ -18,6 +18,7 @@ mod needrestart;
 pub mod node;
 mod program;
 mod ready;
+mod recovery_key;
 mod relocate;
 pub mod reset;
 mod systemd;

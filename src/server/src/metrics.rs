@@ -44,7 +44,12 @@ pub fn register(
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("barque_build", "What runs here", build);
     registry.register("barque_backup_failures", "Scheduled backups that failed", backup::FAILURES.clone());
-    if let Some(scheduled) = &config.backup {
+    let help = "1 while backups cannot be uploaded to the bucket";
+    registry.register("barque_backup_upload_failing", help, backup::UPLOAD_FAILING.clone());
+    let help = "Unix time of the newest backup in the bucket, in seconds; 0 for none";
+    registry.register("barque_backup_newest_upload_timestamp_seconds", help, backup::NEWEST_UPLOAD.clone());
+    let scheduled = config.backups();
+    if scheduled.enabled {
         let name = "barque_backup_newest_timestamp_seconds";
         registry.register(name, "Unix time of the newest scheduled backup, in seconds", backup::NEWEST.clone());
         let period: Gauge = Gauge::default();

@@ -26,7 +26,7 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 
 use crate::aggregation::Aggregation;
-use crate::backup::{self, BackupPaths};
+use crate::backup::{self, BackupPaths, Backups};
 use crate::cluster::ClusterPaths;
 use crate::error::ServerError;
 use crate::kubeconfigs::Kubeconfigs;
@@ -181,10 +181,8 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
     tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
-    if let Some(scheduled) = config.backup.clone() {
-        let (name, world) = (config.name.clone(), World::system());
-        tokio::spawn(backup::run(store.clone(), scheduled, name, world, token.clone()));
-    }
+    let backups = Backups::new(store.clone(), &config, World::system());
+    tokio::spawn(token.clone().run_until_cancelled_owned(backup::run(Arc::clone(&backups))));
 
     // Clients.
     let (identity, tokens) = (access.identity, access.tokens);
@@ -239,6 +237,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         .own_paths(Arc::new(ClusterPaths::new(
             store.clone(),
             joined,
+            Arc::clone(&backups),
             World::system(),
             config.clone(),
             certificates.clone(),
@@ -247,7 +246,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         )?))
         .own_paths(Arc::new(volumes))
         .own_paths(Arc::new(upgrade_paths))
-        .own_paths(Arc::new(BackupPaths::new(store.clone(), backed_up, World::system())))
+        .own_paths(Arc::new(BackupPaths::new(backups, backed_up)))
         .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))
         .proxy(node_streams);

@@ -1,4 +1,5 @@
 //! Operating an installed cluster, by the commands of the guides.
 
 mod address;
+mod backups;
 mod upgrade;

@@ -131,8 +131,11 @@ def reset(machine: Machine) -> None:
         pgrep --list-full --exact barque
         true""").splitlines()
     packaged = machine.run("dpkg-query --listfiles barque 2>/dev/null || true").splitlines()
-    # The encryption keys of the last master are kept for its backups.
-    kept = [*packaged, "/etc/barque", "/etc/barque/saved-1-encryption.keys"]
+    # The last master keeps its backups, and their encryption keys.
+    backups = [line for line in left if line.startswith("/var/lib/barque/backups")]
+    kept = [*packaged, *backups, "/etc/barque", "/etc/barque/saved-1-encryption.keys"]
+    if backups:
+        kept.append("/var/lib/barque")
     expect(f"left on {machine.name}", [line for line in left if line not in kept], [])
 
 

@@ -76,6 +76,7 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
     println!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
     println!("Then, with KUBECONFIG={}:", place.dir.join("kubeconfig").display());
     println!("  barque cluster status");
+    println!("  barque cluster recovery-key        # prints the key that restores backups: keep it off this machine");
     println!("  barque cluster token create        # prints the command with which another machine joins");
     Ok(())
 }

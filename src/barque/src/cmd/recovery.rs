@@ -31,6 +31,9 @@ pub struct RestoreArgs {
     /// Key file to decrypt the backup; by default `storage.encryptionKeys`.
     #[arg(long)]
     pub backup_keys: Option<PathBuf>,
+    /// The recovery key or a file with it, to decrypt the backup instead.
+    #[arg(long, value_name = "KEY|FILE", conflicts_with = "backup_keys")]
+    pub recovery_key: Option<String>,
     /// Move existing data aside instead of failing.
     #[arg(long)]
     pub set_aside: bool,
@@ -124,7 +127,8 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     };
     let known = others(&options, args.force).await?;
     let plan = plan(&config, known);
-    let restored = recovery::restore(data::open(&args.from)?, &key, &options, &plan, args.set_aside)?;
+    let (backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
+    let restored = recovery::restore(backup, &key, &options, &plan, args.set_aside)?;
     if args.output == Output::Json {
         let document = json!({
             "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use barque_backup::BackupName;
+
 use crate::error::Error;
 
 pub const MASTER_CREDENTIALS: &[&str] = &["pki", "kubeconfig"];
@@ -116,6 +118,18 @@ pub fn remove(path: &Path) -> Result<(), Error> {
         && barque_mounts::is_mount_point(path).map_err(Error::file("inspect", path))?;
     let trees = if is_disk { entries(path) } else { vec![path.to_owned()] };
     trees.iter().try_for_each(|tree| barque_mounts::unmount_and_remove(tree).map_err(Error::file("remove", tree)))
+}
+
+/// Removes the backups that a master has written, and their directory unless the operator has files there.
+pub fn remove_backups(directory: &Path) -> Result<(), Error> {
+    for path in entries(directory) {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if BackupName::parse(name.trim_start_matches('.').trim_end_matches(".tmp")).is_some() {
+            remove(&path)?;
+        }
+    }
+    let _ = std::fs::remove_dir(directory);
+    Ok(())
 }
 
 pub fn entries(directory: &Path) -> Vec<PathBuf> {

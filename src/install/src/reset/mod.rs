@@ -194,6 +194,12 @@ impl Plan {
         keys::at_risk(dir, configured, cluster_survives)
     }
 
+    /// The backups in the default directory, which go only if the cluster lives on.
+    fn default_backups(&self) -> Vec<PathBuf> {
+        let master = self.installed.master.as_ref().filter(|it| it.backups().chosen_directory().is_none());
+        existing(master.map(|it| it.data_dir.as_path()), &[barque_config::BackupConfig::DEFAULT_DIRECTORY])
+    }
+
     /// Carries it out, printing its progress.
     pub async fn run(self) -> Result<(), Error> {
         let mut left = Vec::new();
@@ -220,6 +226,9 @@ impl Plan {
         }
         println!("Removing files");
         self.remove_shared_files()?;
+        if cluster_survives {
+            self.default_backups().iter().try_for_each(|directory| files::remove_backups(directory))?;
+        }
         self.doomed().iter().try_for_each(|path| files::remove(path))?;
         let configured = [self.installed.master_dir.as_deref(), self.installed.node_dir.as_deref()];
         for directory in
@@ -391,6 +400,10 @@ impl fmt::Display for Plan {
         }
         for file in self.keys_at_risk(self.cluster.is_some()) {
             writeln!(f, "  - keep a copy of {}, which backups need", file.display())?;
+        }
+        for backups in self.default_backups() {
+            let fate = if self.cluster.is_some() { "delete" } else { "keep" };
+            writeln!(f, "  - {fate} the scheduled backups in {}", backups.display())?;
         }
         for volumes in self.volumes() {
             let fate = if self.options.delete_volumes { "DELETE" } else { "keep" };

@@ -1,14 +1,19 @@
-//! Backups as a master gives them: streamed to whoever may ask, and written
-//! into a directory by the clock.
+//! A master's backups: streamed to a client, and written into a directory and a bucket on a schedule.
 
+mod bundle;
+mod directory;
+mod error;
+pub mod failures;
 mod paths;
+pub mod recovery_key;
 mod schedule;
+mod service;
+mod source;
 
 use std::io;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use barque_raft::backup::Pieces;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -20,6 +25,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub use paths::BackupPaths;
 pub use schedule::run;
+pub use service::Backups;
+
+/// A backup of either format, encoded as it is taken.
+type BoxedPieces = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 /// Pieces made ahead of a slow reader.
 const PIECES_AHEAD: usize = 4;
@@ -29,6 +38,10 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 pub static FAILURES: LazyLock<Counter> = LazyLock::new(Counter::default);
 /// When the newest of them that there is was made, as Unix time.
 pub static NEWEST: LazyLock<Gauge> = LazyLock::new(Gauge::default);
+/// The same for the bucket, as this master last saw it; 0 for none.
+pub static NEWEST_UPLOAD: LazyLock<Gauge> = LazyLock::new(Gauge::default);
+/// 1 while this master cannot use its bucket.
+pub static UPLOAD_FAILING: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 /// What the pieces are.
 const CONTENT_TYPE: &str = "application/vnd.barque.backup";
 
@@ -63,7 +76,7 @@ impl Pace {
 
 /// Makes one piece after the other, as fast as they are taken and the pace
 /// allows. Ends early when nobody takes them any more.
-fn stream(pieces: Pieces, bytes_per_second: u64) -> BoxStream<'static, io::Result<Bytes>> {
+fn stream(pieces: BoxedPieces, bytes_per_second: u64) -> BoxStream<'static, io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::spawn(async move {
         let mut pace = Pace::new(bytes_per_second);

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use barque_api::world::World;
 use barque_api::{Reason, StatusError};
 use barque_apiserver::history::{Change, History, Version};
 use barque_apiserver::http::{OwnAnswer, OwnPaths, OwnRequest};
 use barque_apiserver::{Pipeline, RequestContext, Target};
-use barque_raft::RaftStore;
 use barque_store::Revision;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -15,7 +13,8 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::{BARRIER_TIMEOUT, CONTENT_TYPE, stream};
+use super::service::Backups;
+use super::{CONTENT_TYPE, stream};
 
 /// Backups that one master streams at once.
 const BACKUPS_AT_ONCE: usize = 2;
@@ -24,30 +23,35 @@ const FIELD_MANAGER: &str = "barque-undelete";
 
 /// The paths of this module.
 pub struct BackupPaths {
-    store: RaftStore,
+    backups: Arc<Backups>,
     pipeline: Arc<Pipeline>,
-    world: World,
     slots: Arc<Semaphore>,
 }
 
 impl BackupPaths {
-    /// Over a replica and the pipeline on top of it.
-    pub fn new(store: RaftStore, pipeline: Arc<Pipeline>, world: World) -> Self {
-        Self { store, pipeline, world, slots: Arc::new(Semaphore::new(BACKUPS_AT_ONCE)) }
+    /// Over a master's backups and its pipeline.
+    pub fn new(backups: Arc<Backups>, pipeline: Arc<Pipeline>) -> Self {
+        Self { backups, pipeline, slots: Arc::new(Semaphore::new(BACKUPS_AT_ONCE)) }
     }
 
     async fn backup(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
         let rate = number(request, "rate")?.unwrap_or(0);
+        // The latest format that the client reads.
+        let format = number(request, "format")?.unwrap_or(1);
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             let text = format!("this master streams {BACKUPS_AT_ONCE} backups already");
             let mut error = StatusError::new(Reason::TooManyRequests, text);
             error.retry_after_seconds = Some(10);
             error
         })?;
-        let taken_at = barque_api::world::format_time(self.world.now());
-        let made = self.store.backup(taken_at, env!("CARGO_PKG_VERSION"), BARRIER_TIMEOUT).await;
-        let pieces = made.map_err(|error| barque_apiserver::pipeline::store_error(&error))?;
-        let header = pieces.header();
+        let source = &self.backups.source;
+        let now = source.world.now();
+        let prepared = if format >= 2 {
+            source.prepare(now).await?
+        } else {
+            source.prepare_format_1(now).await.map_err(|error| barque_apiserver::pipeline::store_error(&error))?
+        };
+        let (header, pieces) = (prepared.header, prepared.pieces);
         tracing::info!(user = request.user.name, revision = header.revision, id = header.id, "a backup is streamed");
         let pieces = stream(pieces, rate).map(move |piece| {
             let _ = &slot;

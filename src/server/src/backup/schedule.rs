@@ -1,59 +1,42 @@
-//! Backups by the clock, into a directory, the newest of them kept.
+//! When backups are taken and uploaded.
 //!
-//! Each master makes its own: a copy on the one disk that died is none. They
-//! take turns within the period, so that the newest copy is rarely old.
+//! Each master takes its own, because any one disk may die. They take turns within the period, so that
+//! the newest is rarely old. After its turn, a master uploads unless the bucket already has a backup of
+//! this period. So there is one upload in each period without any coordination, whichever masters live.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::k8s_openapi::jiff::civil::DateTime;
-use barque_api::k8s_openapi::jiff::tz::TimeZone;
-use barque_api::world::World;
-use barque_config::BackupConfig;
-use barque_raft::backup::{BackupError, Reader};
-use barque_raft::{MemberRole, MemberStatus, RaftStore, Vault};
-use barque_store::{MasterId, StoreError};
-use futures::StreamExt;
-use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use barque_backup::S3Config;
+use barque_process::errors::chain;
+use barque_raft::{MemberRole, MemberStatus};
+use barque_store::MasterId;
+use tokio::time::{sleep, timeout};
+use tracing::{error, info};
 
-use super::{BARRIER_TIMEOUT, FAILURES, NEWEST, PIECES_AHEAD, stream};
+use super::directory::Directory;
+use super::error::Error;
+use super::failures::{self, Step};
+use super::service::{Backups, open};
+use super::{FAILURES, NEWEST};
 
-/// Pause after a backup that failed.
+/// Pause after a failure.
 const RETRY: Duration = Duration::from_mins(1);
+/// Pause after a failure that may have sent a whole backup.
+const UPLOAD_RETRY: Duration = Duration::from_mins(5);
+/// Pause while there is no quorum, and after a backup.
+const SHORT_PAUSE: Duration = Duration::from_secs(10);
 /// Longest pause between two looks at the clock: it may be set.
 const LOOK: Duration = Duration::from_mins(1);
-const TIME: &str = "%Y%m%dT%H%M%SZ";
+/// Between the first uploads of masters that start together.
+const STAGGER: Duration = Duration::from_secs(10);
+/// How far another master's clock may be ahead.
+const SKEW_SECONDS: i64 = 300;
 
-/// Why there is no new backup.
-#[derive(Debug, thiserror::Error)]
-enum ScheduleError {
-    /// A quorum did not confirm it.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// It cannot be written.
-    #[error("cannot write {}", path.display())]
-    Write {
-        /// Where.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: io::Error,
-    },
-    /// What was written is not what should have been.
-    #[error("{} cannot be read back", path.display())]
-    Unreadable {
-        /// Where.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: BackupError,
-    },
+/// How many masters with data have a lower id, and how many there are.
+fn rank(own: MasterId, members: &[MemberStatus]) -> (usize, usize) {
+    let keepers = || members.iter().map(|status| &status.member).filter(|one| one.role != MemberRole::Witness);
+    (keepers().filter(|member| member.id < own).count(), keepers().count())
 }
 
 /// When backups are made, in seconds.
@@ -67,9 +50,8 @@ struct Times {
 impl Times {
     /// Of a master: all that keep objects take turns, by their ids.
     fn of(own: MasterId, every: i64, members: &[MemberStatus]) -> Self {
-        let keepers = || members.iter().map(|status| &status.member).filter(|one| one.role != MemberRole::Witness);
-        let before = keepers().filter(|member| member.id < own).count();
-        Self { every, offset: every / keepers().count().max(1) as i64 * before as i64 }
+        let (before, all) = rank(own, members);
+        Self { every, offset: every / all.max(1) as i64 * before as i64 }
     }
 
     /// How long until the next one is due; the newest was made at `newest`.
@@ -82,147 +64,105 @@ impl Times {
     }
 }
 
-/// Makes backups until told to stop.
-pub async fn run(store: RaftStore, config: BackupConfig, name: String, world: World, stop: CancellationToken) {
-    let every = i64::try_from(config.every_minutes * 60).unwrap_or(i64::MAX);
-    let mut pause = Duration::ZERO;
+/// Whether a backup of that time makes another upload needless.
+fn is_of_this_period(taken_at: i64, now: i64, every: i64) -> bool {
+    (now - now.rem_euclid(every)..=now + SKEW_SECONDS).contains(&taken_at)
+}
+
+fn period(backups: &Backups) -> i64 {
+    i64::try_from(backups.options.every_minutes * 60).unwrap_or(i64::MAX)
+}
+
+/// Runs until it is dropped. The two loops are independent, so the bucket never delays a local backup.
+/// With backups switched off, they only clear the failures that were recorded before.
+pub async fn run(backups: Arc<Backups>) {
+    tokio::join!(keep_writing(&backups), keep_uploading(&backups));
+}
+
+async fn keep_writing(backups: &Backups) {
     loop {
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = stop.cancelled() => return,
-        }
-        let now = world.now();
-        let (directory, own) = (config.directory.clone(), name.clone());
-        let listed = tokio::task::spawn_blocking(move || list(&directory, &own)).await;
-        let newest = match listed.map_err(io::Error::other).flatten() {
-            Ok(files) => files.first().map(|file| file.1),
-            Err(error) => {
-                error!(%error, directory = %config.directory.display(), "cannot list existing backups");
-                FAILURES.inc();
-                pause = RETRY;
+        let outcome = if backups.options.enabled { write_if_due(backups).await } else { Ok(LOOK) };
+        let (failure, pause) = match outcome {
+            Ok(pause) => (None, pause),
+            Err(Error::Store(error)) => {
+                info!(%error, "a scheduled backup waits for a quorum");
+                sleep(SHORT_PAUSE).await;
                 continue;
             }
-        };
-        let newest = newest.map(Timestamp::as_second);
-        NEWEST.set(newest.unwrap_or_default());
-        let times = Times::of(store.id(), every, &store.status().members);
-        let wait = times.wait(now.as_second(), newest);
-        if !wait.is_zero() {
-            pause = wait.min(LOOK);
-            continue;
-        }
-        pause = match make(&store, &config, &name, now).await {
-            Ok(path) => {
-                info!(path = %path.display(), "made a backup");
-                Duration::ZERO
-            }
             Err(error) => {
-                error!(error = &error as &dyn std::error::Error, "a scheduled backup failed, will retry");
+                error!(error = chain(&error), "a scheduled backup failed, will retry");
                 FAILURES.inc();
-                RETRY
+                (Some(chain(&error)), RETRY)
             }
         };
+        failures::record(&backups.source.store, &backups.source.world, Step::Write, failure).await;
+        sleep(pause).await;
     }
 }
 
-async fn make(store: &RaftStore, config: &BackupConfig, name: &str, now: Timestamp) -> Result<PathBuf, ScheduleError> {
-    let taken_at = barque_api::world::format_time(now);
-    let pieces = store.backup(taken_at, env!("CARGO_PKG_VERSION"), BARRIER_TIMEOUT).await?;
-    let file = file_name(name, now, pieces.header().revision);
-    let path = config.directory.join(&file);
-    let temporary = config.directory.join(format!(".{file}.tmp"));
-    let mut made = stream(pieces, config.mib_per_second << 20);
-    let (sender, queue) = mpsc::channel(PIECES_AHEAD);
-    let (at, to) = (temporary.clone(), path.clone());
-    let writing = tokio::task::spawn_blocking(move || write(queue, &at, &to));
-    while let Some(piece) = made.next().await {
-        // A failed writer has hung up; its error follows below.
-        if sender.send(piece).await.is_err() {
-            break;
-        }
+/// Returns when to look again.
+async fn write_if_due(backups: &Backups) -> Result<Duration, Error> {
+    let files = backups.files(Directory::current).await?;
+    let (store, now) = (&backups.source.store, backups.source.world.now().as_second());
+    let newest = files.iter().map(|file| file.name.taken_at.as_second()).find(|time| *time <= now);
+    NEWEST.set(newest.unwrap_or_default());
+    let wait = Times::of(store.id(), period(backups), &store.status().members).wait(now, newest);
+    if !wait.is_zero() {
+        return Ok(wait.min(LOOK));
     }
-    drop(sender);
-    let written = writing.await.map_err(io::Error::other);
-    let written = written.map_err(|source| ScheduleError::Write { path: path.clone(), source }).flatten();
-    if written.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    written?;
-    let (directory, own, keep) = (config.directory.clone(), name.to_owned(), config.keep);
-    let pruned = tokio::task::spawn_blocking(move || prune(&directory, &own, keep)).await;
-    if let Err(error) = pruned.map_err(io::Error::other).flatten() {
-        warn!(%error, directory = %config.directory.display(), "old backups cannot be removed");
-    }
-    Ok(path)
+    backups.take().await?;
+    // Not at once: a directory that loses its files must not make this spin.
+    Ok(SHORT_PAUSE)
 }
 
-/// Writes a file aside, checks it, and gives it its name.
-fn write(mut queue: mpsc::Receiver<io::Result<bytes::Bytes>>, at: &Path, to: &Path) -> Result<(), ScheduleError> {
-    let failed = |source| ScheduleError::Write { path: to.to_owned(), source };
-    let mut fill = || {
-        // Secrets are in it.
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(at)?;
-        let mut file = BufWriter::new(file);
-        while let Some(piece) = queue.blocking_recv() {
-            file.write_all(&piece?)?;
+async fn keep_uploading(backups: &Backups) {
+    let Some(s3) = backups.options.s3.as_ref().filter(|_| backups.options.enabled) else {
+        loop {
+            backups.record_upload(None).await;
+            sleep(LOOK).await;
         }
-        file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()
     };
-    fill().map_err(failed)?;
-    let written = File::open(at).map_err(failed)?;
-    Reader::open(BufReader::new(written))
-        .and_then(|reader| reader.verify(&Vault::default()))
-        .map_err(|source| ScheduleError::Unreadable { path: at.to_owned(), source })?;
-    let name = || {
-        fs::rename(at, to)?;
-        to.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
-    };
-    name().map_err(failed)
-}
-
-fn file_name(master: &str, time: Timestamp, revision: u64) -> String {
-    let time = time.to_zoned(TimeZone::UTC).strftime(TIME).to_string();
-    format!("barque-{master}-{time}-r{revision}.backup")
-}
-
-/// When a file was made, if it is one of a master's backups.
-fn time_of(name: &str, master: &str) -> Option<Timestamp> {
-    let rest = name.strip_prefix("barque-")?.strip_prefix(master)?.strip_prefix('-')?.strip_suffix(".backup")?;
-    let (time, revision) = rest.split_once("-r")?;
-    revision.parse::<u64>().ok()?;
-    Some(DateTime::strptime(TIME, time).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp())
-}
-
-/// A master's backups, the newest first. Makes the directory, and removes
-/// what a crash left.
-fn list(directory: &Path, master: &str) -> io::Result<Vec<(PathBuf, Timestamp)>> {
-    fs::create_dir_all(directory)?;
-    let mut found = Vec::new();
-    for item in fs::read_dir(directory)? {
-        let path = item?.path();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-        let unfinished = name.strip_prefix('.').and_then(|name| name.strip_suffix(".tmp"));
-        if unfinished.is_some_and(|name| time_of(name, master).is_some()) {
-            fs::remove_file(&path)?;
-        } else if let Some(time) = time_of(name, master) {
-            found.push((path, time));
+    let store = &backups.source.store;
+    let (before, _) = rank(store.id(), &store.status().members);
+    sleep(STAGGER * before as u32).await;
+    let mut taken = backups.latest.subscribe();
+    loop {
+        taken.mark_unchanged();
+        match upload_if_due(backups, s3).await {
+            Ok(()) => {
+                backups.record_upload(None).await;
+                // The sender lives as long as `backups`.
+                let _ = taken.changed().await;
+            }
+            Err(Error::Store(_)) => sleep(SHORT_PAUSE).await,
+            Err(error) => {
+                error!(error = chain(&error), bucket = s3.location(), "uploading a backup failed, will retry");
+                backups.record_upload(Some(chain(&error))).await;
+                let pause = if *backups.uploading.lock().await { UPLOAD_RETRY } else { RETRY };
+                let _ = timeout(pause, taken.changed()).await;
+            }
         }
     }
-    found.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| b.0.cmp(&a.0)));
-    Ok(found)
 }
 
-fn prune(directory: &Path, master: &str, keep: usize) -> io::Result<()> {
-    list(directory, master)?.into_iter().skip(keep.max(1)).try_for_each(|(path, _)| fs::remove_file(path))
+async fn upload_if_due(backups: &Backups, s3: &S3Config) -> Result<(), Error> {
+    let bucket = open(s3).await?;
+    let mut failed = backups.uploading.lock().await;
+    let stored = backups.uploads(&bucket).await?;
+    let now = backups.source.world.now().as_second();
+    if !*failed && stored.iter().any(|it| is_of_this_period(it.name.taken_at.as_second(), now, period(backups))) {
+        return Ok(());
+    }
+    let written = backups.latest_sealed().await?;
+    if *failed || stored.iter().all(|it| it.name != written.file.name) {
+        backups.upload(&bucket, s3, &written, &mut failed).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn at(seconds: i64) -> Timestamp {
-        Timestamp::from_second(seconds).unwrap()
-    }
 
     #[test]
     fn masters_take_turns_and_restarts_change_nothing() {
@@ -252,36 +192,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_masters_own_newest_are_kept() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path().join("made");
-        assert!(list(&dir, "m1").unwrap().is_empty());
-        let names: Vec<_> = (0..5).map(|n| file_name("m1", at(1_800_000_000 + n * 60), n as u64)).collect();
-        let others = [file_name("m2", at(1), 1), file_name("m1-b", at(1), 1), "m1.backup".to_owned()];
-        for name in names.iter().chain(&others) {
-            fs::write(dir.join(name), "x").unwrap();
-        }
-        let unfinished = dir.join(format!(".{}.tmp", names[0]));
-        fs::write(&unfinished, "x").unwrap();
-        prune(&dir, "m1", 2).unwrap();
-        let mut left: Vec<_> =
-            fs::read_dir(&dir).unwrap().map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
-        left.sort_unstable();
-        let mut expected = [&names[3..], &others].concat();
-        expected.sort_unstable();
-        assert_eq!(left, expected);
-        assert_eq!(list(&dir, "m1").unwrap().first().map(|file| file.1), Some(at(1_800_000_240)));
-    }
-
-    #[test]
-    fn a_file_that_is_not_a_whole_backup_gets_no_name() {
-        let dir = tempfile::tempdir().unwrap();
-        let (temporary, path) = (dir.path().join("t"), dir.path().join("p"));
-        let (sender, queue) = mpsc::channel(1);
-        sender.try_send(Ok(bytes::Bytes::from_static(b"BARQUE-BACKUP-1\n"))).unwrap();
-        drop(sender);
-        let error = write(queue, &temporary, &path).unwrap_err();
-        assert!(matches!(error, ScheduleError::Unreadable { .. }), "{error}");
-        assert!(!path.exists());
+    fn one_upload_serves_the_whole_period() {
+        let serves = |taken_at, now| is_of_this_period(taken_at, now, 3_600);
+        assert!(serves(7_200, 8_400) && serves(7_200, 10_799));
+        assert!(!serves(7_199, 8_400), "the first master has missed its turn");
+        assert!(serves(8_410, 8_400) && !serves(99_999, 8_400), "clocks may differ a little");
     }
 }

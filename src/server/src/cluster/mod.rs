@@ -5,6 +5,7 @@
 
 mod admit;
 mod authority;
+mod backups;
 mod keys;
 mod links;
 mod network;
@@ -39,6 +40,8 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use crate::backup::Backups;
+
 /// Longest time for one change.
 const CHANGE_WAIT: Duration = Duration::from_secs(30);
 /// Longest time for a read or a small write.
@@ -52,6 +55,7 @@ const MAX_NAME: usize = 63;
 pub struct ClusterPaths {
     store: RaftStore,
     pipeline: Arc<Pipeline>,
+    backups: Arc<Backups>,
     world: World,
     config: ServerConfig,
     certificates: Certificates,
@@ -91,6 +95,7 @@ impl ClusterPaths {
     pub fn new(
         store: RaftStore,
         pipeline: Arc<Pipeline>,
+        backups: Arc<Backups>,
         world: World,
         config: ServerConfig,
         certificates: Certificates,
@@ -100,7 +105,7 @@ impl ClusterPaths {
         let profiles = config.scheduler.options()?.profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
         let keys = keys::lines(&keys.unwrap_or_default());
-        Ok(Self { store, pipeline, world, config, certificates, agents, profiles, keys, restart })
+        Ok(Self { store, pipeline, backups, world, config, certificates, agents, profiles, keys, restart })
     }
 
     /// The authority's certificates as they are trusted now, PEM.
@@ -128,6 +133,10 @@ impl ClusterPaths {
             ["v1", "revocations"] if get => self.revocations().await,
             ["v1", "revocations"] if post => self.revoke(&request.user, body(&request)?).await,
             ["v1", "revocations", "readmit"] if post => self.readmit(&request.user, body(&request)?).await,
+            ["v1", "backups"] if get => self.list_backups(request.flag("bucket")?).await,
+            ["v1", "backups"] if post => self.take_backup(&request).await,
+            ["v1", "backups", "own"] if post => self.own_backups(&request).await,
+            ["v1", "recovery-key"] if post => self.export_recovery_key(&request).await,
             ["v1", "cluster"] if get => self.status().await,
             ["v1", "cluster", "leader"] if post => self.transfer(body(&request)?).await,
             ["v1", "cluster", "members"] if post => self.add(body(&request)?).await,
@@ -148,8 +157,9 @@ impl ClusterPaths {
                 self.replace_authority(request.flag("begin")?, &body(&request)?).await
             }
             ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
-            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations"]
+            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations" | "backups" | "recovery-key"]
             | ["v1", "revocations", "readmit"]
+            | ["v1", "backups", "own"]
             | ["v1", "join", "node"]
             | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority"]
             | ["v1", "cluster", "members" | "tokens", _]
@@ -248,8 +258,9 @@ impl OwnPaths for ClusterPaths {
         let path: Vec<&str> = path.iter().map(String::as_str).collect();
         matches!(
             path.as_slice(),
-            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations"]
+            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations" | "backups" | "recovery-key"]
                 | ["v1", "revocations", "readmit"]
+                | ["v1", "backups", "own"]
                 | ["v1", "join", "node"]
                 | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority", ..]
         )

@@ -10,6 +10,7 @@ use barque_store::{MasterId, Store, StoreError};
 
 use super::orders::report;
 use super::{ClusterPaths, links};
+use crate::backup::failures;
 
 /// Entries that a member may lack without it being a problem.
 const MUCH: u64 = 10_000;
@@ -181,6 +182,7 @@ impl ClusterPaths {
             let text = "this master was removed from the cluster: ask another one";
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
+        status.problems.extend(failures::problems(&self.store.view().snapshot(), &self.store.members()));
         let usage = self.store.storage_usage();
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
         let members: Vec<Description> = self.store.descriptions().into_values().collect();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_backup::{Backup, FormatError, KeyError, RecoveryKey};
 use barque_process::files::{self, FileError};
 use barque_raft::backup::{BackupError, Header, Reader, Summary, Writer};
 use barque_raft::{KeyRing, KeyRingError, Vault};
@@ -17,6 +18,7 @@ use futures::StreamExt;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::cmd::cluster::backups;
 use crate::cmd::output::Output;
 
 /// Pieces that wait to be written.
@@ -30,6 +32,8 @@ pub enum DataAction {
     /// Take an online backup.
     #[command(args_conflicts_with_subcommands = true)]
     Backup(BackupArgs),
+    /// Print the key that restores backups; create it if the cluster has none.
+    RecoveryKey,
     /// Show the retained revisions of an object.
     History(HistoryArgs),
     /// Recreate a deleted object from its history.
@@ -63,7 +67,14 @@ pub enum BackupAction {
         /// Key file, to also decrypt and check the contents.
         #[arg(long)]
         encryption_keys: Option<PathBuf>,
+        /// The recovery key or a file with it, to check that it opens the whole backup.
+        #[arg(long, value_name = "KEY|FILE", conflicts_with = "encryption_keys")]
+        recovery_key: Option<String>,
     },
+    /// List the backups on the masters and in the bucket.
+    List,
+    /// Have a master write a backup now, and upload it if a bucket is configured.
+    Now,
 }
 
 /// Which object.
@@ -145,6 +156,15 @@ pub enum CommandError {
     /// The backup.
     #[error(transparent)]
     Backup(#[from] BackupError),
+    /// The backup, or its seal.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The recovery key.
+    #[error(transparent)]
+    RecoveryKey(#[from] KeyError),
+    /// The backups that masters keep.
+    #[error(transparent)]
+    Kept(#[from] backups::Error),
     /// The file to write.
     #[error("cannot write {name}")]
     Write {
@@ -170,16 +190,24 @@ pub enum CommandError {
 /// # Errors
 /// See [`CommandError`].
 pub async fn run(args: RemoteArgs, action: DataAction, output: Output) -> Result<(), CommandError> {
-    if let DataAction::Backup(BackupArgs { action: Some(BackupAction::Verify { file, encryption_keys }), .. }) = action
+    if let DataAction::Backup(BackupArgs {
+        action: Some(BackupAction::Verify { file, encryption_keys, recovery_key }),
+        ..
+    }) = action
     {
-        return verify(&file, encryption_keys.as_deref(), output);
+        return verify(&file, encryption_keys.as_deref(), recovery_key.as_deref(), output);
     }
     let remote = Remote::open(&args)?;
     match action {
-        DataAction::Backup(backup) => self::backup(&remote, backup, output).await,
-        DataAction::History(history) => self::history(&remote, &history, output).await,
-        DataAction::Undelete(undelete) => self::undelete(&remote, &undelete, output).await,
-    }?;
+        DataAction::Backup(BackupArgs { action: Some(BackupAction::List), .. }) => {
+            backups::list(&remote, output).await?
+        }
+        DataAction::Backup(BackupArgs { action: Some(BackupAction::Now), .. }) => backups::now(&remote, output).await?,
+        DataAction::Backup(backup) => self::backup(&remote, backup, output).await?,
+        DataAction::RecoveryKey => backups::recovery_key(&remote, output).await?,
+        DataAction::History(history) => self::history(&remote, &history, output).await?,
+        DataAction::Undelete(undelete) => self::undelete(&remote, &undelete, output).await?,
+    }
     remote.learn().await;
     Ok(())
 }
@@ -206,15 +234,37 @@ pub fn open(name: &str) -> Result<Box<dyn Read + Send>, CommandError> {
     Ok(Box::new(BufReader::new(File::open(name).map_err(failed)?)))
 }
 
-fn verify(name: &str, keys: Option<&Path>, output: Output) -> Result<(), CommandError> {
-    let vault = vault(keys)?;
-    let summary = Reader::open(open(name)?)?.verify(&vault)?;
+/// Opens a backup of either format. Returns the keys of its objects too: those under the recovery key
+/// if that is given, and else `keys`.
+pub fn open_with(
+    name: &str,
+    recovery_key: Option<&str>,
+    keys: Vault,
+) -> Result<(Backup<Box<dyn Read + Send>>, Vault), CommandError> {
+    let key = recovery_key.map(RecoveryKey::load).transpose()?;
+    let mut backup = Backup::open(open(name)?)?;
+    let vault = match key {
+        Some(key) => backup.unseal(&key)?.vault,
+        None => keys,
+    };
+    Ok((backup, vault))
+}
+
+fn verify(name: &str, keys: Option<&Path>, recovery_key: Option<&str>, output: Output) -> Result<(), CommandError> {
+    let (backup, vault) = open_with(name, recovery_key, vault(keys)?)?;
+    let key_id = backup.key_id();
+    let summary = backup.verify(&vault)?;
     let Summary { header, objects, remembered, bytes, opened } = &summary;
     let document = json!({
         "backup": describe(header), "objects": objects, "requests": remembered, "bytes": bytes,
-        "encrypted": header.encrypted, "contentChecked": opened,
+        "encrypted": header.encrypted, "contentChecked": opened, "recoveryKeyId": key_id,
     });
-    output.print(&document, told(&summary).trim_end());
+    let sealed = match (key_id, recovery_key) {
+        (None, _) => "no; a restore also needs a master's /etc/barque".to_owned(),
+        (Some(id), Some(_)) => format!("the CA, keys and settings, and the recovery key {id} opens them"),
+        (Some(id), None) => format!("the CA, keys and settings, under the recovery key {id}; --recovery-key checks it"),
+    };
+    output.print(&document, format!("{}sealed:     {sealed}", told(&summary)));
     Ok(())
 }
 
@@ -238,7 +288,9 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
         return Err(CommandError::OutputTaken);
     }
     let vault = vault(args.encryption_keys.as_deref())?;
-    let response = remote.download(&format!("/barque/v1/backup?rate={}", args.rate.unwrap_or(0))).await?;
+    // Only format 1 can be encrypted here. Older masters ignore the parameter.
+    let (rate, format) = (args.rate.unwrap_or(0), if vault.encrypts() { 1 } else { 2 });
+    let response = remote.download(&format!("/barque/v1/backup?rate={rate}&format={format}")).await?;
     let (pieces, queue) = sync_channel(PIECES_AHEAD);
     let name = to.clone();
     let taking = tokio::task::spawn_blocking(move || take(Pieces { queue, rest: Bytes::new() }, &name, &vault));
@@ -265,9 +317,9 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
     if let Some(error) = broken {
         return Err(error.into());
     }
-    let header = taken?;
+    let (header, key_id) = taken?;
     if output == Output::Json {
-        println!("{:#}", json!({"backup": describe(&header), "file": to}));
+        println!("{:#}", json!({"backup": describe(&header), "file": to, "recoveryKeyId": key_id}));
     }
     eprintln!(
         "backup of cluster {} at revision {}, made by {} ({}): {to}",
@@ -276,6 +328,7 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
         header.master,
         remote.server()
     );
+    eprintln!("{}", backups::what_to_keep(key_id.as_deref()));
     Ok(())
 }
 
@@ -314,8 +367,8 @@ impl<R: Read> Read for Tee<'_, R> {
 }
 
 /// Writes a backup where it shall be, checked on the way. A file gets its name
-/// only when it is whole.
-fn take(input: impl Read, to: &str, vault: &Vault) -> Result<Header, CommandError> {
+/// only when it is whole. Returns its header, and the id of its recovery key.
+fn take(input: impl Read, to: &str, vault: &Vault) -> Result<(Header, Option<String>), CommandError> {
     let failed = |source| CommandError::Write { name: to.to_owned(), source };
     if to == "-" {
         let mut output = io::stdout().lock();
@@ -342,10 +395,11 @@ fn take(input: impl Read, to: &str, vault: &Vault) -> Result<Header, CommandErro
     written
 }
 
-fn copy(input: impl Read, output: &mut dyn Write, vault: &Vault) -> Result<Header, CommandError> {
+fn copy(input: impl Read, output: &mut dyn Write, vault: &Vault) -> Result<(Header, Option<String>), CommandError> {
     if !vault.encrypts() {
-        let reader = Reader::open(Tee { input, output })?;
-        return Ok(reader.verify(vault)?.header);
+        let backup = Backup::open(Tee { input, output })?;
+        let key_id = backup.key_id();
+        return Ok((backup.verify(vault)?.header, key_id));
     }
     let reader = Reader::open(input)?;
     let header = reader.header().clone();
@@ -359,7 +413,7 @@ fn copy(input: impl Read, output: &mut dyn Write, vault: &Vault) -> Result<Heade
         None => Ok(()),
     })?;
     output.write_all(&writer.finish()).map_err(BackupError::from)?;
-    Ok(header)
+    Ok((header, None))
 }
 
 /// A path about an object.
@@ -473,11 +527,11 @@ mod tests {
         let to = path.to_str().unwrap();
         let plain = Vault::default();
         let whole = file(&plain);
-        assert_eq!(take(&whole[..], to, &plain).unwrap().revision, 5);
+        assert_eq!(take(&whole[..], to, &plain).unwrap().0.revision, 5);
         assert_eq!(fs::read(&path).unwrap(), whole);
         fs::remove_file(&path).unwrap();
         let error = take(&whole[..whole.len() - 1], to, &plain).unwrap_err();
-        assert!(matches!(error, CommandError::Backup(BackupError::CutOff { .. })), "{error}");
+        assert!(matches!(error, CommandError::Format(FormatError::Backup(BackupError::CutOff { .. }))), "{error}");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "something was left");
         // With keys of the operator's.
         let keys = Vault::new(&KeyRing::parse(&KeyRing::new_line()).unwrap());

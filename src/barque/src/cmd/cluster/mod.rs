@@ -1,6 +1,7 @@
 //! `barque cluster`: inspects and operates a running cluster.
 
 mod access;
+mod backups;
 mod certs;
 pub mod data;
 mod expiring;

@@ -1,0 +1,144 @@
+//! `barque cluster backup list`, `backup now` and `recovery-key`: the backups that masters keep.
+
+use barque_admin::backups::{BackupFile, BackupList, Taken};
+use barque_admin::remote::{Remote, RemoteError};
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::cmd::cluster::members::{bytes, table};
+use crate::cmd::output::Output;
+
+const BACKUPS: &str = "/barque/v1/backups";
+
+/// Why a command fails.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Remote(RemoteError),
+    #[error("the master runs a version without this command: upgrade it")]
+    OldMaster,
+    #[error("the backup was written, but not uploaded: {0}")]
+    Upload(String),
+    #[error("cannot list {location}: {why}")]
+    Bucket { location: String, why: String },
+}
+
+impl From<RemoteError> for Error {
+    fn from(error: RemoteError) -> Self {
+        if matches!(error, RemoteError::Refused { code: 404, .. }) { Self::OldMaster } else { Self::Remote(error) }
+    }
+}
+
+fn decode<T: DeserializeOwned>(remote: &Remote, answer: &Value) -> Result<T, RemoteError> {
+    T::deserialize(answer)
+        .map_err(|error| RemoteError::Answer { server: remote.server().to_owned(), problem: error.to_string() })
+}
+
+/// `barque cluster recovery-key`. Standard output has only the key, for a file or a pipe.
+pub async fn recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
+    let answer = remote.json(Method::POST, "/barque/v1/recovery-key", None).await?;
+    output.print(&answer, decode::<String>(remote, &answer["key"])?);
+    eprintln!(
+        "This key (id {}) and a backup restore the cluster, and give full access to it. \
+         Keep it off the masters, and apart from the backups.",
+        decode::<String>(remote, &answer["id"])?
+    );
+    Ok(())
+}
+
+/// `barque cluster backup now`.
+pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
+    let response = remote.post_streaming(BACKUPS, &json!({})).await?;
+    let answer: Value = response.json().await.map_err(|source| remote.broken(source))?;
+    let taken: Taken = decode(remote, &answer)?;
+    let mut text = format!("{} wrote and verified {} ({})", taken.master, taken.file, bytes(taken.bytes));
+    if let Some(url) = &taken.uploaded {
+        text.push_str(&format!("\nuploaded and verified {url}"));
+    }
+    output.print(&answer, text);
+    if !taken.sealed {
+        eprintln!("{}", what_to_keep(None));
+    }
+    taken.upload_error.map_or(Ok(()), |why| Err(Error::Upload(why)))
+}
+
+/// `barque cluster backup list`.
+pub async fn list(remote: &Remote, output: Output) -> Result<(), Error> {
+    let answer = remote.json(Method::GET, &format!("{BACKUPS}?bucket=true"), None).await?;
+    let list: BackupList = decode(remote, &answer)?;
+    output.print(&answer, listed(&list).trim_end());
+    let Some(bucket) = list.bucket else { return Ok(()) };
+    let location = bucket.location;
+    bucket.error.map_or(Ok(()), |why| Err(Error::Bucket { location, why }))
+}
+
+/// What a restore needs besides a backup that is sealed under this recovery key, or under none.
+pub fn what_to_keep(key_id: Option<&str>) -> String {
+    match key_id {
+        Some(id) => format!(
+            "To restore it you need the recovery key {id}, which `barque cluster recovery-key` prints, \
+             or else a master's /etc/barque with its pki/encryption.keys."
+        ),
+        None => "It holds no CA, keys or settings: keep a copy of a master's /etc/barque with it, above all \
+                 pki/encryption.keys. After `barque cluster recovery-key`, backups hold all of them."
+            .to_owned(),
+    }
+}
+
+fn listed(list: &BackupList) -> String {
+    let mut text = String::new();
+    for master in &list.masters {
+        if let Some(error) = &master.error {
+            text.push_str(&format!("{}: {error}\n\n", master.name));
+            continue;
+        }
+        let schedule = master.every_minutes.map_or("not scheduled".to_owned(), |every| format!("every {every} min"));
+        text.push_str(&format!("{}: {}, {schedule}\n{}\n", master.name, master.directory, files(&master.backups)));
+    }
+    if let Some(bucket) = list.bucket.as_ref().filter(|bucket| bucket.error.is_none()) {
+        text.push_str(&format!("{}\n{}\n", bucket.location, files(&bucket.backups)));
+    }
+    match &list.recovery_key_id {
+        Some(id) => text.push_str(&format!("recovery key: {id}\n")),
+        None => {
+            text.push_str("no recovery key: backups hold no CA or keys until you run `barque cluster recovery-key`\n")
+        }
+    }
+    for problem in &list.problems {
+        text.push_str(&format!("! {problem}\n"));
+    }
+    text
+}
+
+fn files(backups: &[BackupFile]) -> String {
+    if backups.is_empty() {
+        return "  no backups\n".to_owned();
+    }
+    let row = |file: &BackupFile| vec![String::new(), file.taken_at.clone(), bytes(file.bytes), file.name.clone()];
+    table(&backups.iter().map(row).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_shows_each_place_and_what_fails() {
+        let file =
+            json!({"name": "a.backup", "master": "m1", "takenAt": "2027-01-15T08:00:00Z", "revision": 4, "bytes": 5});
+        let list = json!({
+            "masters": [
+                {"name": "m1", "everyMinutes": 60, "directory": "/b", "backups": [file]},
+                {"name": "m2", "error": "it is down", "directory": "", "backups": []},
+            ],
+            "bucket": {"location": "s3://b/p", "backups": []}, "recoveryKeyId": "0123", "problems": ["m1 fails"],
+        });
+        let expected = format!(
+            "m1: /b, every 60 min\n  2027-01-15T08:00:00Z  {}  a.backup\n\nm2: it is down\n\n\
+             s3://b/p\n  no backups\n\nrecovery key: 0123\n! m1 fails\n",
+            bytes(5)
+        );
+        assert_eq!(listed(&serde_json::from_value(list).unwrap()), expected);
+    }
+}
