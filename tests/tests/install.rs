@@ -215,7 +215,7 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     site.sh("h4", &format!("until {install}; do sleep 0.5; done")).await.ok();
     site.until("h4", runs).await;
     site.until("h2", "barque cluster status | grep '3 of 3 voters'").await;
-    assert_eq!(site.config("h4", "/etc/barque/server.yaml").await["vip"], vip);
+    site.until("h4", &format!("grep -F {vip} /var/lib/barque/settings/copy.json")).await;
 
     site.power_on("h1");
     site.until("h1", "journalctl --unit=barque-agent | grep -i revoked").await;

@@ -54,6 +54,9 @@ pub struct Admitted {
     /// The cluster's network settings; older masters send none.
     #[serde(default)]
     pub networks: ClusterNetworks,
+    /// The settings that live in the cluster, if it has any; not for witnesses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<serde_json::Value>,
 }
 
 /// The network settings that all masters must share. A joining master declares

@@ -16,6 +16,7 @@ pub mod network;
 pub mod remote;
 pub mod renewal;
 pub mod revocation;
+pub mod settings;
 pub mod status;
 pub mod survival;
 pub mod token;

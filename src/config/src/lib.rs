@@ -6,6 +6,7 @@
 mod admission;
 mod agent;
 mod autoscaling;
+pub mod cluster_settings;
 mod connections;
 mod leadership;
 mod overlay;

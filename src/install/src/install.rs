@@ -177,7 +177,8 @@ async fn set_up_master(
     let config = match (existing, &request.invitation) {
         (Some(config), _) => {
             println!(
-                "Master {} is installed; options are not changed here, but in {MASTER_DIR}/{MASTER_CONFIG}",
+                "Master {} is installed; options are not changed here, but with `barque cluster config` or in \
+                 {MASTER_DIR}/{MASTER_CONFIG}",
                 config.name
             );
             config

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_config::{AgentConfig, ServerConfig, Source};
+use barque_config::{AgentConfig, ServerConfig};
 use barque_process::files;
 
 use crate::detect;
@@ -96,7 +96,7 @@ impl Installed {
 
 /// Masters may share one file, and choose their identity with `--member`. The certificate tells which this is.
 fn read_master(path: &Path) -> Result<ServerConfig, Error> {
-    let mut config: ServerConfig = Source::read(path, &[])?.parse()?;
+    let mut config = barque_config::cluster_settings::read_effective(path)?;
     if config.members.len() > 1 {
         let certified = barque_pki::inspect::first(&files::read_text(&config.tls.certificate)?).map(|it| it.name);
         let is_certified = |id| Some(barque_pki::Subject::master(id, &[]).name) == certified;

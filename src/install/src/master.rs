@@ -7,6 +7,7 @@ use barque_admin::bootstrap::{client, unreadable};
 use barque_admin::join::{Admitted, Asked, ClusterNetworks};
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::world::World;
+use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ApiConfig, ClusterConfig, Defaults, FrontProxyConfig, ServerConfig, TlsConfig};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
@@ -88,6 +89,10 @@ pub fn check_absent(place: &Place) -> Result<(), Error> {
 pub fn discard_interrupted_join(place: &Place, invitation: &Invitation) -> Result<(), Error> {
     let (marker, ca) = (place.dir.join(PKI).join(JOINING), place.dir.join(PKI).join("ca.crt"));
     if invitation.replaces.is_some() && marker.exists() && ca.exists() && !place.dir.join(MASTER_CONFIG).exists() {
+        let settings = place.data_dir.join("settings");
+        if settings.exists() {
+            std::fs::remove_dir_all(&settings).map_err(Error::file("remove", &settings))?;
+        }
         files::remove(&ca)?;
     }
     Ok(())
@@ -148,8 +153,14 @@ pub async fn init(
     let config = configuration(place, master)?;
     write_kubeconfig(place, &config, &identity.address, server)?;
     recovery::found(&replica::replica_options(&config)?, &own)?;
-    // Last: with it the machine counts as set up.
-    write_configuration(place, &config, detail)?;
+    // The file comes last: with it the machine counts as set up.
+    if detail == Detail::Chosen {
+        let settings = ClusterSettings::of(&config);
+        cluster_settings::propose(&config.data_dir, &settings, "install")?;
+        write_configuration_over(place, &config, &settings)?;
+    } else {
+        write_configuration(place, &config, detail)?;
+    }
     Ok(config)
 }
 
@@ -182,6 +193,9 @@ pub async fn join(
     let path = format!("/barque/v1/join?networks=true&defaults={}", u8::from(Defaults::LATEST));
     let answer = invitation.post(&client(server, token).await?, &path, json!(asked)).await?;
     let admitted: Admitted = serde_json::from_value(answer).map_err(|error| unreadable(server, &error))?;
+
+    let settings = admitted.settings.clone().map(serde_json::from_value::<ClusterSettings>).transpose();
+    let settings = settings.map_err(|error| unreadable(server, &error))?;
 
     let directory = place.dir.join(PKI);
     files::create_dir(&directory)?;
@@ -231,7 +245,12 @@ pub async fn join(
     if admitted.authority_key.is_some() {
         write_kubeconfig(place, &config, &identity.address, None)?;
     }
-    write_configuration(place, &config, detail)?;
+    if let Some(settings) = &settings {
+        cluster_settings::inherit(&config.data_dir, settings)?;
+        write_configuration_over(place, &config, settings)?;
+    } else {
+        write_configuration(place, &config, detail)?;
+    }
     files::remove(&directory.join(JOINING))?;
     // The machine is a member by now, so it must be able to start.
     if let Err(error) = config.pod_networks.check_this_machine().await {
@@ -292,6 +311,21 @@ fn configuration(place: &Place, master: Newcomer<'_>) -> Result<ServerConfig, Er
 fn write_configuration(place: &Place, config: &ServerConfig, detail: Detail) -> Result<(), Error> {
     let parse = |document| serde_json::from_value::<ServerConfig>(document).ok();
     Ok(config_file::write(&place.dir.join(MASTER_CONFIG), config, detail, parse)?)
+}
+
+/// Writes only what the cluster's settings do not say, and no defaults: the file would win over every later change.
+fn write_configuration_over(place: &Place, config: &ServerConfig, settings: &ClusterSettings) -> Result<(), Error> {
+    let mut own = json!(config);
+    settings.remove_from(&mut own);
+    if settings.get("vip").is_some() && !config.api.listen.ip().is_unspecified() {
+        // It cannot serve that address.
+        own["vip"] = serde_json::Value::Null;
+    }
+    let parse = |mut document: serde_json::Value| {
+        settings.underlay(&mut document, &config.data_dir);
+        serde_json::from_value::<ServerConfig>(document).ok()
+    };
+    Ok(config_file::write(&place.dir.join(MASTER_CONFIG), &own, Detail::Chosen, parse)?)
 }
 
 /// Writes an administrator's kubeconfig. Its current context names `server`, else the

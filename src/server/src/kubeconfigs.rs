@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,8 +25,11 @@ use barque_revocation::Credential;
 use barque_store::Store;
 use nix::unistd::{getegid, geteuid};
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
+
+use crate::{announce, cluster_settings, vip};
 
 /// Pause between checks for other CAs or masters.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -45,19 +49,44 @@ pub(crate) fn shown() -> Vec<Shown> {
 
 /// Replaces a master's old URL in its kubeconfigs. Returns those that could not be updated.
 pub fn replace_server(config: &ServerConfig, old_url: &str, new_url: &str) -> Vec<(PathBuf, io::Error)> {
+    redirect(config, |_, entry| (entry["cluster"]["server"] == old_url).then(|| new_url.to_owned()))
+}
+
+/// Changes the server of each entry of `clusters` for which `new_url` has one.
+fn redirect(config: &ServerConfig, new_url: impl Fn(&Path, &Value) -> Option<String>) -> Vec<(PathBuf, io::Error)> {
     let edit = |path: &Path| -> io::Result<()> {
         let (old, metadata) = read(path)?;
         let mut document = Document::parse(&old).ok_or_else(|| io::Error::other("it is not YAML"))?;
         let clusters = document.value["clusters"].as_array().map_or(0, Vec::len);
         for index in 0..clusters {
-            if document.value["clusters"][index]["cluster"]["server"] == old_url {
-                document.set(&format!("/clusters/{index}/cluster/server"), new_url);
+            if let Some(url) = new_url(path, &document.value["clusters"][index]) {
+                document.set(&format!("/clusters/{index}/cluster/server"), &url);
             }
         }
         if document.text == old { Ok(()) } else { replace(path, &old, &document.text, &metadata, config.id) }
     };
     let paths = kubeconfig::managed(config.tls.ca.parent().unwrap_or(Path::new("")));
     paths.into_iter().filter(|path| path.exists()).filter_map(|path| edit(&path).err().map(|it| (path, it))).collect()
+}
+
+/// The URLs of a change of the API's virtual IP.
+#[derive(PartialEq)]
+struct VipMove {
+    /// Of all virtual IPs that there have been.
+    former: Vec<String>,
+    /// This master's, if the cluster's settings have a virtual IP.
+    own: Option<String>,
+    /// Of the virtual IP, or without one of this master.
+    to: String,
+}
+
+impl VipMove {
+    /// A first virtual IP goes only into the main entry of the kubeconfig that was installed with the master.
+    fn new_url(&self, entry: &Value, is_installed: bool) -> Option<String> {
+        let server = entry["cluster"]["server"].as_str()?;
+        let is_first = is_installed && entry["name"] == "barque" && self.own.as_deref() == Some(server);
+        (is_first || self.former.iter().any(|url| url == server)).then(|| self.to.clone())
+    }
 }
 
 /// The task that updates the files.
@@ -74,7 +103,7 @@ impl Kubeconfigs {
         let this = Arc::new(self);
         let (mut seen, mut next_read) = (None, Instant::now());
         loop {
-            let inputs = Some((this.certificates.current(), this.masters()));
+            let inputs = Some((this.certificates.current(), this.masters(), this.vip_move()));
             if inputs != seen || Instant::now() >= next_read {
                 (seen, next_read) = (inputs, Instant::now() + READ_PERIOD);
                 let mut found = this.pass_aside(false).await;
@@ -99,6 +128,23 @@ impl Kubeconfigs {
         urls
     }
 
+    /// How kubeconfigs follow the virtual IP, once the cluster has settings and a new address has a holder.
+    fn vip_move(&self) -> Option<VipMove> {
+        let snapshot = self.store.view().snapshot();
+        let settings = cluster_settings::settings_in(&snapshot)?;
+        let (held, masters) = (vip::addresses(&snapshot), self.masters());
+        if self.config.vip.is_some_and(|vip| !held.contains(&vip)) {
+            return None;
+        }
+        let url = |address: IpAddr| format!("https://{}", SocketAddr::new(address, self.config.api.listen.port()));
+        let own = announce::client_url(&self.config)?;
+        Some(VipMove {
+            former: held.into_iter().map(url).filter(|url| !masters.contains(url)).collect(),
+            to: self.config.vip.map_or_else(|| own.clone(), url),
+            own: settings.get("vip").map(|_| own),
+        })
+    }
+
     /// On a thread that may block: a home directory can be on a slow server.
     async fn pass_aside(self: &Arc<Self>, may_rekey: bool) -> Vec<Shown> {
         let this = Arc::clone(self);
@@ -108,6 +154,12 @@ impl Kubeconfigs {
     /// Updates every file, and returns their certificates.
     fn pass(&self, may_rekey: bool) -> Vec<Shown> {
         let ca = &self.config.tls.ca;
+        if let Some(moved) = self.vip_move() {
+            let installed = kubeconfig::beside(ca.parent().unwrap_or(Path::new("")));
+            for (path, error) in redirect(&self.config, |path, entry| moved.new_url(entry, path == installed)) {
+                debug!(path = %path.display(), %error, "kubeconfig was not updated");
+            }
+        }
         let (trusted, masters) = (self.certificates.authorities(), self.masters());
         let key = self.config.authority_key();
         // The CA's files disagree for a moment during a rotation.

@@ -8,6 +8,7 @@ mod backup;
 mod cluster;
 mod cluster_admin;
 mod cluster_port;
+pub mod cluster_settings;
 mod duties;
 mod error;
 mod fencing;
@@ -41,4 +42,4 @@ mod volumes;
 mod witness;
 
 pub use error::ServerError;
-pub use server::{run, runtime};
+pub use server::{run, run_with_settings, runtime};

@@ -10,6 +10,7 @@ use barque_apiserver::audit::{Audit, FileOptions, FileSink};
 use barque_apiserver::http::SharedRegistry;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, ServerOptions, serve};
+use barque_config::cluster_settings::ClusterSettings;
 use barque_config::{ServerConfig, overrides, switched_off};
 use barque_pki::certificates::{self, Certificates};
 use barque_pki::tls;
@@ -28,6 +29,7 @@ use tracing::{info, warn};
 use crate::aggregation::Aggregation;
 use crate::backup::{self, BackupPaths, Backups};
 use crate::cluster::ClusterPaths;
+use crate::cluster_settings::{Active, Loaded, Loader, Reconciler, standby};
 use crate::error::ServerError;
 use crate::kubeconfigs::Kubeconfigs;
 use crate::leadership::{LeaderEvents, LeadershipPage};
@@ -88,12 +90,29 @@ pub fn runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(duty_threads()).thread_name("duties").enable_all().build()
 }
 
-/// Runs until SIGTERM or SIGINT, or until the replica cannot go on.
+/// As [`run_with_settings`], with a configuration that the cluster's settings do not change.
 ///
 /// # Errors
 /// See [`ServerError`].
 pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
+    let fixed = config.clone();
+    let loader = move |_: &ClusterSettings| Ok(Loaded { config: fixed.clone(), overridden: Vec::new() });
+    run_with_settings(config, Box::new(loader)).await
+}
+
+/// Runs until SIGTERM or SIGINT, or until the replica cannot go on. `config` includes
+/// the local copy of the cluster's settings.
+///
+/// # Errors
+/// See [`ServerError`].
+pub async fn run_with_settings(config: ServerConfig, loader: Loader) -> Result<(), ServerError> {
     let _held = PidFile::take(&config.data_dir)?;
+    let settings = Arc::new(Active::begin(config, loader));
+    let result = run_master(settings.config.clone(), &settings).await;
+    settings.end(result)
+}
+
+async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), ServerError> {
     // Whoever wants a restart ends this master as a signal does.
     let restart = CancellationToken::new();
     let token = restart.child_token();
@@ -155,6 +174,18 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
     let usage = UsageMetrics::new(store.clone(), agents.usage(), certificates.clone());
     pipeline.take_measurements_from(Arc::new(usage));
     form(&store, &config).await?;
+    let api_listener = if standby::is_needed(&store, settings) {
+        // Clients are refused at once, and go to another master.
+        drop(api_listener);
+        if !standby::wait(&store, settings, &token).await? {
+            cluster_token.cancel();
+            cluster_port.abort();
+            return Ok(());
+        }
+        listen(config.api.listen)?
+    } else {
+        api_listener
+    };
 
     let access = access::build(&config, &pipeline, &store)?;
     pipeline.set_authorizers(access.authorizers);
@@ -218,6 +249,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
         .vip
         .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), readiness.clone(), World::system(), &for_agents));
     let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
+    let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), readiness.clone(), World::system());
     let volumes = VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams));
     let upgrade_paths = UpgradePaths {
         store: store.clone(),
@@ -243,6 +275,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
             certificates.clone(),
             agents.clone(),
             restart.clone(),
+            Arc::clone(settings),
         )?))
         .own_paths(Arc::new(volumes))
         .own_paths(Arc::new(upgrade_paths))
@@ -282,6 +315,7 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
             Some(superseded) => ServerError::Superseded(superseded),
             None => ServerError::Stopped(reason.unwrap_or_else(|| "no reason given".into())),
         }),
+        error = reconciler.run(&restart) => Err(error),
         ended = &mut serving => match ended {
             Ok(Err(error)) => Err(ServerError::Serve(error)),
             _ => Err(ServerError::Stopped("the API listener ended".into())),

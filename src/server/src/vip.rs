@@ -62,6 +62,11 @@ pub fn holder(snapshot: &Snapshot, address: IpAddr) -> Option<(MasterId, u64)> {
     Some((MasterId(record.object().get(&["holder"])?.as_u64()?), record.revision().0))
 }
 
+/// Every address that a master holds or once held.
+pub fn addresses(snapshot: &Snapshot) -> Vec<IpAddr> {
+    snapshot.list(RESOURCE, None).filter_map(|record| record.key().object.name.parse().ok()).collect()
+}
+
 /// Whether the holder has recorded that its link is down.
 fn is_link_down(snapshot: &Snapshot, address: IpAddr) -> bool {
     snapshot

@@ -2,4 +2,5 @@
 
 mod address;
 mod backups;
+mod settings;
 mod upgrade;

@@ -5,14 +5,16 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
+use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ConfigError, ServerConfig, Source, from_value};
 use barque_server::ServerError;
+use barque_server::cluster_settings::{Loaded, Loader};
 use clap::Args;
 
 use crate::logging;
 
 /// Options of `barque server`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct ServerArgs {
     /// Configuration file (samples: cluster-configs/).
     #[arg(long, env = "BARQUE_CONFIG")]
@@ -74,11 +76,15 @@ pub struct ServerArgs {
     pub set: Vec<String>,
 }
 
-/// Reads a master's configuration with all overrides, and checks it.
+/// Reads a master's configuration with all overrides, over its copy of the cluster's settings, and checks it.
 ///
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
+    Ok(load(args, None)?.config)
+}
+
+fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<Loaded, ConfigError> {
     let flags = [
         ("member", args.member.is_some()),
         ("member-address", !args.member_address.is_empty()),
@@ -92,13 +98,21 @@ pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
     ];
     let given = flags.into_iter().filter_map(|(option, given)| given.then_some(option));
     let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(given);
-    source.parse_with(|document| {
+    source.parse_with(|mut document| {
+        let mut overridden = cluster_settings::merge(&mut document, args.data_dir.as_deref(), settings);
+        let tokens = "auth.tokenFile".to_owned();
+        if args.token_file.is_some()
+            && settings.is_some_and(|it| it.get(&tokens).is_some())
+            && !overridden.contains(&tokens)
+        {
+            overridden.push(tokens);
+        }
         let config = with_flags(from_value(document)?, args)?;
         // A block that earlier releases ignored may name a file that is gone.
         if args.check || source.has_repeats() {
             barque_server::policy_files::check(&config, args.check)?;
         }
-        Ok(config)
+        Ok(Loaded { config, overridden })
     })
 }
 
@@ -162,7 +176,9 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     }
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
-    match barque_server::runtime()?.block_on(barque_server::run(config)) {
+    let own = args.clone();
+    let loader: Loader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
+    match barque_server::runtime()?.block_on(barque_server::run_with_settings(config, loader)) {
         // Begin again; if there is a later epoch, as part of it.
         Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
         ended => Ok(ended?),

@@ -26,6 +26,7 @@ pub const MASTER_STATE: &[&str] = &[
     "rejoin.json",
     "rejoin.tmp",
     "reserve",
+    "settings",
     "snapshots",
     "staging",
     "state",

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use super::{CHANGE_WAIT, ClusterPaths, MAX_NAMES, check_address, check_name, membership_error, token};
 use crate::access;
+use crate::cluster_settings::settings_in;
 use crate::master_names::{self, MasterNames};
 
 fn read(path: &Path) -> Result<String, StatusError> {
@@ -147,7 +148,13 @@ impl ClusterPaths {
             }),
             None => None,
         };
+        let settings = match self.settings.local() {
+            // Just installed or restored, and not committed yet.
+            (proposed, Some(_)) => proposed,
+            _ => settings_in(&self.store.view().snapshot()),
+        };
         Ok(Admitted {
+            settings: settings.map(|settings| serde_json::json!(settings)),
             authority_key: optional(config.authority_key().as_deref())?,
             service_account_key: optional(access::signing_key(config).as_deref())?,
             encryption_keys: optional(config.storage.encryption_keys.as_deref())?,
@@ -169,6 +176,7 @@ fn nothing() -> Admitted {
         encryption_keys: None,
         front_proxy: None,
         networks: ClusterNetworks::default(),
+        settings: None,
     }
 }
 

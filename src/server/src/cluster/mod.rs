@@ -6,6 +6,7 @@
 mod admit;
 mod authority;
 mod backups;
+mod config;
 mod keys;
 mod links;
 mod network;
@@ -41,6 +42,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::Backups;
+use crate::cluster_settings::Active;
 
 /// Longest time for one change.
 const CHANGE_WAIT: Duration = Duration::from_secs(30);
@@ -67,6 +69,7 @@ pub struct ClusterPaths {
     keys: Vec<String>,
     /// Lets this master end in order and begin again.
     restart: CancellationToken,
+    settings: Arc<Active>,
 }
 
 #[derive(Deserialize, Default)]
@@ -101,11 +104,12 @@ impl ClusterPaths {
         certificates: Certificates,
         agents: SessionServer,
         restart: CancellationToken,
+        settings: Arc<Active>,
     ) -> Result<Self, ConfigError> {
         let profiles = config.scheduler.options()?.profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
         let keys = keys::lines(&keys.unwrap_or_default());
-        Ok(Self { store, pipeline, backups, world, config, certificates, agents, profiles, keys, restart })
+        Ok(Self { store, pipeline, backups, world, config, certificates, agents, profiles, keys, restart, settings })
     }
 
     /// The authority's certificates as they are trusted now, PEM.
@@ -145,6 +149,10 @@ impl ClusterPaths {
             ["v1", "cluster", "tokens"] if get => self.list_tokens().await,
             ["v1", "cluster", "tokens"] if post => self.create_token(&request.user, body(&request)?).await,
             ["v1", "cluster", "tokens", id] if delete => self.delete_token(id).await,
+            ["v1", "cluster", "config"] if get => self.read_settings(&request).await,
+            ["v1", "cluster", "config"] if post => self.change_settings(&request).await,
+            ["v1", "cluster", "config", "check"] if post => self.check_settings(&request).await,
+            ["v1", "cluster", "config", "confirm"] if post => self.confirm_settings(&request).await,
             ["v1", "cluster", "network"] if get => self.network().await,
             ["v1", "cluster", "survive"] if get => self.survive().await,
             ["v1", "cluster", "keys"] if post => {
@@ -161,7 +169,12 @@ impl ClusterPaths {
             | ["v1", "revocations", "readmit"]
             | ["v1", "backups", "own"]
             | ["v1", "join", "node"]
-            | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority"]
+            | [
+                "v1",
+                "cluster",
+                "config" | "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority",
+            ]
+            | ["v1", "cluster", "config", "check" | "confirm"]
             | ["v1", "cluster", "members" | "tokens", _]
             | ["v1", "cluster", "keys" | "authority", "own"]
             | ["v1", "cluster", "members", _, "promote"] => Ok(OwnAnswer::WrongMethod),
@@ -262,7 +275,12 @@ impl OwnPaths for ClusterPaths {
                 | ["v1", "revocations", "readmit"]
                 | ["v1", "backups", "own"]
                 | ["v1", "join", "node"]
-                | ["v1", "cluster", "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority", ..]
+                | [
+                    "v1",
+                    "cluster",
+                    "config" | "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority",
+                    ..
+                ]
         )
     }
 

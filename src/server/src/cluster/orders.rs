@@ -99,7 +99,7 @@ impl ClusterPaths {
         if in_group && self.store.status().members.iter().any(asks) {
             return Ok(());
         }
-        Err(StatusError::new(Reason::Forbidden, "only masters tell each other about their keys"))
+        Err(StatusError::new(Reason::Forbidden, "only masters may use this route"))
     }
 }
 

@@ -188,6 +188,7 @@ impl ClusterPaths {
         let members: Vec<Description> = self.store.descriptions().into_values().collect();
         let broken_links = links::broken(&members, status.leader.as_deref());
         status.problems.extend(links::problems(&broken_links));
+        status.problems.extend(crate::cluster_settings::reports::problems(&self.store));
         report(&Response { status, storage, broken_links })
     }
 }

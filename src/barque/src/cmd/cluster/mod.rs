@@ -3,6 +3,7 @@
 mod access;
 mod backups;
 mod certs;
+mod config;
 pub mod data;
 mod expiring;
 pub mod members;
@@ -22,6 +23,7 @@ use clap::{Args, Subcommand};
 
 use crate::cmd::cluster::access::AccessAction;
 use crate::cmd::cluster::certs::CertsReportArgs;
+use crate::cmd::cluster::config::ConfigAction;
 use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
 use crate::cmd::cluster::revoke::RevocationAction;
@@ -62,6 +64,9 @@ pub enum ClusterAction {
     Access(AccessAction),
     /// Upgrade all masters and agents, one at a time.
     Upgrade(UpgradeArgs),
+    /// Show and change the settings that all masters share.
+    #[command(subcommand)]
+    Config(ConfigAction),
 }
 
 /// Commands that ask all masters.
@@ -82,6 +87,7 @@ pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
         ClusterAction::Access(action) => access::run(remote, action, output).await,
         ClusterAction::Upgrade(args) => Ok(upgrade::run(args, remote, output).await?),
+        ClusterAction::Config(action) => config::run(remote, action, output).await,
         ClusterAction::Members(action) => Ok(members::run(remote, action, output).await?),
     }
 }

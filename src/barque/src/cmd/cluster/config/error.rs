@@ -1,0 +1,49 @@
+//! Why `barque cluster config` fails.
+
+use std::path::PathBuf;
+
+use barque_admin::remote::RemoteError;
+use barque_config::{ConfigError, Problem};
+use barque_process::files::FileError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Invalid(#[from] Problem),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("cannot print the settings")]
+    Yaml(#[from] serde_yaml::Error),
+    #[error("this master runs an older version, without cluster settings: upgrade all masters first")]
+    TooOld,
+    #[error("{0} is not set in the cluster: a master's own file or the default applies")]
+    Unset(String),
+    #[error("there is no change to undo")]
+    NothingToUndo,
+    #[error("there is no earlier version {0}: see `barque cluster config history`")]
+    NoVersion(u64),
+    #[error("cannot run the editor")]
+    Editor(#[source] std::io::Error),
+    #[error("your edit is kept in {}", path.display())]
+    Edit {
+        path: PathBuf,
+        #[source]
+        source: Box<Self>,
+    },
+    #[error("the cluster has other values for {0}: change them with `barque cluster config set`, or in the file")]
+    ImportConflict(String),
+    #[error("this file belongs to another cluster than the kubeconfig")]
+    OtherCluster,
+    #[error("an import must wait before it changes the file: leave out --no-wait")]
+    ImportMustWait,
+    #[error("{name} keeps its previous settings: {error}; correct that, or run `barque cluster config undo`")]
+    Failed { name: String, error: String },
+    #[error("version {version} was replaced by {user}: {note}")]
+    Replaced { version: u64, user: String, note: String },
+    #[error("timed out, {0}; the masters go on by themselves, see `barque cluster status`")]
+    Timeout(String),
+}

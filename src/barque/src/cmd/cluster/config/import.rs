@@ -1,0 +1,93 @@
+//! `barque cluster config import`: moves settings from a master's file into the cluster.
+//! The file changes only after the masters have the settings, so the command can be repeated.
+
+use std::path::Path;
+
+use barque_admin::remote::Remote;
+use barque_config::cluster_settings::{ClusterSettings, keep_machine_options};
+use barque_pki::certificates::have_one_in_common;
+use barque_process::files::{self, FileError};
+use serde_json::Value;
+
+use super::api;
+use super::error::SettingsError;
+use super::rollout::{self, Rollout};
+
+const HEADER: &str = "# This machine's options. `barque cluster config get` shows the cluster's.\n";
+
+pub async fn run(remote: &Remote, file: &Path, rollout: &Rollout) -> Result<(), SettingsError> {
+    if rollout.change.no_wait {
+        return Err(SettingsError::ImportMustWait);
+    }
+    let file = file.canonicalize().map_err(|source| FileError { action: "find", path: file.into(), source })?;
+    let (text, document) = (files::read_text(&file)?, barque_config::document(&file)?);
+    check_cluster(remote, &document)?;
+    let mut own = ClusterSettings::chosen_in(&document);
+    own.read_files()?;
+    let current = api::latest(remote).await?;
+    let settings = combine(&current.settings, &own)?;
+    let mut base = current.version;
+    if settings.without_secrets() != current.settings || rollout.change.dry_run {
+        let accepted = rollout.submit(base, settings.clone(), "import").await?;
+        if rollout.change.dry_run {
+            rollout.finish(&accepted);
+            return Ok(());
+        }
+        rollout.wait(&accepted).await?;
+        base = accepted.version;
+    }
+
+    let mut rest = document.clone();
+    keep_machine_options(&mut rest);
+    if rest != document {
+        let copy = file.with_added_extension("before-import");
+        files::write(&copy, text.as_bytes())?;
+        files::write(&file, format!("{HEADER}{}", serde_yaml::to_string(&rest)?).as_bytes())?;
+        rollout.output.note(format!("rewrote {}; the former file is {}", file.display(), copy.display()));
+    }
+    // Masters read their files again at each new version.
+    let accepted = rollout.submit(base, settings, "reread the masters' files").await?;
+    rollout::warn(&accepted);
+    rollout.wait(&accepted).await?;
+    rollout.finish(&accepted);
+    Ok(())
+}
+
+/// Keeps a file from losing its settings to the wrong cluster.
+fn check_cluster(remote: &Remote, document: &Value) -> Result<(), SettingsError> {
+    let own = document["tls"]["ca"].as_str().and_then(|path| files::read_text(Path::new(path)).ok());
+    match own.zip(remote.certificates()["authority"].as_str()) {
+        Some((own, trusted)) if !have_one_in_common(&own, trusted) => Err(SettingsError::OtherCluster),
+        _ => Ok(()),
+    }
+}
+
+/// The cluster's settings, whose secrets are hidden, plus a file's.
+fn combine(shared: &ClusterSettings, own: &ClusterSettings) -> Result<ClusterSettings, SettingsError> {
+    let hidden = own.without_secrets();
+    let mut conflicts = hidden.changes_since(shared);
+    conflicts.retain(|option| hidden.get(option).is_some() && shared.get(option).is_some());
+    if !conflicts.is_empty() {
+        return Err(SettingsError::ImportConflict(conflicts.join(", ")));
+    }
+    let mut combined = shared.clone();
+    combined.add_missing(own);
+    Ok(combined)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_import_adds_options_and_never_replaces_one() {
+        let settings = |yaml: &str| serde_yaml::from_str::<ClusterSettings>(yaml).unwrap();
+        let shared = settings("auth: {tokenFile: {content: a}}").without_secrets();
+        let combined = combine(&shared, &settings("{auth: {tokenFile: {content: a}}, vip: 192.0.2.9}")).unwrap();
+        assert_eq!(json!(combined), json!({"auth": shared.get("auth"), "vip": "192.0.2.9"}));
+        let refused = combine(&shared, &settings("auth: {tokenFile: {content: b}}"));
+        assert!(matches!(refused, Err(SettingsError::ImportConflict(options)) if options == "auth.tokenFile"));
+    }
+}

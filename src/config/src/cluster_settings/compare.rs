@@ -1,0 +1,54 @@
+//! Compares effective configurations: of two masters, or of one before and after a change.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use barque_process::files;
+use barque_settings::BackupConfig;
+use serde_json::{Value, json};
+
+use super::document::{SECTIONS, chosen, file_options, sha256};
+use super::tree;
+use crate::server::ServerConfig;
+
+/// The sections that should be the same on all masters.
+pub const COMPARED: [&str; 13] = [
+    "admission",
+    "audit",
+    "auth",
+    "autoscaling",
+    "backup",
+    "defaults",
+    "failover",
+    "ingress",
+    "loadBalancers",
+    "podNetworks",
+    "services",
+    "vip",
+    "volumes",
+];
+
+/// A digest of each of [`COMPARED`] that is not at its default. Files count by content and
+/// a machine's own paths not at all. Defaults are left out, so that versions with more options agree.
+pub fn digests(config: &ServerConfig) -> BTreeMap<String, String> {
+    let mut sections = chosen(&serde_json::to_value(config).unwrap_or_default(), &COMPARED);
+    // Whether no section means no backups depends on `defaults`.
+    let backups = json!(BackupConfig { directory: PathBuf::new(), ..config.backups() });
+    if let (Some(own), Some(defaults)) = (backups.as_object(), json!(BackupConfig::default()).as_object()) {
+        sections.insert("backup".to_owned(), Value::Object(tree::without_defaults(own, defaults)));
+    }
+    for option in file_options() {
+        let Some(path) = tree::get(&sections, option).and_then(Value::as_str).map(Path::new) else { continue };
+        // Reading a pipe would block.
+        let content = if path.is_file() { files::read_text(path).ok() } else { None };
+        tree::set(&mut sections, option, json!(content));
+    }
+    let digest = |value: &Value| sha256(value.to_string().as_bytes())[..16].to_owned();
+    sections.iter().map(|(section, value)| (section.clone(), digest(value))).collect()
+}
+
+/// Whether two configurations of a master agree in all that the cluster can hold.
+pub fn same_sections(a: &ServerConfig, b: &ServerConfig) -> bool {
+    let [a, b] = [a, b].map(|config| serde_json::to_value(config).unwrap_or_default());
+    SECTIONS.into_iter().all(|section| a.get(section) == b.get(section))
+}

@@ -1,0 +1,20 @@
+//! The settings that live in the cluster, on a running master (docs/cluster-settings.md).
+//!
+//! The store holds the latest versions of one document. Each master follows it by itself:
+//! it writes a local copy, and restarts if its effective configuration changes. So a change
+//! needs no coordinator, and survives any crash. Masters also publish what they run with,
+//! from which everybody sees progress and differences.
+
+mod active;
+pub(crate) mod metrics;
+mod ranges;
+mod reconciler;
+pub(crate) mod reports;
+pub(crate) mod standby;
+mod validation;
+pub(crate) mod versions;
+
+pub(crate) use self::active::Active;
+pub(crate) use self::reconciler::Reconciler;
+pub use self::validation::{Loaded, Loader};
+pub use self::versions::{VERSIONS, settings_in, settings_of};
