@@ -194,6 +194,15 @@ groups:
         annotations:
           summary: "A duty of {{ $labels.instance }} leaves an object alone because of a bug"
           action: "Report it, with the log around `work on this object panics`, which names the object."
+  - name: barque-settings
+    rules:
+      - alert: BarqueSettingsDiffer
+        expr: max by (master, section) (barque_settings_differ{job="barque"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.section }} settings of {{ $labels.master }} differ from those of other masters"
+          action: "Clients are treated differently by each master. Run `barque cluster status`, and see docs/cluster-settings.md."
   - name: barque-certificates
     rules:
       - alert: BarqueCertificateExpiresSoon

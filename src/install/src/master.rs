@@ -76,8 +76,8 @@ pub fn check_absent(place: &Place) -> Result<(), Error> {
     }
     if place.data_dir.exists() {
         let entries = std::fs::read_dir(&place.data_dir).map_err(Error::file("read", &place.data_dir))?;
-        // A disk of its own has lost+found, and a reset may keep the backups.
-        let harmless = ["lost+found", barque_config::BackupConfig::DEFAULT_DIRECTORY];
+        // A disk of its own has lost+found, and a reset may keep the backups and the audit log.
+        let harmless = ["lost+found", "audit", barque_config::BackupConfig::DEFAULT_DIRECTORY];
         if entries.flatten().any(|entry| harmless.iter().all(|name| entry.file_name() != *name)) {
             return Err(Error::DataExists(place.data_dir.clone()));
         }
