@@ -169,7 +169,7 @@ fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
 
 /// Runs until the master is told to stop.
 pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
-    let config = configuration(args)?;
+    let config = configuration(args).inspect_err(|_| launch_upgraded(args))?;
     if args.check {
         println!("ok");
         return Ok(());
@@ -182,6 +182,19 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
         // Begin again; if there is a later epoch, as part of it.
         Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
         ended => Ok(ended?),
+    }
+}
+
+/// The cluster's settings may have options that only the upgraded binary knows.
+fn launch_upgraded(args: &ServerArgs) {
+    let named = || {
+        let document = barque_config::overrides::read_with(&args.config, &args.set).ok()?;
+        document["dataDir"].as_str().map(PathBuf::from)
+    };
+    if !args.check
+        && let Some(data_dir) = args.data_dir.clone().or_else(named)
+    {
+        barque_upgrade::launch(&data_dir);
     }
 }
 
