@@ -72,6 +72,9 @@ pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty};
 pub use ingress::IngressController;
 pub use namespace::SYSTEM_NAMESPACES;
-pub use node::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};
+pub use node::{
+    FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, is_absent_since_restore,
+    nodes_after_restore,
+};
 pub use podgc::PodGcOptions;
 pub use root_ca::CaSource;

@@ -30,6 +30,7 @@ mod reload;
 mod renewals;
 pub mod replica;
 mod restart_lock;
+pub mod restore;
 mod server;
 mod sessions;
 mod signers;

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 /// One record for each master, named by its id. Not served by the API.
-const RESOURCE: &str = "masternames.barque";
+pub(crate) const RESOURCE: &str = "masternames.barque";
 /// From this feature level on, masters publish their names and verify agents by subject.
 const LEVEL: u32 = 3;
 const PUBLISH_PERIOD: Duration = Duration::from_secs(2);

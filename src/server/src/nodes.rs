@@ -182,12 +182,7 @@ impl NodeStreams {
 
     async fn connect(&self, node: &str, host: &str, port: u16) -> Result<Channel, String> {
         let pem = self.certificates.current();
-        // By subject: a node on a master's machine has no certificate for its address.
-        let roots = barque_tls::roots(pem.authority.as_bytes()).map_err(|error| error.to_string())?;
-        let node = node.to_owned();
-        let verifier = Verifier::subject(roots, format!("node {node}"), move |der| {
-            barque_sessions::Identity::from_certificate(der).is_some_and(|agent| agent.may_open(&node))
-        });
+        let verifier = agent_verifier(&pem.authority, node).map_err(|error| error.to_string())?;
         let tls = ClientTlsConfig::new().domain_name(host).identity(Identity::from_pem(&pem.certificate, &pem.key));
         let describe = |error: tonic::transport::Error| {
             let mut text = error.to_string();
@@ -304,11 +299,19 @@ fn port_messages(
     kinds.map(|kind| PortInput { kind: Some(kind) })
 }
 
-fn stream_address(node: &Object) -> Option<(String, u16)> {
+pub(crate) fn stream_address(node: &Object) -> Option<(String, u16)> {
     let addresses = node.get(&["status", "addresses"])?.as_array()?;
     let host = addresses.iter().find(|a| a["type"] == "InternalIP")?["address"].as_str()?;
     let port = node.get(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]).and_then(Value::as_u64)?;
     Some((host.to_owned(), u16::try_from(port).ok().filter(|port| *port > 0)?))
+}
+
+/// Verifies an agent by subject: a node on a master's machine has no certificate for its address.
+pub(crate) fn agent_verifier(ca: &str, node: &str) -> Result<Arc<Verifier>, rustls::Error> {
+    let node = node.to_owned();
+    Ok(Verifier::subject(barque_tls::roots(ca.as_bytes())?, format!("node {node}"), move |der| {
+        barque_sessions::Identity::from_certificate(der).is_some_and(|agent| agent.may_open(&node))
+    }))
 }
 
 /// An agent's refusal as clients see it.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::records;
 
-const RESOURCE: &str = "restartlocks.barque";
+pub(crate) const RESOURCE: &str = "restartlocks.barque";
 const MAX_TTL: Duration = Duration::from_mins(15);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Log entries that a healthy voter may lack.

@@ -39,7 +39,7 @@ use crate::error::ServerError;
 use crate::threads::Threads;
 
 /// One record for each address. Not served by the API.
-const RESOURCE: &str = "virtualips.barque";
+pub(crate) const RESOURCE: &str = "virtualips.barque";
 /// How long the address outlives a crashed master, whose kernel refuses connections.
 const LIFETIME: Duration = Duration::from_secs(4);
 /// A holder is replaced after this long without a claim, which is about four of them.

@@ -15,6 +15,7 @@ mod health;
 mod leases;
 mod outage;
 mod replacement;
+mod restored;
 mod taints;
 mod zones;
 
@@ -32,6 +33,7 @@ pub use eviction::TaintEvictionController;
 pub use fencing::{FenceCommand, FenceError, Fencing, FencingOptions};
 pub use health::NodeLifecycleController;
 pub use leases::NodeLeaseController;
+pub use restored::{is_absent_since_restore, nodes_after_restore};
 
 const NODES: &str = "nodes";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";

@@ -26,7 +26,7 @@ use super::orders::{finished, progress, refused, report};
 use super::{ClusterPaths, body};
 
 /// Where the state is kept; no kind of the API is stored under it.
-const REPLACEMENTS: &str = "authorityreplacements.barque";
+pub(crate) const REPLACEMENTS: &str = "authorityreplacements.barque";
 const STEPS: [AuthorityStep; 3] = [AuthorityStep::Prepare, AuthorityStep::Switch, AuthorityStep::Finish];
 /// Of those that are waited for, so many are named.
 const MAX_NAMED: usize = 3;

@@ -25,7 +25,7 @@ use super::orders::{finished, progress, refused, report};
 use super::{ClusterPaths, body};
 
 /// Where the name of the new key is kept; no kind of the API is stored under it.
-const ROTATIONS: &str = "keyrotations.barque";
+pub(crate) const ROTATIONS: &str = "keyrotations.barque";
 /// Log entries that a master may lack when the next one restarts.
 const NEAR: u64 = 1_000;
 /// Former keys that are kept: as many as one file may have.

@@ -41,6 +41,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::authority::REPLACEMENTS as CA_ROTATIONS;
+pub(crate) use self::keys::ROTATIONS as KEY_ROTATIONS;
+pub(crate) use self::token::TOKENS as JOIN_TOKENS;
 use crate::backup::Backups;
 use crate::cluster_settings::Active;
 

@@ -1,6 +1,7 @@
 //! Replacement of a dead machine: a join that first removes a member and a Node.
 //!
-//! No ordinary token can do that. An administrator names the machine when creating the token, and
+//! No ordinary token can do that, except to a Node that a restore found absent.
+//! An administrator names the machine when creating the token, and
 //! confirms that it is off. The token records its member id and Node UID, so it never removes a later
 //! machine of the same name that has run. Each step is skipped if it is done, so an interrupted join can be repeated.
 
@@ -164,6 +165,30 @@ impl ClusterPaths {
             // Never forced: the leader refuses a removal that would cost the quorum.
             self.store.remove(id, false, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
         }
+        self.delete_replaced_node(old).await?;
+        info!(machine = old.name, token = token.id, "the replaced machine is removed");
+        Ok(())
+    }
+
+    /// Frees the name of a Node that has been absent since a restore. That needs no special token:
+    /// by restoring, the administrator has declared the old machines lost.
+    pub(super) async fn remove_absent(&self, name: &str) -> Result<(), StatusError> {
+        let node = self.store.view().snapshot().find("nodes", "", name).cloned();
+        let Some(node) = node.filter(|it| barque_controllers::is_absent_since_restore(it.object())) else {
+            return Ok(());
+        };
+        let old = Replacement {
+            name: name.to_owned(),
+            member: None,
+            node_uid: Some(node.uid().to_owned()),
+            ready_changed: Some(ready_changed(node.object()).to_owned()),
+        };
+        self.delete_replaced_node(&old).await?;
+        info!(node = name, "a new machine takes the name of a node that was absent at the restore");
+        Ok(())
+    }
+
+    async fn delete_replaced_node(&self, old: &Replacement) -> Result<(), StatusError> {
         // Once it is revoked, its agent cannot make it Ready before the deletion.
         if self.revoke_replaced_node(old).await? {
             self.barrier().await?;
@@ -172,7 +197,6 @@ impl ClusterPaths {
             let options = DeleteOptions { uid: old.node_uid.clone(), ..DeleteOptions::default() };
             self.pipeline.delete(&context, &target, &options).await?;
         }
-        info!(machine = old.name, token = token.id, "the replaced machine is removed");
         self.barrier().await
     }
 

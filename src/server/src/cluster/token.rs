@@ -20,7 +20,7 @@ use super::{ClusterPaths, WAIT, store_error};
 use crate::cluster_admin::is_cluster_admin;
 
 /// Where tokens are kept; no kind of the API is stored under it.
-const TOKENS: &str = "jointokens.barque";
+pub(crate) const TOKENS: &str = "jointokens.barque";
 /// Tokens that may exist at once.
 const MAX_TOKENS: usize = 100;
 /// Longest life, in minutes.

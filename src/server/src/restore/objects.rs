@@ -1,0 +1,191 @@
+//! A backup's objects in memory, and their way into a cluster of one new member.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::sync::Arc;
+
+use barque_api::Object;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_apiserver::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
+use barque_raft::backup::{Header, Item, Reader, Writer};
+use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
+use barque_raft::{Epoch, FEATURE_LEVEL, MEMBERS, Member, Options, TooNew, Vault, feature_level};
+use barque_store::{Draft, Key, Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
+use serde_json::json;
+
+use crate::{cluster, master_names, restart_lock, vip};
+
+/// Internal records that describe the old machines, or work that they had begun.
+const STALE: [&str; 6] = [
+    cluster::CA_ROTATIONS,
+    cluster::JOIN_TOKENS,
+    cluster::KEY_ROTATIONS,
+    master_names::RESOURCE,
+    restart_lock::RESOURCE,
+    vip::RESOURCE,
+];
+/// Member ids that are skipped: masters that joined after the backup have certificates for some.
+const ID_GAP: u64 = 100;
+
+/// Everything in a backup, verified.
+pub struct Objects {
+    header: Header,
+    snapshot: Snapshot,
+    remembered: Vec<Remembered>,
+}
+
+impl Objects {
+    /// Reads a stream of format 1 to its end.
+    pub fn read(input: impl Read, vault: &Vault) -> Result<Self, RecoveryError> {
+        let (header, contents) = Reader::open(input)?.contents(vault)?;
+        let mut replica = Replica::new(Limits::default());
+        replica.restore(barque_store::Restored {
+            revision: header.revision(),
+            objects: contents.objects,
+            ..barque_store::Restored::default()
+        });
+        let snapshot = replica.state().clone();
+        let level = feature_level(&snapshot);
+        if level > FEATURE_LEVEL {
+            return Err(RecoveryError::Refused(TooNew { level, reads: FEATURE_LEVEL }.to_string()));
+        }
+        Ok(Self { header, snapshot, remembered: contents.remembered })
+    }
+
+    /// What it is a backup of.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// The objects as they were.
+    pub fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// An id that no member of the old cluster had.
+    pub fn new_member_id(&self) -> MasterId {
+        MasterId(self.old_members().into_keys().max().unwrap_or(0).saturating_add(ID_GAP))
+    }
+
+    /// Names by id of all that are or were members. The register follows the membership with a delay.
+    fn old_members(&self) -> BTreeMap<u64, String> {
+        let registered = self.snapshot.list(MEMBERS, None).filter_map(|record| {
+            Some((record.object().name().parse().ok()?, record.object().text(&["member"]).to_owned()))
+        });
+        registered.chain(self.header.members.iter().map(|it| (it.id.0, it.name.clone()))).collect()
+    }
+
+    fn changes(&self, survivors: &BTreeSet<String>, now: Timestamp) -> Vec<Op> {
+        let snapshot = &self.snapshot;
+        // A new master under an old name would get the old address as an endpoint too.
+        let identities = snapshot
+            .list("leases.coordination.k8s.io", Some(IDENTITY_NAMESPACE))
+            .filter(|lease| lease.object().label(IDENTITY_LABEL) == Some("kube-apiserver"));
+        let stale = STALE.into_iter().flat_map(|resource| snapshot.list(resource, None)).chain(identities);
+        let mut ops: Vec<Op> = stale.map(|record| Op::Delete(record.key().clone())).collect();
+        // The first leader would record this too, but only after its ports are open.
+        for (id, name) in self.old_members() {
+            let metadata = json!({"name": id.to_string(), "uid": format!("member-{id}")});
+            let row = Object::from_value(json!({"metadata": metadata, "member": name, "stage": "removed"}));
+            ops.push(Op::Put(Key::new(MEMBERS, "", id.to_string()), Draft::encode(&row.unwrap_or_default())));
+        }
+        ops.extend(barque_controllers::nodes_after_restore(snapshot, survivors, now));
+        ops
+    }
+
+    /// A backup of the objects after the changes.
+    fn rewrite(self, survivors: &BTreeSet<String>, now: Timestamp) -> Vec<u8> {
+        let ops = self.changes(survivors, now);
+        // Just below the new epoch's first revision, and so above those of the writes that are lost.
+        let clock = u64::try_from(now.as_microsecond()).unwrap_or(0);
+        let mut revision = self.header.revision.max(clock.saturating_sub(ops.len() as u64 + 1));
+        let mut changed = BTreeMap::new();
+        for op in ops {
+            revision += 1;
+            let record = match &op {
+                Op::Put(key, draft) => Some(Arc::new(Record::seal(key.clone(), draft, Revision(revision)))),
+                Op::Delete(_) => None,
+            };
+            changed.insert(op.key().clone(), record);
+        }
+        let mut items = Vec::new();
+        for resource in self.snapshot.resources() {
+            let unchanged = self.snapshot.list(&resource, None).filter(|record| !changed.contains_key(record.key()));
+            items.extend(unchanged.cloned().map(Item::Object));
+        }
+        items.extend(changed.into_values().flatten().map(Item::Object));
+        items.extend(self.remembered.into_iter().map(Item::Remembered));
+        let (mut writer, mut bytes) = Writer::begin(Header { revision, ..self.header }, Vault::default());
+        for item in items {
+            bytes.extend(writer.add(item).unwrap_or_default());
+        }
+        bytes.extend(writer.finish());
+        bytes
+    }
+
+    /// Writes the data of a new epoch whose only member is `own`. Nodes that are not `survivors`
+    /// count as absent. Data of an interrupted attempt is set aside.
+    pub fn restore(
+        self,
+        options: &Options,
+        own: Member,
+        survivors: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> Result<Restored, RecoveryError> {
+        let plan = Plan { members: vec![own], known: Epoch::default(), now };
+        recovery::restore(self.rewrite(survivors, now).as_slice(), &Vault::default(), options, &plan, true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_raft::is_removed;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn backup(records: &[(&str, &str, Value)]) -> Objects {
+        let header = Header {
+            id: "00".to_owned(),
+            cluster_id: "c".to_owned(),
+            master: "m1".to_owned(),
+            revision: 9,
+            term: 1,
+            taken_at: "2027-01-01T00:00:00Z".to_owned(),
+            version: "0.2.0".to_owned(),
+            encrypted: false,
+            members: vec![Member { id: MasterId(1), name: "m1".to_owned(), ..Member::default() }],
+        };
+        let (mut writer, mut bytes) = Writer::begin(header, Vault::default());
+        for (resource, name, value) in records {
+            let mut object = Object::from_value(value.clone()).unwrap();
+            object.set(&["metadata", "name"], json!(name));
+            let record = Record::seal(Key::new(*resource, "", *name), &Draft::encode(&object), Revision(3));
+            bytes.extend(writer.add(Item::Object(Arc::new(record))).unwrap_or_default());
+        }
+        bytes.extend(writer.finish());
+        Objects::read(bytes.as_slice(), &Vault::default()).unwrap()
+    }
+
+    #[test]
+    fn old_members_are_removed_stale_records_go_and_the_rest_is_untouched() {
+        let old = backup(&[
+            (MEMBERS, "7", json!({"member": "joining", "stage": "named"})),
+            (cluster::JOIN_TOKENS, "abcdef", json!({})),
+            (vip::RESOURCE, "192.0.2.9", json!({"holder": 1})),
+            ("namespaces", "shop", json!({})),
+            ("nodes", "n1", json!({})),
+        ]);
+        assert_eq!(old.new_member_id(), MasterId(107));
+
+        let now = Timestamp::from_second(1_800_000_000).unwrap();
+        let new = Objects::read(old.rewrite(&BTreeSet::new(), now).as_slice(), &Vault::default()).unwrap();
+
+        let snapshot = new.snapshot();
+        assert!(is_removed(snapshot, MasterId(1)) && is_removed(snapshot, MasterId(7)));
+        assert_eq!(STALE.map(|resource| snapshot.count(resource)), [0; STALE.len()]);
+        assert_eq!(snapshot.find("namespaces", "", "shop").unwrap().revision(), Revision(3));
+        assert!(snapshot.find("nodes", "", "n1").unwrap().revision().0 > 1_799_999_999_000_000);
+        assert!(new.header().revision < 1_800_000_000_000_000, "the new epoch begins at the clock");
+    }
+}
