@@ -2,13 +2,15 @@
 //! directory of a master that does not run.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::PathBuf;
 
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_process::pidfile::{PidFile, PidFileError};
+use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
-use barque_raft::{Epoch, Superseded};
+use barque_raft::{Epoch, Member, Superseded};
 use barque_server::{ServerError, replica};
 use barque_store::{EventKind, Revision};
 use clap::Args;
@@ -20,6 +22,8 @@ use crate::cmd::server::{self, ServerArgs};
 
 /// Entries that are printed at most.
 const MAX_PRINTED: usize = 100;
+/// More than the longest header of a backup.
+const HEAD_BYTES: u64 = 128 << 10;
 
 /// Options of `barque restore`. The configuration says which master this is,
 /// who the others are, where the data go and how they are encrypted.
@@ -37,7 +41,7 @@ pub struct RestoreArgs {
     /// Move existing data aside instead of failing.
     #[arg(long)]
     pub set_aside: bool,
-    /// Proceed even if other masters are running; their data is superseded.
+    /// Proceed even if this master's address has changed, or other masters are running; their data is superseded.
     #[arg(long)]
     pub force: bool,
     /// Output format.
@@ -99,6 +103,20 @@ pub enum CommandFailure {
         .0.by, .0.epoch
     )]
     Alive(Superseded),
+    /// The others have probably moved too, and would be sought at their old addresses.
+    #[error(
+        "the backup has this master at {0}, and its configuration at another address: to restore onto new machines, \
+         use `barque install --restore` or `barque init --restore`. For a backup without a recovery key, list all \
+         masters with their new addresses under `members`; if only this master has moved, use --force"
+    )]
+    Moved(String),
+}
+
+/// This master's address in a backup, if it has another one now, and only the backup says where its peers are.
+fn former_address(config: &ServerConfig, members: &[Member]) -> Option<String> {
+    let own = members.iter().find(|member| member.id.0 == config.id)?;
+    let has_moved = config.cluster.advertise.as_ref() != Some(&own.address);
+    (has_moved && config.members.is_empty() && members.len() > 1).then(|| own.address.clone())
 }
 
 /// Looks for other masters of the cluster; gives the highest epoch.
@@ -127,8 +145,17 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     };
     let known = others(&options, args.force).await?;
     let plan = plan(&config, known);
-    let (backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
-    let restored = recovery::restore(backup, &key, &options, &plan, args.set_aside)?;
+    let (mut backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
+    let mut head = Vec::new();
+    if !args.force && config.members.is_empty() {
+        let unreadable = |error| RecoveryError::Backup(BackupError::Io(error));
+        backup.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
+        let reader = Reader::open(head.as_slice()).map_err(RecoveryError::from)?;
+        if let Some(address) = former_address(&config, &reader.header().members) {
+            return Err(CommandFailure::Moved(address));
+        }
+    }
+    let restored = recovery::restore(head.as_slice().chain(backup), &key, &options, &plan, args.set_aside)?;
     if args.output == Output::Json {
         let document = json!({
             "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
@@ -313,13 +340,20 @@ mod tests {
     }
 
     #[test]
+    fn a_moved_master_is_noticed_if_it_has_peers() {
+        let yaml = "{id: 1, name: m1, dataDir: /d, api: {listen: '0.0.0.0:1'}, \
+                    cluster: {listen: '0.0.0.0:2', advertise: 'new:2'}, tls: {ca: a, certificate: b, key: c}}";
+        let config: ServerConfig = serde_yaml::from_str(yaml).unwrap();
+        let at = |id, address: &str| Member { id: MasterId(id), address: address.to_owned(), ..Member::default() };
+        assert_eq!(former_address(&config, &[at(1, "old:2"), at(2, "b:2")]).as_deref(), Some("old:2"));
+        assert_eq!(former_address(&config, &[at(1, "new:2"), at(2, "b:2")]), None);
+        assert_eq!(former_address(&config, &[at(1, "old:2")]), None);
+    }
+
+    #[test]
     fn what_may_be_lost_is_told() {
-        let member = |id: u64| barque_raft::Member {
-            id: MasterId(id),
-            name: format!("m{id}"),
-            address: "a:1".into(),
-            ..Default::default()
-        };
+        let member =
+            |id: u64| Member { id: MasterId(id), name: format!("m{id}"), address: "a:1".into(), ..Default::default() };
         let entry = |index| Unconfirmed { index, term: 4, changes: vec!["put configmaps default/a".to_owned()] };
         let found = Inspection {
             cluster_id: "c".to_owned(),
