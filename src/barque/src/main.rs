@@ -60,7 +60,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Schedule(args) => Ok(runtime()?.block_on(schedule::run(*args))?),
         Command::Apply(args) => Ok(runtime()?.block_on(apply::run(*args))?),
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
-        Command::Drill(args) => Ok(runtime()?.block_on(drill::run(args))?),
+        Command::Drill(args) => runtime()?.block_on(drill::run(args)),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),
         Command::Volume(args) => Ok(runtime()?.block_on(volume::run(args))?),
         Command::Restore(args) => Ok(runtime()?.block_on(recovery::restore(*args))?),

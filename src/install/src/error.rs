@@ -74,6 +74,59 @@ pub enum Error {
     Unsafe(String),
     #[error("process {0} does not stop: stop it and its service manager's job, then repeat this command")]
     StillRunning(u32),
+    #[error("cannot use {location}; nothing was changed")]
+    Unusable {
+        location: String,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    #[error(
+        "{0} does not hold the CA's key, so it cannot set up a new master: restore it with `barque restore` \
+         and the old masters' /etc/barque"
+    )]
+    NoKeysInBackup(String),
+    #[error("the recovery key is needed: pass --recovery-key FILE, or set BARQUE_RECOVERY_KEY")]
+    NoRecoveryKey,
+    #[error("--recovery-key takes a file here, because other users can see a command's arguments")]
+    KeyAsArgument,
+    #[error("the bucket's server is unknown: pass --s3-endpoint URL, or set AWS_ENDPOINT_URL")]
+    NoS3Endpoint,
+    #[error("there is no backup in {0}: check the bucket and the prefix")]
+    NoBackup(String),
+    #[error("{location} holds backups of several clusters: append one of these to it: {clusters}")]
+    SeveralClusters { location: String, clusters: String },
+    #[error("the backup's settings cannot be used on this machine")]
+    BackupSettings(#[source] barque_config::Problem),
+    #[error(
+        "the old master {name} still runs at {address}, and a restore would make a second cluster: \
+         stop it, or keep its data with `barque recover`"
+    )]
+    OldMasterRuns { name: String, address: String },
+    #[error("this machine cannot hold the API's virtual IP {address}: pass --vip ADDRESS or --no-vip")]
+    VipElsewhere {
+        address: std::net::IpAddr,
+        #[source]
+        source: barque_network::NetworkError,
+    },
+    #[error(
+        "this machine cannot hold the LoadBalancer addresses {range}: pass --load-balancer-pool RANGE or \
+         --no-load-balancer-pool, or --skip-checks if other nodes can"
+    )]
+    PoolElsewhere {
+        range: barque_config::AddressRange,
+        #[source]
+        source: barque_network::NetworkError,
+    },
+    #[error("--survivors names {0:?}, but the backup has no such Node")]
+    UnknownSurvivor(String),
+    #[error("{0}")]
+    RestoreRole(&'static str),
+    #[error("the restore drill failed: {0}")]
+    Drill(String),
+    #[error(transparent)]
+    RecoveryKey(#[from] barque_backup::KeyError),
+    #[error(transparent)]
+    Bucket(#[from] barque_backup::S3Error),
     #[error(transparent)]
     Program(#[from] crate::program::ProgramError),
     #[error(transparent)]

@@ -18,6 +18,7 @@ use crate::doctor::{self, Target};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
+use crate::restore::{self, Restore};
 use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
 
 const TOKENS: &str = "/barque/v1/cluster/tokens";
@@ -57,6 +58,15 @@ pub struct Request {
 
 /// Installs, printing its progress.
 pub async fn run(request: &Request) -> Result<(), Error> {
+    install(request, None).await
+}
+
+/// As [`run`], but the cluster comes from a backup. The request's invitation and networks are not used.
+pub async fn run_restore(request: &Request, backup: &Restore) -> Result<(), Error> {
+    install(request, Some(backup)).await
+}
+
+async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Error> {
     if !detect::is_root() {
         return Err(Error::NotRoot);
     }
@@ -64,7 +74,10 @@ pub async fn run(request: &Request) -> Result<(), Error> {
         return Err(Error::NoSystemd);
     }
     let mut installed = Installed::read(None, None)?;
-    let roles = roles(request, &installed)?;
+    let roles = match backup {
+        Some(backup) => restore_roles(request, backup, &installed)?,
+        None => roles(request, &installed)?,
+    };
     let identity = identity(request, &installed, roles)?;
     let (new_master, new_node) = (roles.master && installed.master.is_none(), roles.node && installed.node.is_none());
     if (new_master || new_node) && !request.skip_checks {
@@ -90,7 +103,12 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     let pending = relocate::apply(&change, &mut installed).await?;
     let mut admin = None;
     if roles.master {
-        let config = set_up_master(request, &identity, installed.master.take()).await?;
+        let config = match backup {
+            Some(backup) => restore::write(backup, &identity, &request.place, None, installed.ca().as_deref()).await?,
+            None => set_up_master(request, &identity, installed.master.take()).await?,
+        };
+        needrestart::install(Path::new(needrestart::DIR))?;
+        systemd::MASTER.install().await?;
         admin = start_master(&config, &pending, request.timeout).await?;
         installed.master = Some(config);
     } else if let Some(config) = &installed.master {
@@ -113,14 +131,15 @@ pub async fn run(request: &Request) -> Result<(), Error> {
         ready::wait(&systemd::NODE, request.timeout, async || pending.node_is_ready(&options, &masters).await).await?;
         println!("Node {} is ready", options.node_name);
     }
+    restore::finish(&request.place)?;
     if let Some(admin) = &admin {
         print_summary(admin).await;
-        if new_master && request.invitation.is_none() {
+        if new_master && request.invitation.is_none() && backup.is_none() {
             crate::recovery_key::print(admin).await;
         }
     }
     // A rerun creates no token, because their number is limited. A node does not repeat its own, which may admit masters.
-    match admin.as_ref().filter(|_| new_master) {
+    match admin.as_ref().filter(|_| new_master || backup.is_some()) {
         Some(admin) => print_invitations(admin, request.invitation.as_ref().filter(|it| it.replaces.is_none())).await,
         None => {
             println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
@@ -145,6 +164,20 @@ fn roles(request: &Request, installed: &Installed) -> Result<doctor::Roles, Erro
         None if installed.is_empty() && !roles.master => Err(Error::NodeAlone),
         _ => Ok(roles),
     }
+}
+
+fn restore_roles(request: &Request, backup: &Restore, installed: &Installed) -> Result<doctor::Roles, Error> {
+    let is_written = restore::is_written(&request.place, backup)?;
+    let roles = request.roles.unwrap_or(doctor::Roles { master: true, node: true });
+    if !roles.master {
+        return Err(Error::RestoreRole("a backup is restored on a master: leave out --role node"));
+    }
+    if roles.node && installed.node.is_some() && !is_written {
+        return Err(Error::RestoreRole(
+            "this machine is a node: restore with --role master, and then run `barque install --server` with its address",
+        ));
+    }
+    Ok(roles)
 }
 
 fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> Result<master::Identity, Error> {
@@ -192,8 +225,6 @@ async fn set_up_master(
             master::init(identity, &request.place, request.networks.clone(), None, Detail::Chosen).await?
         }
     };
-    needrestart::install(Path::new(needrestart::DIR))?;
-    systemd::MASTER.install().await?;
     Ok(config)
 }
 

@@ -21,6 +21,7 @@ mod ready;
 mod recovery_key;
 mod relocate;
 pub mod reset;
+pub mod restore;
 mod systemd;
 
 pub use error::Error;

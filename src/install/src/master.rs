@@ -260,20 +260,20 @@ pub async fn join(
 }
 
 /// Who a new master is.
-struct Newcomer<'a> {
-    id: u64,
-    name: &'a str,
-    zone: &'a str,
-    role: MemberRole,
+pub(crate) struct Newcomer<'a> {
+    pub id: u64,
+    pub name: &'a str,
+    pub zone: &'a str,
+    pub role: MemberRole,
     /// `host:port` for other masters.
-    advertise: String,
-    networks: ClusterNetworks,
-    has_front_proxy: bool,
-    has_encryption_keys: bool,
+    pub advertise: String,
+    pub networks: ClusterNetworks,
+    pub has_front_proxy: bool,
+    pub has_encryption_keys: bool,
 }
 
 /// A master's configuration over the files in its directory.
-fn configuration(place: &Place, master: Newcomer<'_>) -> Result<ServerConfig, Error> {
+pub(crate) fn configuration(place: &Place, master: Newcomer<'_>) -> Result<ServerConfig, Error> {
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let pki = absolute(&place.dir).join(PKI);
     let own = CertificatePaths::new(&pki, "master");
@@ -314,7 +314,11 @@ fn write_configuration(place: &Place, config: &ServerConfig, detail: Detail) -> 
 }
 
 /// Writes only what the cluster's settings do not say, and no defaults: the file would win over every later change.
-fn write_configuration_over(place: &Place, config: &ServerConfig, settings: &ClusterSettings) -> Result<(), Error> {
+pub(crate) fn write_configuration_over(
+    place: &Place,
+    config: &ServerConfig,
+    settings: &ClusterSettings,
+) -> Result<(), Error> {
     let mut own = json!(config);
     settings.remove_from(&mut own);
     if settings.get("vip").is_some() && !config.api.listen.ip().is_unspecified() {
@@ -330,7 +334,12 @@ fn write_configuration_over(place: &Place, config: &ServerConfig, settings: &Clu
 
 /// Writes an administrator's kubeconfig. Its current context names `server`, else the
 /// virtual IP, else this master; in the first two cases the context `local` does.
-fn write_kubeconfig(place: &Place, config: &ServerConfig, address: &str, server: Option<String>) -> Result<(), Error> {
+pub(crate) fn write_kubeconfig(
+    place: &Place,
+    config: &ServerConfig,
+    address: &str,
+    server: Option<String>,
+) -> Result<(), Error> {
     let (pki, port) = (place.dir.join(PKI), place.api_listen.port());
     let authority = Authority::open(&pki.join("ca.crt"), &pki.join("ca.key"))?;
     let administrator = CertificatePaths::new(&pki, "admin");

@@ -2,5 +2,6 @@
 
 mod address;
 mod backups;
+mod restore;
 mod settings;
 mod upgrade;

@@ -73,6 +73,11 @@ pub struct PreflightArgs {
 impl PreflightArgs {
     pub async fn master(&self, identity: &Identity, place: &Place) -> Result<(), Error> {
         master::check_absent(place)?;
+        self.machine(identity, place).await
+    }
+
+    /// As [`Self::master`], whatever the directories hold.
+    pub async fn machine(&self, identity: &Identity, place: &Place) -> Result<(), Error> {
         let target =
             Target { address: Some(identity.address.clone()), master: Some(place.clone()), ..Target::default() };
         if self.skip_checks { Ok(()) } else { doctor::before_writing(&target, &place.dir).await }

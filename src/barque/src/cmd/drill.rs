@@ -1,9 +1,13 @@
-//! `barque drill`: adds the shared `--output` flag to the command in `barque-devtools`.
+//! `barque drill`: the faults of `barque-devtools`, or the restore drill of `barque-install`.
 
-use barque_devtools::drill::{self, DrillArgs, DrillError};
+use std::error::Error;
+
+use barque_devtools::drill::{self, DrillArgs};
+use barque_install::restore;
 use clap::Args;
 
 use crate::cmd::output::Output;
+use crate::cmd::restore_flags::CredentialArgs;
 
 /// Options of `barque drill`.
 #[derive(Debug, Args)]
@@ -13,10 +17,33 @@ pub struct DrillCommand {
     /// Output format.
     #[arg(long, short, value_enum, default_value = "text")]
     pub output: Output,
+    #[command(flatten, next_help_heading = "Options for a restore drill")]
+    restore: Box<RestoreDrillArgs>,
+}
+
+#[derive(Debug, Args)]
+struct RestoreDrillArgs {
+    /// Inject no faults, but restore a backup into a temporary directory and read it back. SOURCE is a file
+    /// or s3://BUCKET/PREFIX; without it, a new backup is taken.
+    #[arg(long, value_name = "SOURCE", conflicts_with_all = fault_flags())]
+    restore: Option<Option<String>>,
+    #[command(flatten)]
+    credentials: CredentialArgs,
+}
+
+/// The flags that a restore drill would ignore.
+fn fault_flags() -> Vec<clap::Id> {
+    let all = DrillArgs::augment_args(clap::Command::new(""));
+    let own = all.get_arguments().filter(|flag| !flag.is_global_set() && flag.get_id().as_str() != "json");
+    own.map(|flag| flag.get_id().clone()).collect()
 }
 
 /// Runs the drill.
-pub async fn run(DrillCommand { mut args, output }: DrillCommand) -> Result<(), DrillError> {
+pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
     args.json |= output == Output::Json;
-    drill::run(args).await
+    let Some(source) = &restore.restore else { return Ok(drill::run(args).await?) };
+    let report = restore::rehearse(source.as_deref(), &restore.credentials.credentials(), &args.remote).await?;
+    let output = if args.json { Output::Json } else { Output::Text };
+    output.print(&serde_json::to_value(&report)?, &report);
+    Ok(())
 }

@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use barque_install::Error;
 use barque_install::config_file::Detail;
 use barque_install::installed::MASTER_CONFIG;
 use barque_install::master::{self, Identity, Place};
+use barque_install::{Error, restore};
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init_network::NetworkArgs;
+use crate::cmd::restore_flags::RestoreFlags;
 
 /// Options of `barque init`.
 #[derive(Debug, Args)]
@@ -36,6 +37,8 @@ pub struct InitArgs {
     pub network: NetworkArgs,
     #[command(flatten)]
     pub preflight: PreflightArgs,
+    #[command(flatten, next_help_heading = "Options for a restore")]
+    pub restore: Box<RestoreFlags>,
 }
 
 /// Where a new master keeps its files, and on which ports it listens.
@@ -70,9 +73,17 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
         also: args.also.clone(),
         zone: args.zone.clone(),
     };
-    args.preflight.master(&identity, &place).await?;
-    master::init(&identity, &place, args.network.networks(), args.server.clone(), Detail::Full).await?;
-    println!("Cluster initialized. Start its first master:");
+    let networks = args.network.networks();
+    if let Some(backup) = args.restore.request(&networks, args.preflight.skip_checks) {
+        args.preflight.machine(&identity, &place).await?;
+        restore::write(&backup, &identity, &place, args.server.clone(), None).await?;
+        restore::finish(&place)?;
+        println!("Cluster restored. Start its first master:");
+    } else {
+        args.preflight.master(&identity, &place).await?;
+        master::init(&identity, &place, networks, args.server.clone(), Detail::Full).await?;
+        println!("Cluster initialized. Start its first master:");
+    }
     println!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
     println!("Then, with KUBECONFIG={}:", place.dir.join("kubeconfig").display());
     println!("  barque cluster status");

@@ -12,6 +12,7 @@ use clap::Args;
 
 use crate::cmd::doctor::{PreflightArgs, Role};
 use crate::cmd::init_network::NetworkArgs;
+use crate::cmd::restore_flags::RestoreFlags;
 
 /// Options of `barque install`.
 #[derive(Debug, Args)]
@@ -62,11 +63,15 @@ pub struct InstallArgs {
     preflight: PreflightArgs,
     #[command(flatten, next_help_heading = "Options for a new cluster")]
     network: NetworkArgs,
+    #[command(flatten, next_help_heading = "Options for a restore")]
+    restore: Box<RestoreFlags>,
 }
 
 /// The flags that a joining machine would ignore, because it inherits these settings.
 fn cluster_flags() -> Vec<clap::Id> {
-    NetworkArgs::augment_args(clap::Command::new("")).get_arguments().map(|flag| flag.get_id().clone()).collect()
+    let network = NetworkArgs::augment_args(clap::Command::new(""));
+    let restore = RestoreFlags::augment_args(clap::Command::new(""));
+    network.get_arguments().chain(restore.get_arguments()).map(|flag| flag.get_id().clone()).collect()
 }
 
 /// Runs `barque install`.
@@ -92,5 +97,8 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
         skip_checks: args.preflight.skip_checks,
         timeout: Duration::from_secs(args.wait_seconds),
     };
-    install::run(&request).await
+    match args.restore.request(&request.networks, request.skip_checks) {
+        Some(backup) => install::run_restore(&request, &backup).await,
+        None => install::run(&request).await,
+    }
 }

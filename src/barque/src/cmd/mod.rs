@@ -19,6 +19,7 @@ pub mod join_node;
 mod output;
 pub mod recovery;
 pub mod reset;
+mod restore_flags;
 pub mod schedule;
 pub mod server;
 pub mod volume;

@@ -1,0 +1,227 @@
+//! Makes this machine the only master of a cluster from a backup, under any name and address.
+//!
+//! All checks run first, on a copy of the files in a temporary directory. Then a marker is
+//! written, which lets a repeated command write over the files of an interrupted one.
+
+mod drill;
+mod master_files;
+mod source;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use barque_api::world::World;
+use barque_config::cluster_settings::read_effective;
+use barque_config::{PoolConfig, ServerConfig};
+use barque_process::files;
+use barque_raft::{Member, MemberRole, recovery};
+use barque_server::replica;
+use barque_server::restore::responding_nodes;
+use barque_store::Snapshot;
+
+pub use self::drill::{Rehearsal, rehearse};
+pub use self::source::Credentials;
+use self::source::Opened;
+use crate::error::Error;
+use crate::installed::MASTER_CONFIG;
+use crate::master::{self, Identity, PKI, Place};
+
+/// In `pki`, with the source, until the restore is complete.
+const MARKER: &str = "restoring";
+/// Names in one line of output.
+const MAX_NAMED: usize = 10;
+
+/// What to restore, and what is different on the new network.
+#[derive(Debug, Clone, Default)]
+pub struct Restore {
+    /// A file, or `s3://BUCKET/PREFIX[/OBJECT]`.
+    pub source: String,
+    /// What it takes to open it.
+    pub credentials: Credentials,
+    /// The API's virtual IP, or none. By default that of the backup.
+    pub vip: Option<Option<IpAddr>>,
+    /// The pools of LoadBalancer addresses. By default those of the backup.
+    pub pools: Option<Vec<PoolConfig>>,
+    /// Nodes that keep their Pods even if they do not respond; `*` for all.
+    pub survivors: Vec<String>,
+    /// Keep pools outside this machine's subnets.
+    pub skip_checks: bool,
+}
+
+fn marker(place: &Place) -> PathBuf {
+    place.dir.join(PKI).join(MARKER)
+}
+
+/// Whether an interrupted run of the same command has written everything. Fails if the
+/// directories hold any other master.
+pub(crate) fn is_written(place: &Place, restore: &Restore) -> Result<bool, Error> {
+    let is_configured = place.dir.join(MASTER_CONFIG).exists();
+    match files::read_text(&marker(place)) {
+        Ok(_) if !is_configured => Ok(false),
+        Ok(source) if source == restore.source => Ok(true),
+        _ => master::check_absent(place).map(|()| false),
+    }
+}
+
+/// Records that the restore is complete, if there was one.
+pub fn finish(place: &Place) -> Result<(), Error> {
+    let marker = marker(place);
+    if marker.exists() {
+        files::remove(&marker)?;
+    }
+    Ok(())
+}
+
+/// Writes the master's credentials, data and configuration, and starts nothing. `server` is the URL
+/// for the kubeconfig. `node_ca` is the CA bundle of this machine's node, if it has one.
+pub async fn write(
+    restore: &Restore,
+    identity: &Identity,
+    place: &Place,
+    server: Option<String>,
+    node_ca: Option<&str>,
+) -> Result<ServerConfig, Error> {
+    if is_written(place, restore)? {
+        println!("Continuing the interrupted restore of {}", restore.source);
+        return Ok(read_effective(&place.dir.join(MASTER_CONFIG))?);
+    }
+    let backup = source::open(&restore.source, &restore.credentials).await?;
+    let header = backup.objects.header();
+    println!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
+    if node_ca.is_some_and(|ca| !barque_pki::certificates::have_one_in_common(ca, &backup.bundle.ca)) {
+        return Err(Error::OtherCluster("backup: run `barque reset` first"));
+    }
+    let survivors = check(restore, &backup, identity, place).await?;
+    let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
+
+    files::create_dir(&place.dir.join(PKI))?;
+    files::write(&marker(place), restore.source.as_bytes())?;
+    let (config, settings) = master_files::write(restore, &backup, identity, place)?;
+    master::write_kubeconfig(place, &config, &identity.address, server)?;
+    let options = replica::replica_options(&config)?;
+    let restored =
+        backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
+    // Last: with it the machine counts as set up.
+    master::write_configuration_over(place, &config, &settings)?;
+
+    println!("Restored {} objects; {} is the only master", restored.objects, config.name);
+    if !survivors.is_empty() {
+        println!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
+        let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
+        println!("  sudo barque install --server {url}");
+    }
+    if !absent.is_empty() {
+        println!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
+        println!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
+    }
+    Ok(config)
+}
+
+/// Every check that needs the backup. Returns the nodes that keep their Pods.
+async fn check(
+    restore: &Restore,
+    backup: &Opened,
+    identity: &Identity,
+    place: &Place,
+) -> Result<BTreeSet<String>, Error> {
+    let (header, snapshot) = (backup.objects.header(), backup.objects.snapshot());
+    let declared = declared_survivors(&restore.survivors, node_names(snapshot))?;
+    let (config, mut options) = {
+        let scratch = source::private_directory()?;
+        let trial = Place { dir: scratch.path().to_owned(), data_dir: scratch.path().join("data"), ..place.clone() };
+        let (config, _) = master_files::write(restore, backup, identity, &trial)?;
+        let options = replica::replica_options(&config)?;
+        (config, options)
+    };
+    check_network(&config, restore.skip_checks).await?;
+
+    // A witness has no objects, so a restore is right even if one runs.
+    options.peers = header.members.iter().filter(|it| it.role != MemberRole::Witness).cloned().collect();
+    let (running, mut survivors) =
+        tokio::join!(recovery::consult(&options), responding_nodes(snapshot, &backup.bundle.ca));
+    if let Some(running) = running {
+        let Member { name, address, .. } =
+            options.peers.iter().find(|it| it.id == running.by).cloned().unwrap_or_default();
+        return Err(Error::OldMasterRuns { name, address });
+    }
+    survivors.extend(declared);
+    Ok(survivors)
+}
+
+async fn check_network(config: &ServerConfig, keeps_any_pool: bool) -> Result<(), Error> {
+    config.pod_networks.check_this_machine().await?;
+    if let Some(address) = config.vip {
+        barque_network::vip::check_segment(address).await.map_err(|source| Error::VipElsewhere { address, source })?;
+    }
+    if keeps_any_pool || !config.serves_load_balancers() {
+        return Ok(());
+    }
+    // A pool with a selector is meant for nodes on some other subnet.
+    let pools = config.load_balancers.pools.iter().filter(|pool| pool.node_selector.is_empty());
+    for range in pools.flat_map(|pool| &pool.addresses) {
+        if let Some(first) = range.addresses().next()
+            && let Err(source) = barque_network::vip::check_segment(first).await
+        {
+            return Err(Error::PoolElsewhere { range: *range, source });
+        }
+    }
+    Ok(())
+}
+
+fn node_names(snapshot: &Snapshot) -> BTreeSet<String> {
+    snapshot.list("nodes", None).map(|node| node.key().object.name.to_string()).collect()
+}
+
+fn declared_survivors(named: &[String], nodes: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+    if let Some(unknown) = named.iter().find(|name| *name != "*" && !nodes.contains(*name)) {
+        return Err(Error::UnknownSurvivor(unknown.clone()));
+    }
+    Ok(if named.iter().any(|name| name == "*") { nodes } else { named.iter().cloned().collect() })
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    let first = names.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_NAMED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_files_of_an_interrupted_restore_are_written_over() {
+        let restore = Restore { source: "a.backup".to_owned(), ..Restore::default() };
+        for (marked, present, expected) in [
+            (None, "", Some(false)),
+            (None, "pki/ca.crt", None),
+            (None, "pki/ca.crt server.yaml", None),
+            (Some("b.backup"), "pki/ca.crt", Some(false)),
+            (Some("a.backup"), "pki/ca.crt server.yaml", Some(true)),
+            (Some("b.backup"), "pki/ca.crt server.yaml", None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let place = Place { dir: dir.path().to_owned(), data_dir: dir.path().join("data"), ..Place::default() };
+            files::create_dir(&place.dir.join(PKI)).unwrap();
+            for name in present.split_whitespace() {
+                files::write(&place.dir.join(name), b"").unwrap();
+            }
+            if let Some(source) = marked {
+                files::write(&marker(&place), source.as_bytes()).unwrap();
+            }
+            assert_eq!(is_written(&place, &restore).ok(), expected, "{marked:?} {present}");
+        }
+    }
+
+    #[test]
+    fn a_misspelled_survivor_is_refused() {
+        let declared = |name: &str| {
+            let nodes = BTreeSet::from(["n1".to_owned(), "n2".to_owned()]);
+            declared_survivors(&[name.to_owned()], nodes).ok().map(|names| names.len())
+        };
+        assert_eq!(["n1", "*", "n3"].map(declared), [Some(1), Some(2), None]);
+    }
+}

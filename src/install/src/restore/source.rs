@@ -1,0 +1,123 @@
+//! Finds a backup in a file or bucket, and opens it with the recovery key. Nothing is left on disk.
+
+use std::collections::BTreeSet;
+use std::fs::{File, Permissions};
+use std::io::{BufReader, IsTerminal};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
+use barque_process::files;
+use barque_server::restore::Objects;
+use tempfile::TempDir;
+
+use crate::error::Error;
+
+const KEY_VARIABLE: &str = "BARQUE_RECOVERY_KEY";
+
+/// What it takes to fetch and open a backup. What is `None` comes from the environment.
+#[derive(Debug, Clone, Default)]
+pub struct Credentials {
+    /// A file with the recovery key. Without it or the variable, the user is prompted.
+    pub recovery_key: Option<PathBuf>,
+    /// The URL of the S3 service.
+    pub s3_endpoint: Option<String>,
+    /// The bucket's region.
+    pub s3_region: Option<String>,
+    /// A file with the access key.
+    pub s3_credentials_file: Option<PathBuf>,
+    /// The CA of the S3 service, if the system does not trust it.
+    pub s3_ca_file: Option<PathBuf>,
+}
+
+/// A backup that was read to its end and is intact.
+pub(super) struct Opened {
+    /// Its path or URL.
+    pub location: String,
+    pub bundle: Bundle,
+    pub objects: Objects,
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// A temporary directory for keys.
+pub(super) fn private_directory() -> Result<TempDir, Error> {
+    let made = tempfile::Builder::new().prefix("barque-restore-").permissions(Permissions::from_mode(0o700)).tempdir();
+    made.map_err(Error::file("create a directory in", std::env::temp_dir()))
+}
+
+impl Credentials {
+    fn key(&self, id: &str) -> Result<RecoveryKey, Error> {
+        let text = match (&self.recovery_key, variable(KEY_VARIABLE)) {
+            // The error of a missing file would repeat it.
+            (Some(path), _) if !path.exists() && path.to_string_lossy().starts_with("barque-recovery-") => {
+                return Err(Error::KeyAsArgument);
+            }
+            (Some(path), _) => files::read_text(path)?,
+            (None, Some(text)) => text,
+            (None, None) if std::io::stdin().is_terminal() => {
+                eprint!("Recovery key (id {id}): ");
+                let mut line = String::new();
+                std::io::stdin().read_line(&mut line).map_err(Error::file("read", "standard input"))?;
+                line
+            }
+            (None, None) => return Err(Error::NoRecoveryKey),
+        };
+        Ok(RecoveryKey::parse(text.trim())?)
+    }
+
+    fn bucket(&self, bucket: &str, prefix: &str) -> Result<Bucket, Error> {
+        let defaults = S3Config::default();
+        let endpoint = self.s3_endpoint.clone().or_else(|| variable("AWS_ENDPOINT_URL"));
+        Ok(Bucket::open(&S3Config {
+            endpoint: endpoint.ok_or(Error::NoS3Endpoint)?,
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            region: self.s3_region.clone().or_else(|| variable("AWS_REGION")).unwrap_or(defaults.region),
+            credentials_file: self.s3_credentials_file.clone(),
+            ca_file: self.s3_ca_file.clone(),
+            keep: defaults.keep,
+        })?)
+    }
+}
+
+/// Opens `FILE` or `s3://BUCKET/PREFIX[/OBJECT]`.
+pub(super) async fn open(source: &str, credentials: &Credentials) -> Result<Opened, Error> {
+    let Some(rest) = source.strip_prefix("s3://") else {
+        return open_file(Path::new(source), source.to_owned(), credentials);
+    };
+    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let is_object = path.ends_with(".backup");
+    let bucket = credentials.bucket(name, if is_object { "" } else { path.trim_end_matches('/') })?;
+    let key = if is_object { path.to_owned() } else { newest(bucket.list(None).await?, source)? };
+    let scratch = private_directory()?;
+    let file = scratch.path().join("backup");
+    bucket.download(&key, &file).await?;
+    open_file(&file, format!("s3://{name}/{key}"), credentials)
+}
+
+/// The key of the first of a listing, unless clusters share the prefix.
+fn newest(listed: Vec<Stored>, source: &str) -> Result<String, Error> {
+    let clusters: BTreeSet<&str> = listed.iter().map(|it| it.cluster_id.as_str()).collect();
+    if clusters.len() > 1 {
+        let clusters = clusters.into_iter().collect::<Vec<_>>().join(", ");
+        return Err(Error::SeveralClusters { location: source.to_owned(), clusters });
+    }
+    listed.into_iter().next().map(|it| it.key).ok_or_else(|| Error::NoBackup(source.to_owned()))
+}
+
+pub(super) fn open_file(path: &Path, location: String, credentials: &Credentials) -> Result<Opened, Error> {
+    let unusable =
+        |source: Box<dyn std::error::Error + Send + Sync>| Error::Unusable { location: location.clone(), source };
+    let file = File::open(path).map_err(Error::file("read", path))?;
+    let mut backup = Backup::open(BufReader::new(file)).map_err(|error| unusable(error.into()))?;
+    let id = backup.key_id().ok_or_else(|| Error::NoKeysInBackup(location.clone()))?;
+    let Unsealed { bundle, vault } = backup.unseal(&credentials.key(&id)?).map_err(|error| unusable(error.into()))?;
+    if bundle.ca_key.is_none() {
+        return Err(Error::NoKeysInBackup(location));
+    }
+    let objects = Objects::read(backup, &vault).map_err(|error| unusable(error.into()))?;
+    Ok(Opened { location, bundle, objects })
+}
