@@ -13,13 +13,14 @@ use barque_raft::{Epoch, FEATURE_LEVEL, MEMBERS, Member, Options, TooNew, Vault,
 use barque_store::{Draft, Key, Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 use serde_json::json;
 
-use crate::{cluster, master_names, restart_lock, vip};
+use crate::{cluster, cluster_settings, master_names, restart_lock, vip};
 
 /// Internal records that describe the old machines, or work that they had begun.
-const STALE: [&str; 6] = [
+const STALE: [&str; 7] = [
     cluster::CA_ROTATIONS,
     cluster::JOIN_TOKENS,
     cluster::KEY_ROTATIONS,
+    cluster_settings::reports::REPORTS,
     master_names::RESOURCE,
     restart_lock::RESOURCE,
     vip::RESOURCE,
