@@ -102,7 +102,7 @@ fn listed(list: &BackupList) -> String {
     match &list.recovery_key_id {
         Some(id) => text.push_str(&format!("recovery key: {id}\n")),
         None => {
-            text.push_str("no recovery key: backups hold no CA or keys until you run `barque cluster recovery-key`\n")
+            text.push_str("no recovery key: backups hold no CA or keys until you run `barque cluster recovery-key`\n");
         }
     }
     for problem in &list.problems {

@@ -200,7 +200,7 @@ pub async fn run(args: RemoteArgs, action: DataAction, output: Output) -> Result
     let remote = Remote::open(&args)?;
     match action {
         DataAction::Backup(BackupArgs { action: Some(BackupAction::List), .. }) => {
-            backups::list(&remote, output).await?
+            backups::list(&remote, output).await?;
         }
         DataAction::Backup(BackupArgs { action: Some(BackupAction::Now), .. }) => backups::now(&remote, output).await?,
         DataAction::Backup(backup) => self::backup(&remote, backup, output).await?,
