@@ -18,8 +18,13 @@ struct Labels {
 }
 
 /// Reads the masters' reports at each scrape.
-#[derive(Debug)]
 pub struct Differences(pub RaftStore);
+
+impl fmt::Debug for Differences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Differences")
+    }
+}
 
 impl Collector for Differences {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
