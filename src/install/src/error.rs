@@ -50,7 +50,8 @@ pub enum Error {
     FormerMember(String),
     #[error(
         "cannot get the list of masters from {server}: {reason}; nothing was changed. Check --server. \
-             If this node's certificate has expired or was revoked, add a token from `barque cluster token create --role node`"
+             If this node's certificate has expired, replace it (see docs/certificates.md). If its Node was deleted, \
+             add a token from `barque cluster token create --role node`"
     )]
     NoMasters { server: String, reason: String },
     #[error(

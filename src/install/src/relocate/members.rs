@@ -1,5 +1,7 @@
 //! What a machine can find out about the other members before it moves.
 
+use std::net::ToSocketAddrs;
+
 use barque_admin::kubeconfig;
 use barque_admin::remote::RemoteError;
 use barque_admin::status::ClusterStatus;
@@ -35,7 +37,7 @@ impl Members {
         peers.extend(actual);
         Ok(Self {
             others: others().map(|it| (it.name.clone(), it.address.clone())).collect(),
-            responds_at: (own.reachable && responder.is_some()).then(|| own.address.clone()),
+            responds_at: (own.reachable && (responder.is_some() || !is_here(server))).then(|| own.address.clone()),
             peers,
         })
     }
@@ -51,12 +53,19 @@ impl Members {
             return Err(Error::AddressTaken { address: address.to_owned(), member: member.clone() });
         }
         match &self.responds_at {
-            Some(old) if !is_new(old) && detect::own_ip(detect::host_of(old)).is_none() => {
+            Some(old) if !is_new(old) && !is_here(detect::host_of(old)) => {
                 Err(Error::RespondsElsewhere { name: name.to_owned(), address: old.clone() })
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a host is this machine. Its own name often resolves to loopback.
+fn is_here(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']);
+    detect::own_ip(host).is_some()
+        || (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|it| it.ip().is_loopback()))
 }
 
 /// The host of a URL, with brackets if it is an IPv6 address.
@@ -88,7 +97,8 @@ fn other_masters(installed: &Installed, config: &ServerConfig) -> Vec<String> {
         urls.extend(kubeconfig::masters(&kubeconfig::beside(directory), &ca));
     }
     let own = barque_server::announce::client_url(config);
-    urls.retain(|url| Some(url) != own.as_ref());
+    // A machine that responds at the former address may be the original of this one.
+    urls.retain(|url| Some(url) != own.as_ref() || !is_here(&host(url)));
     urls.sort();
     urls.dedup();
     urls
@@ -152,6 +162,14 @@ mod tests {
         let members = Members::of(&status([true, false, false]), 3, "m3", "203.0.113.11").unwrap();
         assert_eq!(members.peers, ["203.0.113.1:7000", "203.0.113.11:7000"]);
         members.check_move("m3", "203.0.113.13").unwrap();
+    }
+
+    #[test]
+    fn a_copy_is_refused_when_its_original_responds() {
+        let ask = |server| Members::of(&status([true, false, false]), 1, "m1", server).unwrap();
+        assert!(matches!(ask("203.0.113.1").check_move("m1", "203.0.113.11"), Err(Error::RespondsElsewhere { .. })));
+        ask("127.0.0.1").check_move("m1", "203.0.113.11").unwrap();
+        ask("[::1]").check_move("m1", "203.0.113.11").unwrap();
     }
 
     #[test]
