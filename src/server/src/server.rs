@@ -29,7 +29,7 @@ use tracing::{info, warn};
 use crate::aggregation::Aggregation;
 use crate::backup::{self, BackupPaths, Backups};
 use crate::cluster::ClusterPaths;
-use crate::cluster_settings::{Active, Loaded, Loader, Reconciler, standby};
+use crate::cluster_settings::{Active, Gate, Loaded, Loader, Reconciler, standby};
 use crate::error::ServerError;
 use crate::kubeconfigs::Kubeconfigs;
 use crate::leadership::{LeaderEvents, LeadershipPage};
@@ -145,7 +145,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     // The write pipeline, and the door of the leader duties into it.
     let world = World::system();
     otlp::start(&config, &world, token.clone());
-    let replicated: Arc<dyn Store> = Arc::new(store.clone());
+    let (gate, gate_opener) = Gate::new(Arc::new(store.clone()), settings.is_new);
+    let replicated: Arc<dyn Store> = Arc::new(gate);
     let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
     let pipeline =
         Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
@@ -315,7 +316,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
             Some(superseded) => ServerError::Superseded(superseded),
             None => ServerError::Stopped(reason.unwrap_or_else(|| "no reason given".into())),
         }),
-        error = reconciler.run(&restart) => Err(error),
+        error = reconciler.run(gate_opener, &restart) => Err(error),
         ended = &mut serving => match ended {
             Ok(Err(error)) => Err(ServerError::Serve(error)),
             _ => Err(ServerError::Stopped("the API listener ended".into())),

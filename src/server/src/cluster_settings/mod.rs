@@ -6,6 +6,7 @@
 //! from which everybody sees progress and differences.
 
 mod active;
+mod gate;
 pub(crate) mod metrics;
 mod ranges;
 mod reconciler;
@@ -15,6 +16,7 @@ mod validation;
 pub(crate) mod versions;
 
 pub(crate) use self::active::Active;
+pub(crate) use self::gate::Gate;
 pub(crate) use self::reconciler::Reconciler;
 pub use self::validation::{Loaded, Loader};
 pub use self::versions::{VERSIONS, settings_in, settings_of};

@@ -11,7 +11,8 @@ use barque_process::errors::chain;
 use barque_process::files::FileError;
 use barque_raft::RaftStore;
 use barque_store::{Snapshot, Store, StoreError};
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
@@ -24,6 +25,7 @@ use crate::error::ServerError;
 use crate::restart_lock::{self, Blocked};
 
 const PERIOD: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between reads of the files of `auth`, which a master reloads while it runs.
 const DIGEST_PERIOD: Duration = Duration::from_secs(5);
 const LOCK_PURPOSE: &str = "settings";
@@ -67,38 +69,38 @@ impl Reconciler {
         Self { active, store, world, readiness, report, digested, evaluated: 0, pending: None, unconfirmed: None }
     }
 
-    /// To be run once the master serves. It cancels `restart` for a graceful restart, and
-    /// returns if the master must stop serving at once.
-    pub async fn run(mut self, restart: &CancellationToken) -> ServerError {
+    /// To be run once the master listens. It opens the [gate](super::Gate), cancels `restart` for
+    /// a graceful restart, and returns if the master must stop serving at once.
+    pub async fn run(mut self, gate: watch::Sender<bool>, restart: &CancellationToken) -> ServerError {
         log_failure(self.active.pass_trial());
         let mut changes = self.store.view().subscribe_to(&[VERSIONS, REPORTS]);
-        let mut has_caught_up = false;
+        while let Err(error) = self.store.read_barrier(CATCH_UP_TIMEOUT).await {
+            if error != StoreError::ReadTimeout {
+                sleep(PERIOD).await;
+            }
+        }
+        if self.lacks_settings() {
+            info!("restarting to inherit the cluster's settings");
+            return ServerError::Restart;
+        }
         loop {
             if let Some(reason) = standby::conflict(&self.store, &self.active.config) {
                 error!(reason, "this master stops serving");
                 log_failure(self.active.update(|local| local.has_range_conflict = true));
                 return ServerError::Restart;
             }
-            if has_caught_up {
-                match self.step().await {
-                    Ok(true) => restart.cancel(),
-                    Ok(false) => {}
-                    Err(error) => debug!(%error, "following the cluster's settings failed; retrying"),
-                }
-            } else if self.store.read_barrier(PERIOD).await.is_ok() {
-                has_caught_up = true;
-                if self.lacks_settings() {
-                    info!("restarting to inherit the cluster's settings");
-                    return ServerError::Restart;
-                }
-                continue;
+            gate.send_replace(true);
+            match self.step().await {
+                Ok(true) => restart.cancel(),
+                Ok(false) => {}
+                Err(error) => debug!(%error, "following the cluster's settings failed; retrying"),
             }
             let _ = timeout(PERIOD, changes.changed()).await;
         }
     }
 
-    /// A master that lost its data, or joined without the settings, has only just begun to
-    /// serve. It must not go on without them while it waits for its turn.
+    /// A master that lost its data, or joined without the settings, does not serve yet.
+    /// So it need not wait for its turn.
     fn lacks_settings(&mut self) -> bool {
         if self.active.is_new
             && let Some(latest) = versions::latest(&self.store.view().snapshot())
