@@ -91,7 +91,11 @@ impl Reconciler {
             }
             gate.send_replace(true);
             match self.step().await {
-                Ok(true) => restart.cancel(),
+                Ok(true) => {
+                    restart.cancel();
+                    // Another step might release the lock.
+                    return std::future::pending().await;
+                }
                 Ok(false) => {}
                 Err(error) => debug!(%error, "following the cluster's settings failed; retrying"),
             }
@@ -122,8 +126,10 @@ impl Reconciler {
         }
         self.refresh_digest();
         reports::publish(&self.store, &self.world, &self.report).await?;
-        if let Some(since) = self.pending {
-            return Ok(self.take_turn(since).await);
+        if let Some(since) = self.pending
+            && self.take_turn(since).await
+        {
+            return Ok(true);
         }
         if self.readiness.check().is_ok() {
             restart_lock::release(&self.store, &self.world, self.store.id(), LOCK_PURPOSE).await?;
@@ -191,12 +197,25 @@ impl Reconciler {
         })
     }
 
+    /// A master that cannot use the latest version. The rollout stops there.
+    fn failed_master(&self) -> Option<String> {
+        reports::failed_master(&reports::published(&self.store), self.evaluated)
+    }
+
     /// The leader goes last, so that leadership moves once.
     async fn take_turn(&mut self, since: Instant) -> bool {
+        self.report.progress.waiting = self.failed_master().map(|name| format!("{name} cannot use this version"));
+        if self.report.progress.waiting.is_some() {
+            return false;
+        }
         if self.is_leader() && since.elapsed() < FOLLOWERS_FIRST && self.is_another_behind() {
             return false;
         }
         let turn = restart_lock::acquire(&self.store, &self.world, self.store.id(), LOCK_PURPOSE, LOCK_TTL).await;
+        // The previous holder may have reported a failure just before it released the lock.
+        if self.failed_master().is_some() {
+            return false;
+        }
         self.report.progress.waiting = match &turn {
             Ok(()) => {
                 info!(version = self.evaluated, "restarting to apply the cluster's settings");
@@ -216,7 +235,7 @@ impl Reconciler {
         }
         let (now, version) = (Instant::now(), latest.version);
         let mut timer = timer.unwrap_or(Unconfirmed { version, seen: now, incomplete: now });
-        if self.pending.is_some() || self.is_another_behind() {
+        if (self.pending.is_some() || self.is_another_behind()) && self.failed_master().is_none() {
             timer.incomplete = now;
         }
         let is_due = (now - timer.incomplete).as_secs() >= CONFIRM_SECONDS || now - timer.seen >= MAX_UNCONFIRMED;

@@ -53,6 +53,11 @@ pub fn published(store: &RaftStore) -> Vec<Report> {
     all(store).into_iter().filter_map(|(_, report)| report).collect()
 }
 
+/// The name of a master that has tried a version in vain.
+pub fn failed_master(all: &[Report], version: u64) -> Option<String> {
+    all.iter().find(|it| it.progress.error(version).is_some()).map(|it| it.progress.name.clone())
+}
+
 /// Stores this master's report unless it is current, and deletes those of removed members.
 pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Result<(), StoreError> {
     let snapshot = store.view().snapshot();
@@ -125,6 +130,14 @@ mod tests {
         assert_eq!(found, [vec!["vip"], vec!["auth"], vec![]]);
         assert!(differences(&all[0], &all[..2]).is_empty());
         assert_eq!(differences(&all[1], &all[..2]), ["auth", "vip"]);
+    }
+
+    #[test]
+    fn a_failure_stops_only_its_own_version() {
+        let failure = Some(barque_admin::settings::Failure { version: 2, error: String::new() });
+        let progress = Progress { name: "m2".to_owned(), failure, ..Progress::default() };
+        let all = [Report::default(), Report { progress, ..Report::default() }];
+        assert_eq!([2, 3].map(|version| failed_master(&all, version)), [Some("m2".to_owned()), None]);
     }
 
     #[test]
