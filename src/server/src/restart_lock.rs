@@ -93,6 +93,28 @@ pub async fn acquire(
     purpose: &str,
     ttl: Duration,
 ) -> Result<(), Blocked> {
+    take(store, world, member, purpose, ttl, true).await
+}
+
+/// As [`acquire`], for a caller with its own rule about members that are down.
+pub async fn acquire_without_quorum_check(
+    store: &RaftStore,
+    world: &World,
+    member: MasterId,
+    purpose: &str,
+    ttl: Duration,
+) -> Result<(), Blocked> {
+    take(store, world, member, purpose, ttl, false).await
+}
+
+async fn take(
+    store: &RaftStore,
+    world: &World,
+    member: MasterId,
+    purpose: &str,
+    ttl: Duration,
+    keeps_quorum: bool,
+) -> Result<(), Blocked> {
     store.read_barrier(BARRIER_TIMEOUT).await?;
     let (held, now) = (current(store), world.now().as_second());
     if let Some((Some(lock), _)) = &held
@@ -102,7 +124,9 @@ pub async fn acquire(
     {
         return Err(Blocked::Held { name: holder.name, purpose: lock.purpose.clone() });
     }
-    check_quorum(store, member).await?;
+    if keeps_quorum {
+        check_quorum(store, member).await?;
+    }
     let unchanged = match held {
         Some((_, revision)) => Precondition::Revision(key(), revision),
         None => Precondition::Absent(key()),

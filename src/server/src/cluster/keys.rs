@@ -8,6 +8,7 @@
 //! the name of the new key is stored: whoever is asked next goes on with it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, OwnRequest};
@@ -19,10 +20,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::process::Command;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::orders::{finished, progress, refused, report};
 use super::{ClusterPaths, body};
+use crate::restart_lock;
 
 /// Where the name of the new key is kept; no kind of the API is stored under it.
 pub(crate) const ROTATIONS: &str = "keyrotations.barque";
@@ -30,6 +32,9 @@ pub(crate) const ROTATIONS: &str = "keyrotations.barque";
 const NEAR: u64 = 1_000;
 /// Former keys that are kept: as many as one file may have.
 const MAX_FORMER: usize = 32;
+const LOCK_PURPOSE: &str = "key rotation";
+/// How long an interrupted rotation keeps others from restarting a master.
+const LOCK_TTL: Duration = Duration::from_mins(2);
 
 /// What a master has. Keys are lines of their file; the first one encrypts.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -178,6 +183,10 @@ impl ClusterPaths {
             }
         }
 
+        for master in &masters {
+            self.release_restart_lock(master).await;
+        }
+
         let row = Key::new(ROTATIONS, "", "current");
         let snapshot = self.store.view().snapshot();
         let known = snapshot.get(&row).and_then(|row| Some(row.object().get(&["key"])?.as_str()?.to_owned()));
@@ -194,13 +203,37 @@ impl ClusterPaths {
             }
             return Ok(done(&left_out, &witnesses));
         };
-        let name = &masters[at].name;
-        self.tell(&masters[at], &order).await?;
-        progress(match (order.restart, order.keys.first() == new.as_ref()) {
+        self.take_step(&masters[at], &order, new.as_ref()).await
+    }
+
+    async fn take_step(&self, master: &Member, order: &Order, new: Option<&String>) -> Result<OwnAnswer, StatusError> {
+        if order.restart {
+            // All are healthy but those that the operator skips.
+            let locked =
+                restart_lock::acquire_without_quorum_check(&self.store, &self.world, master.id, LOCK_PURPOSE, LOCK_TTL);
+            if let Err(blocked) = locked.await {
+                return progress(format!("waiting: {blocked}"));
+            }
+        }
+        if let Err(error) = self.tell(master, order).await {
+            if error.reason == Reason::Conflict {
+                self.release_restart_lock(master).await;
+            }
+            return Err(error);
+        }
+        let name = &master.name;
+        progress(match (order.restart, order.keys.first() == new) {
             (true, false) => format!("{name} restarts to load the new key"),
             (true, true) => format!("{name} restarts, and encrypts everything with the new key"),
             (false, _) => format!("{name} drops the former key"),
         })
+    }
+
+    /// If that fails, the next step tries again, or the lock expires.
+    async fn release_restart_lock(&self, master: &Member) {
+        if let Err(error) = restart_lock::release(&self.store, &self.world, master.id, LOCK_PURPOSE).await {
+            debug!(%error, "releasing the restart lock failed");
+        }
     }
 
     /// Makes the new key. It is in this master's file before anybody hears of it.
