@@ -104,6 +104,8 @@ pub struct Accepted {
     pub unconfirmed: bool,
     /// The masters that have validated it.
     pub masters: Vec<String>,
+    /// Changed options that each of those masters overrides.
+    pub shadowed: Vec<String>,
     /// Where it will not take effect, or not yet.
     pub warnings: Vec<String>,
 }

@@ -107,7 +107,7 @@ impl ClusterPaths {
 
     async fn validate_everywhere(&self, new: &versions::Version) -> Result<Accepted, StatusError> {
         let (mut masters, mut warnings, mut vip_problems) = (Vec::new(), Vec::new(), Vec::new());
-        let mut members = self.store.members();
+        let (mut members, mut shadowed) = (self.store.members(), new.changed.clone());
         members.retain(|member| member.role != MemberRole::Witness);
         for member in members {
             let name = &member.name;
@@ -125,6 +125,7 @@ impl ClusterPaths {
             if let Some(error) = verdict.error {
                 return Err(StatusError::bad_request(format!("{name} cannot use these settings: {error}")));
             }
+            shadowed.retain(|option| verdict.overridden.contains(option));
             if !verdict.overridden.is_empty() {
                 warnings.push(format!("the file or flags of {name} override {}", verdict.overridden.join(", ")));
             }
@@ -140,6 +141,7 @@ impl ClusterPaths {
             changed: new.changed.clone(),
             unconfirmed: new.unconfirmed,
             masters,
+            shadowed,
             warnings,
         })
     }

@@ -42,6 +42,11 @@ pub enum SettingsError {
     ImportMustWait,
     #[error("{name} keeps its previous settings: {error}; correct that, or run `barque cluster config undo`")]
     Failed { name: String, error: String },
+    #[error(
+        "the cluster's value of {0} has no effect while every master's own file or flags set it: run \
+         `barque cluster config import` on each master, or remove the option there and restart it"
+    )]
+    Shadowed(String),
     #[error("version {version} was replaced by {user}: {note}")]
     Replaced { version: u64, user: String, note: String },
     #[error("timed out, {0}; the masters go on by themselves, see `barque cluster status`")]

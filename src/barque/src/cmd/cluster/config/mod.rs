@@ -104,15 +104,7 @@ async fn get(remote: &Remote, option: Option<&str>, show_secrets: bool, output: 
         None => json!(latest.settings),
     };
     output.print(&value, serde_yaml::to_string(&value)?.trim_end());
-    for master in &overview.masters {
-        if let Some(error) = master.error(latest.version) {
-            eprintln!("warning: {} cannot use these settings: {error}", master.name);
-        } else if master.version < latest.version {
-            eprintln!("warning: {} has not applied these settings yet", master.name);
-        } else if !master.overridden.is_empty() {
-            eprintln!("warning: the file or flags of {} override {}", master.name, master.overridden.join(", "));
-        }
-    }
+    rollout::warn_of_masters(&overview.masters, latest.version);
     Ok(())
 }
 

@@ -43,12 +43,16 @@ impl Rollout {
     /// Submits settings if they differ from the current ones, and prints the result.
     pub async fn change(&self, current: &Version, settings: ClusterSettings, note: &str) -> Result<(), SettingsError> {
         if settings.without_secrets() == current.settings {
+            warn_of_masters(&api::overview(&Remote::open(&self.connection)?, "").await?.masters, current.version);
             self.output.print(&json!({"version": current.version, "changed": []}), "nothing to change");
             return Ok(());
         }
         let accepted = self.submit(current.version, settings, note).await?;
         warn(&accepted);
         self.wait(&accepted).await?;
+        if !accepted.shadowed.is_empty() {
+            return Err(SettingsError::Shadowed(accepted.shadowed.join(", ")));
+        }
         self.finish(&accepted);
         Ok(())
     }
@@ -126,6 +130,19 @@ impl Rollout {
 pub fn warn(accepted: &Accepted) {
     for warning in &accepted.warnings {
         eprintln!("warning: {warning}");
+    }
+}
+
+/// Names the masters on which a version is not wholly in effect.
+pub fn warn_of_masters(masters: &[Progress], version: u64) {
+    for master in masters {
+        if let Some(error) = master.error(version) {
+            eprintln!("warning: {} cannot use these settings: {error}", master.name);
+        } else if master.version < version {
+            eprintln!("warning: {} has not applied these settings yet", master.name);
+        } else if !master.overridden.is_empty() {
+            eprintln!("warning: the file or flags of {} override {}", master.name, master.overridden.join(", "));
+        }
     }
 }
 
