@@ -145,4 +145,7 @@ pub struct NodeAdmitted {
     pub authority: String,
     /// Where masters take sessions (`host:port`).
     pub masters: Vec<String>,
+    /// The cluster's default for `upgrades.enabled`; older masters send none.
+    #[serde(default)]
+    pub upgrades_enabled: bool,
 }

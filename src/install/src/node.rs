@@ -93,7 +93,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         address_name: Some(identity.address.clone()).filter(|address| address.parse::<IpAddr>().is_err()),
         logs_listen: spec.logs_listen,
         shutdown: ShutdownOptions::recommended(),
-        upgrades: UpgradesConfig { enabled: true },
+        upgrades: UpgradesConfig { enabled: admitted.upgrades_enabled },
         ..Options::default()
     };
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));

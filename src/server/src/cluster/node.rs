@@ -4,6 +4,7 @@
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, RequestContext, User};
+use barque_config::Defaults;
 use barque_pki::Subject;
 use barque_revocation::records::{self, RevokedNode};
 use barque_store::{Draft, Key, Op, Precondition, Snapshot, Store};
@@ -162,7 +163,8 @@ impl ClusterPaths {
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "a node joins");
         let masters = sessions::serving(&self.store);
-        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters };
+        let upgrades_enabled = self.config.defaults >= Defaults::V3;
+        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
         let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
         Ok(OwnAnswer::Json(StatusCode::CREATED, document))
     }
@@ -245,6 +247,12 @@ mod tests {
         assert_eq!(of(json!({"conditions": [{"type": "Approved", "status": "True"}]})), Fate::Approved);
         let denied = of(json!({"conditions": [{"type": "Denied", "message": "who is that?"}]}));
         assert_eq!(denied, Fate::Refused("who is that?".to_owned()));
+    }
+
+    #[test]
+    fn an_older_master_does_not_opt_a_node_in_to_upgrades() {
+        let response = json!({"certificate": "", "authority": "", "masters": []});
+        assert!(!serde_json::from_value::<NodeAdmitted>(response).unwrap().upgrades_enabled);
     }
 
     #[test]
