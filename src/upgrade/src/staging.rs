@@ -2,11 +2,12 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use barque_process::files::FileError;
 use nix::sys::statvfs::statvfs;
+use nix::unistd::geteuid;
 
 use crate::digest::Digest;
 use crate::error::{Error, failed};
@@ -35,6 +36,21 @@ impl Staging {
 
     pub fn contains(&self, program: &Path) -> bool {
         program.starts_with(&self.root)
+    }
+
+    /// Fails if this directory or the data directory belongs to another user than root or this
+    /// process's: that user could choose the binary.
+    pub fn check_owner(&self) -> Result<(), FileError> {
+        self.check_owner_among(&[0, geteuid().as_raw()])
+    }
+
+    fn check_owner_among(&self, trusted: &[u32]) -> Result<(), FileError> {
+        for directory in self.root.ancestors().take(2) {
+            if fs::symlink_metadata(directory).is_ok_and(|stat| !trusted.contains(&stat.uid())) {
+                return Err(failed("run a binary from", directory)(io::Error::other("it belongs to another user")));
+            }
+        }
+        Ok(())
     }
 
     fn directory(&self, sha256: &Digest) -> PathBuf {
@@ -144,6 +160,15 @@ fn sync(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_data_directory_of_another_user_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let staging = Staging::new(dir.path());
+        staging.check_owner().unwrap();
+        let refused = staging.check_owner_among(&[geteuid().as_raw() + 1]).unwrap_err();
+        assert_eq!(refused.path, dir.path().canonicalize().unwrap());
+    }
 
     #[test]
     fn only_a_whole_upload_is_staged_and_installed() {

@@ -117,6 +117,7 @@ fn try_launch(data_dir: &Path) -> Result<(), FileError> {
     if !staging.record().exists() || program::path().is_ok_and(|path| staging.contains(&path)) {
         return Ok(());
     }
+    staging.check_owner()?;
     // A second process must not end the trial of the first. The caller reports the conflict.
     let Ok(_held) = PidFile::take(data_dir) else { return Ok(()) };
     let Some(mut trial) = Trial::load(&staging) else { return staging.clear() };

@@ -152,6 +152,7 @@ impl Upgrader {
     fn check_install(&self) -> Result<String, Error> {
         let unit = system::supervisor()?;
         system::check_replaceable(&self.installed)?;
+        self.staging.check_owner()?;
         Ok(unit)
     }
 
