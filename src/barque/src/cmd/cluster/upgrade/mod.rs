@@ -94,6 +94,13 @@ pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> R
     if status.tolerates == 0 && restarts.iter().any(|(index, _)| upgrade.members[*index].service.kind == Kind::Master) {
         output.note("With fewer than three voters, the API pauses while a master restarts");
     }
+    if restarts.is_empty() {
+        output.note(match goal {
+            Goal::Binary(_) => "All services run this binary already",
+            Goal::Installed => "Nothing to restart: all services run the binary that their unit names",
+            Goal::Previous => "Nothing to restart: no service runs the binary of an unfinished upgrade",
+        });
+    }
     if upgrade.args.dry_run {
         for (index, step) in &restarts {
             output.note(format!("Would restart {} into {}", upgrade.members[*index].service, step.sha256.short()));
@@ -238,9 +245,23 @@ impl Upgrade {
         Ok(())
     }
 
+    /// A service may have failed, or been taken back, since it was found healthy.
+    async fn check_all_run(&mut self, sha256: &Digest) -> Result<(), UpgradeError> {
+        self.api.healthy().await?;
+        for member in &mut self.members {
+            member.act(&self.api, &Action::Status).await?;
+            if member.report.running != *sha256 {
+                let reason = "it no longer runs the new binary: run the command again, or use --abort".to_owned();
+                return Err(UpgradeError::Member { member: member.service.to_string(), reason });
+            }
+        }
+        Ok(())
+    }
+
     /// The point of no return: all run the new binary, and now install it.
     async fn install(&mut self, sha256: &Digest) -> Result<(), UpgradeError> {
         if self.members.iter().any(|member| member.report.installed != *sha256) {
+            self.check_all_run(sha256).await?;
             self.output.note("Installing the binary on all machines");
         }
         for member in &mut self.members {
