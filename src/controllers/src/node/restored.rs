@@ -24,12 +24,16 @@ use crate::pods;
 /// Messages of the condition `Ready`, which the node's first heartbeat replaces.
 const ABSENT: &str = "The node did not respond when the cluster was restored.";
 const AWAITED: &str = "The node has not connected since the cluster was restored.";
+/// For so long, a restore vouches that an absent machine is off.
+const ABSENCE_SECONDS: i64 = 24 * 60 * 60;
 
-/// Whether a Node was absent at a restore, and has not connected since.
-pub fn is_absent_since_restore(node: &Object) -> bool {
+/// Whether a Node was absent at a restore within the last day, and has not connected since.
+pub fn is_absent_since_restore(node: &Object, now: Timestamp) -> bool {
     list(node, &["status", "conditions"])
         .iter()
-        .any(|it| it["type"] == "Ready" && it["status"] == "Unknown" && it["message"] == ABSENT)
+        .filter(|it| it["type"] == "Ready" && it["status"] == "Unknown" && it["message"] == ABSENT)
+        .filter_map(|it| it["lastTransitionTime"].as_str()?.parse::<Timestamp>().ok())
+        .any(|restored| (now.as_second() - restored.as_second()).abs() < ABSENCE_SECONDS)
 }
 
 /// The changes to the Nodes and Pods of a backup. Nodes that are not `survivors` are absent.
@@ -138,7 +142,8 @@ mod tests {
             let node = snapshot.find(NODES, "", name).unwrap().object();
             assert!(node.has_condition("Ready", "Unknown"), "{name}");
             assert_eq!(list(node, &["spec", "taints"])[0]["effect"], "NoSchedule");
-            assert_eq!(is_absent_since_restore(node), is_absent, "{name}");
+            let after = |seconds| is_absent_since_restore(node, Timestamp::from_second(seconds).unwrap());
+            assert_eq!([0, ABSENCE_SECONDS - 1, ABSENCE_SECONDS].map(after), [is_absent, is_absent, false], "{name}");
         }
     }
 }

@@ -130,9 +130,8 @@ impl ClusterPaths {
             self.check_outside_pod_range(&asked.name, address)?;
         }
         let namesake = self.store.view().snapshot().find("nodes", "", &asked.name).cloned();
-        let namesake = namesake
-            .filter(|node| !barque_controllers::is_absent_since_restore(node.object()))
-            .map(|node| node.uid().to_owned());
+        let namesake =
+            namesake.filter(|node| !token.may_take_absent(node.object(), now)).map(|node| node.uid().to_owned());
         if namesake.is_some() && namesake.as_ref() != token.replaces.as_ref().and_then(|old| old.node_uid.as_ref()) {
             return Err(name_taken(&asked.name));
         }
@@ -158,7 +157,7 @@ impl ClusterPaths {
             .sign(&asked.request, &subject, now)
             .map_err(|error| StatusError::bad_request(format!("the certificate cannot be signed: {error}")))?;
         self.remove_replaced(&token, None).await?;
-        self.remove_absent(&asked.name).await?;
+        self.remove_absent(&token, &asked.name).await?;
         self.revoke_earlier_joins(&asked.name).await?;
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "a node joins");

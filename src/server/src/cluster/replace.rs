@@ -1,6 +1,6 @@
 //! Replacement of a dead machine: a join that first removes a member and a Node.
 //!
-//! No ordinary token can do that, except to a Node that a restore found absent.
+//! No ordinary token can do that, except an administrator's to a Node that a restore has just found absent.
 //! An administrator names the machine when creating the token, and
 //! confirms that it is off. The token records its member id and Node UID, so it never removes a later
 //! machine of the same name that has run. Each step is skipped if it is done, so an interrupted join can be repeated.
@@ -172,9 +172,9 @@ impl ClusterPaths {
 
     /// Frees the name of a Node that has been absent since a restore. That needs no special token:
     /// by restoring, the administrator has declared the old machines lost.
-    pub(super) async fn remove_absent(&self, name: &str) -> Result<(), StatusError> {
+    pub(super) async fn remove_absent(&self, token: &Row, name: &str) -> Result<(), StatusError> {
         let node = self.store.view().snapshot().find("nodes", "", name).cloned();
-        let Some(node) = node.filter(|it| barque_controllers::is_absent_since_restore(it.object())) else {
+        let Some(node) = node.filter(|it| token.may_take_absent(it.object(), self.world.now())) else {
             return Ok(());
         };
         let old = Replacement {

@@ -90,6 +90,8 @@ pub(super) struct Row {
     pub approval: bool,
     pub expires: Timestamp,
     pub replaces: Option<Replacement>,
+    /// Whether a cluster administrator created it.
+    pub by_admin: bool,
 }
 
 fn key(id: &str) -> Key {
@@ -101,7 +103,7 @@ impl Row {
         let mut object = json!({
             "metadata": {"name": self.id, "uid": format!("token-{}", self.id)},
             "secretHash": self.secret_hash, "role": self.role, "approval": self.approval,
-            "expires": self.expires.as_second(),
+            "expires": self.expires.as_second(), "byAdmin": self.by_admin,
         });
         if let Some(old) = &self.replaces {
             object["replaces"] = json!(old);
@@ -119,6 +121,7 @@ impl Row {
             approval: object.get(&["approval"]).and_then(Value::as_bool).unwrap_or(false),
             expires: Timestamp::from_second(expires).ok()?,
             replaces: object.get(&["replaces"]).cloned().map(serde_json::from_value).transpose().ok()?,
+            by_admin: object.get(&["byAdmin"]).and_then(Value::as_bool).unwrap_or(false),
         })
     }
 
@@ -129,6 +132,12 @@ impl Row {
             view["replaces"] = json!(old.name);
         }
         view
+    }
+
+    /// Whether a machine with this token may take the name, and so the Pods, of a Node that a restore found absent.
+    /// A restore deletes all tokens, so this one is younger.
+    pub fn may_take_absent(&self, node: &Object, now: Timestamp) -> bool {
+        self.by_admin && barque_controllers::is_absent_since_restore(node, now)
     }
 
     /// Fails unless the token and the joining machine name the same machine to replace, or none.
@@ -169,7 +178,7 @@ fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: S
     let seconds = i64::try_from(minutes.saturating_mul(60)).unwrap_or(i64::MAX);
     let expires = Timestamp::from_second(now.as_second().saturating_add(seconds)).unwrap_or(now);
     let secret_hash = hex::encode(&Sha256::digest(token.secret.as_bytes()));
-    let row = Row { id: token.id.clone(), secret_hash, role, approval, expires, replaces: None };
+    let row = Row { id: token.id.clone(), secret_hash, role, approval, expires, replaces: None, by_admin: false };
     (token, row)
 }
 
@@ -204,10 +213,12 @@ impl ClusterPaths {
 
     /// Voters and learners get the CA key, and a witness sees every Secret in the log.
     /// So only a user who may do everything already can let a member in, or have a machine removed.
-    async fn check_escalation(&self, user: &User, role: Entrant, replaces: bool) -> Result<(), StatusError> {
+    /// Returns whether this is such a user.
+    async fn check_escalation(&self, user: &User, role: Entrant, replaces: bool) -> Result<bool, StatusError> {
         let is_harmless = role == Entrant::Node && !replaces;
-        if is_harmless || is_cluster_admin(&self.pipeline, user).await {
-            return Ok(());
+        let is_admin = is_cluster_admin(&self.pipeline, user).await;
+        if is_harmless || is_admin {
+            return Ok(is_admin);
         }
         if replaces {
             let text = format!("user {:?} cannot replace a machine: that requires cluster-admin", user.name);
@@ -223,7 +234,7 @@ impl ClusterPaths {
 
     pub(super) async fn create_token(&self, user: &User, body: CreateBody) -> Result<OwnAnswer, StatusError> {
         let role = body.role.unwrap_or_default();
-        self.check_escalation(user, role, body.replace.is_some()).await?;
+        let by_admin = self.check_escalation(user, role, body.replace.is_some()).await?;
         if body.replace.is_some() && (body.role.is_some() || body.approval) {
             return Err(StatusError::bad_request("replace excludes role and approval: the old machine's role is used"));
         }
@@ -255,7 +266,7 @@ impl ClusterPaths {
             return Err(StatusError::new(Reason::Conflict, text));
         }
         let (token, row) = make(&self.world, role, body.approval, body.minutes, authority);
-        let row = Row { replaces, ..row };
+        let row = Row { replaces, by_admin, ..row };
         let mut ops: Vec<Op> = old.iter().map(|row| Op::Delete(key(&row.id))).collect();
         ops.push(Op::Put(key(&row.id), row.draft()));
         if !self.write(vec![Precondition::Absent(key(&row.id))], ops).await? {

@@ -19,6 +19,24 @@ fn a_token_survives_being_copied_and_nothing_else_is_one() {
 }
 
 #[test]
+fn only_an_administrators_token_takes_an_absent_nodes_name() {
+    let (world, mut snapshot) = (World::system(), Snapshot::default());
+    let node = Object::from_value(json!({"metadata": {"name": "n1", "uid": "n1"}})).unwrap();
+    snapshot.stage(&Op::Put(Key::new("nodes", "", "n1"), Draft::encode(&node)));
+    for op in barque_controllers::nodes_after_restore(&snapshot, &std::collections::BTreeSet::new(), world.now()) {
+        snapshot.stage(&op);
+    }
+    let absent = Arc::clone(snapshot.find("nodes", "", "n1").unwrap().object());
+    for by_admin in [false, true] {
+        let row = Row { by_admin, ..make(&world, Entrant::Node, false, 5, "00".repeat(32)).1 };
+        snapshot.stage(&Op::Put(key(&row.id), row.draft()));
+        let stored = Row::of(snapshot.find(TOKENS, "", &row.id).unwrap().object()).unwrap();
+        assert_eq!(stored.may_take_absent(&absent, world.now()), by_admin);
+        assert!(!stored.may_take_absent(&node, world.now()));
+    }
+}
+
+#[test]
 fn only_the_authority_that_the_token_names_is_trusted() {
     let (ours, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let now = World::system().now();
