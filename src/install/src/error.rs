@@ -127,6 +127,8 @@ pub enum Error {
     #[error(transparent)]
     RecoveryKey(#[from] barque_backup::KeyError),
     #[error(transparent)]
+    Trust(#[from] barque_pki::trust::TrustError),
+    #[error(transparent)]
     Bucket(#[from] barque_backup::S3Error),
     #[error(transparent)]
     Program(#[from] crate::program::ProgramError),

@@ -251,6 +251,9 @@ pub async fn join(
     } else {
         write_configuration(place, &config, detail)?;
     }
+    if admitted.cluster_id != barque_pki::cluster_id(&admitted.authority) {
+        barque_pki::trust::remember(&config.data_dir, &admitted.cluster_id, &admitted.authority)?;
+    }
     files::remove(&directory.join(JOINING))?;
     // The machine is a member by now, so it must be able to start.
     if let Err(error) = config.pod_networks.check_this_machine().await {

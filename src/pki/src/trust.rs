@@ -59,10 +59,7 @@ struct Remembered {
 /// # Errors
 /// When that contradicts itself, or files cannot be read or written.
 pub fn cluster_id(data_dir: &Path, authorities_pem: &str) -> Result<String, TrustError> {
-    let now: BTreeSet<String> = inspect::all(authorities_pem).into_iter().map(|found| found.fingerprint).collect();
-    if now.is_empty() {
-        return Err(TrustError::NoAuthority);
-    }
+    let now = fingerprints(authorities_pem)?;
     let path = data_dir.join(FILE);
     let remembered = if path.exists() {
         let text = files::read_text(&path)?;
@@ -79,12 +76,22 @@ pub fn cluster_id(data_dir: &Path, authorities_pem: &str) -> Result<String, Trus
         None => crate::authority::cluster_id(authorities_pem),
     };
     if remembered.is_none_or(|before| before.authorities != now) {
-        files::create_dir(data_dir)?;
-        let remembered = Remembered { cluster: cluster.clone(), authorities: now };
-        let text = serde_json::to_string_pretty(&remembered).expect("texts always encode");
-        files::write(&path, format!("{text}\n").as_bytes())?;
+        remember(data_dir, &cluster, authorities_pem)?;
     }
     Ok(cluster)
+}
+
+/// Makes the directory that of this cluster, whatever it was. A later CA that Barque did not create lacks the id.
+pub fn remember(data_dir: &Path, cluster: &str, authorities_pem: &str) -> Result<(), TrustError> {
+    let remembered = Remembered { cluster: cluster.to_owned(), authorities: fingerprints(authorities_pem)? };
+    let text = serde_json::to_string_pretty(&remembered).expect("texts always encode");
+    files::create_dir(data_dir)?;
+    Ok(files::write(&data_dir.join(FILE), format!("{text}\n").as_bytes())?)
+}
+
+fn fingerprints(authorities_pem: &str) -> Result<BTreeSet<String>, TrustError> {
+    let all: BTreeSet<String> = inspect::all(authorities_pem).into_iter().map(|found| found.fingerprint).collect();
+    if all.is_empty() { Err(TrustError::NoAuthority) } else { Ok(all) }
 }
 
 #[cfg(test)]
@@ -115,6 +122,14 @@ mod tests {
         assert!(matches!(id("nothing"), Err(TrustError::NoAuthority)));
         std::fs::write(data.path().join(FILE), "{").unwrap();
         assert!(matches!(id(&new), Err(TrustError::Damaged { .. })));
+    }
+
+    #[test]
+    fn a_new_directory_can_be_told_its_cluster() {
+        let (ca, data) = (authority(), tempfile::tempdir().unwrap());
+        cluster_id(data.path(), &authority()).unwrap();
+        remember(data.path(), "restored", &ca).unwrap();
+        assert_eq!(cluster_id(data.path(), &ca).unwrap(), "restored");
     }
 
     #[test]

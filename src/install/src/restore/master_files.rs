@@ -51,11 +51,7 @@ pub(super) fn write(
 
     write_keys(bundle, &pki)?;
     issue_certificates(&config, identity, &pki)?;
-    // An earlier attempt may have been for another cluster.
-    let trust = config.data_dir.join("trust.json");
-    if trust.exists() {
-        files::remove(&trust)?;
-    }
+    barque_pki::trust::remember(&config.data_dir, &backup.objects.header().cluster_id, &bundle.ca)?;
     if settings == stored {
         cluster_settings::inherit(&config.data_dir, &settings)?;
     } else {
