@@ -5,6 +5,7 @@ use std::fs::{File, Permissions};
 use std::io::{BufReader, IsTerminal};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
 use barque_process::files;
@@ -48,6 +49,21 @@ pub(super) fn private_directory() -> Result<TempDir, Error> {
     made.map_err(Error::file("create a directory in", std::env::temp_dir()))
 }
 
+/// Reads the key from the terminal without showing it. After Ctrl-C, the shell resets the terminal.
+fn prompt(id: &str) -> Result<String, Error> {
+    let stty = |mode: &str| Command::new("stty").arg(mode).status().is_ok_and(|status| status.success());
+    if !stty("-echo") {
+        return Err(Error::NoRecoveryKey);
+    }
+    eprint!("Recovery key (id {id}; it is not shown): ");
+    let mut line = String::new();
+    let read = std::io::stdin().read_line(&mut line);
+    stty("echo");
+    eprintln!();
+    read.map_err(Error::file("read", "standard input"))?;
+    Ok(line)
+}
+
 impl Credentials {
     fn key(&self, id: &str) -> Result<RecoveryKey, Error> {
         let text = match (&self.recovery_key, variable(KEY_VARIABLE)) {
@@ -57,12 +73,7 @@ impl Credentials {
             }
             (Some(path), _) => files::read_text(path)?,
             (None, Some(text)) => text,
-            (None, None) if std::io::stdin().is_terminal() => {
-                eprint!("Recovery key (id {id}): ");
-                let mut line = String::new();
-                std::io::stdin().read_line(&mut line).map_err(Error::file("read", "standard input"))?;
-                line
-            }
+            (None, None) if std::io::stdin().is_terminal() => prompt(id)?,
             (None, None) => return Err(Error::NoRecoveryKey),
         };
         Ok(RecoveryKey::parse(text.trim())?)
