@@ -96,6 +96,8 @@ pub enum Error {
     NoBackup(String),
     #[error("{location} holds backups of several clusters: append one of these to it: {clusters}")]
     SeveralClusters { location: String, clusters: String },
+    #[error("{location} holds backups of two copies of the cluster that ran at once: name an object, such as {newest}")]
+    SeveralCopies { location: String, newest: String },
     #[error("the backup's settings cannot be used on this machine")]
     BackupSettings(#[source] barque_config::Problem),
     #[error(

@@ -102,21 +102,29 @@ pub(super) async fn open(source: &str, credentials: &Credentials) -> Result<Open
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
     let is_object = path.ends_with(".backup");
     let bucket = credentials.bucket(name, if is_object { "" } else { path.trim_end_matches('/') })?;
-    let key = if is_object { path.to_owned() } else { newest(bucket.list(None).await?, source)? };
+    let key = if is_object { path.to_owned() } else { newest(&bucket.list(None).await?, source)? };
     let scratch = private_directory()?;
     let file = scratch.path().join("backup");
     bucket.download(&key, &file).await?;
     open_file(&file, format!("s3://{name}/{key}"), credentials)
 }
 
-/// The key of the first of a listing, unless clusters share the prefix.
-fn newest(listed: Vec<Stored>, source: &str) -> Result<String, Error> {
+/// The key of the first of a listing, unless clusters share the prefix, or two copies of one have uploaded in turns.
+fn newest(listed: &[Stored], source: &str) -> Result<String, Error> {
     let clusters: BTreeSet<&str> = listed.iter().map(|it| it.cluster_id.as_str()).collect();
     if clusters.len() > 1 {
         let clusters = clusters.into_iter().collect::<Vec<_>>().join(", ");
         return Err(Error::SeveralClusters { location: source.to_owned(), clusters });
     }
-    listed.into_iter().next().map(|it| it.key).ok_or_else(|| Error::NoBackup(source.to_owned()))
+    let first = listed.first().ok_or_else(|| Error::NoBackup(source.to_owned()))?;
+    let mut older = listed.iter().skip_while(|it| it.epoch == first.epoch);
+    if let Some(other) = older.next()
+        && older.any(|it| it.epoch == first.epoch)
+    {
+        let newest = format!("{} or {}", first.key, other.key);
+        return Err(Error::SeveralCopies { location: source.to_owned(), newest });
+    }
+    Ok(first.key.clone())
 }
 
 pub(super) fn open_file(path: &Path, location: String, credentials: &Credentials) -> Result<Opened, Error> {
@@ -131,4 +139,31 @@ pub(super) fn open_file(path: &Path, location: String, credentials: &Credentials
     }
     let objects = Objects::read(backup, &vault).map_err(|error| unusable(error.into()))?;
     Ok(Opened { location, bundle, objects })
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_backup::BackupName;
+    use barque_raft::Epoch;
+
+    use super::*;
+
+    #[test]
+    fn the_newest_backup_is_chosen_only_if_one_cluster_wrote_at_a_time() {
+        let name = BackupName::parse("barque-m1-20270115T080000Z-r42.backup").unwrap();
+        let choose = |listed: &[(&str, u32)]| {
+            let stored = listed.iter().enumerate().map(|(index, (cluster, epoch))| Stored {
+                key: index.to_string(),
+                cluster_id: (*cluster).to_owned(),
+                epoch: Epoch(*epoch),
+                name: name.clone(),
+                bytes: 1,
+            });
+            newest(&stored.collect::<Vec<_>>(), "s3://b")
+        };
+        assert_eq!(choose(&[("c", 7), ("c", 7), ("c", 0), ("c", 0)]).unwrap(), "0");
+        assert!(matches!(choose(&[("c", 0), ("c", 7), ("c", 0)]), Err(Error::SeveralCopies { .. })));
+        assert!(matches!(choose(&[("c", 0), ("d", 0)]), Err(Error::SeveralClusters { .. })));
+        assert!(matches!(choose(&[]), Err(Error::NoBackup(_))));
+    }
 }
