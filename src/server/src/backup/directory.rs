@@ -17,6 +17,8 @@ use super::error::Error;
 
 /// What a backup leaves free beside the cluster's data; on a small disk, a tenth of it.
 const KEEP_FREE_BYTES: u64 = 1 << 30;
+/// How long backups from before a restore or recovery stay at least.
+const EARLIER_EPOCH_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// A backup in the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,12 +64,15 @@ impl Directory {
         Ok(found)
     }
 
-    /// Those of this cluster and epoch. The others are neither counted nor deleted: after a restore,
-    /// they hold what was undone.
+    /// Those of this cluster and epoch. Earlier ones are not counted: after a restore, they hold what was undone.
     pub fn current(&self) -> io::Result<Vec<LocalFile>> {
+        self.of_epochs(|epoch| epoch == self.epoch)
+    }
+
+    fn of_epochs(&self, is_wanted: impl Fn(Epoch) -> bool) -> io::Result<Vec<LocalFile>> {
         let mut files = self.list()?;
         files.retain(|file| {
-            origin(&self.path_of(&file.name)).is_some_and(|(id, epoch)| id == self.cluster_id && epoch == self.epoch)
+            origin(&self.path_of(&file.name)).is_some_and(|(id, epoch)| id == self.cluster_id && is_wanted(epoch))
         });
         Ok(files)
     }
@@ -143,7 +148,14 @@ impl Directory {
         let mut files = self.current()?;
         files.sort_by_key(|file| Some(&file.name) != newest);
         let space = if self.shares_data_disk { Some(self.space()?) } else { None };
-        files[kept(&files, self.keep, space)..].iter().try_for_each(|file| fs::remove_file(self.path_of(&file.name)))
+        let mut expired = files[kept(&files, self.keep, space)..].to_vec();
+        // Earlier epochs expire only once this one has a full set.
+        if let Some(newest) = newest.filter(|_| !expired.is_empty()) {
+            let limit = newest.taken_at.as_second() - EARLIER_EPOCH_SECONDS;
+            let earlier = self.of_epochs(|epoch| epoch < self.epoch)?;
+            expired.extend(earlier.into_iter().filter(|file| file.name.taken_at.as_second() < limit));
+        }
+        expired.iter().try_for_each(|file| fs::remove_file(self.path_of(&file.name)))
     }
 }
 
@@ -218,6 +230,23 @@ mod tests {
         let left: Vec<_> = directory.current().unwrap().into_iter().map(|file| file.name).collect();
         assert_eq!(left, [name("m1", 99), name("m1", 5)]);
         assert_eq!(fs::read_dir(&directory.path).unwrap().count(), others.len() + 2);
+    }
+
+    #[test]
+    fn earlier_epochs_expire_after_a_month_once_this_one_has_a_full_set() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = directory(root.path());
+        directory.make_room(0).unwrap();
+        let month = EARLIER_EPOCH_SECONDS / 60;
+        for (minute, cluster_id) in [(0, "c"), (1, "d"), (9, "c")] {
+            write(&directory, &name("m1", minute), backup(cluster_id, 0)).unwrap();
+        }
+        for (minute, files) in [(month + 2, 4), (month + 3, 5), (month + 4, 4)] {
+            write(&directory, &name("m1", minute), backup("c", 1)).unwrap();
+            directory.prune(Some(&name("m1", minute))).unwrap();
+            assert_eq!(directory.list().unwrap().len(), files, "minute {minute}");
+        }
+        assert!(!directory.path_of(&name("m1", 0)).exists());
     }
 
     #[test]
