@@ -46,7 +46,8 @@ const MAX_BYTES: usize = 256 << 10;
 /// In a master's data directory.
 pub(super) const DIRECTORY: &str = "settings";
 
-pub(super) fn file_options() -> impl Iterator<Item = &'static str> {
+/// The options that name a file whose content the cluster can hold.
+pub fn file_options() -> impl Iterator<Item = &'static str> {
     SECRET_FILES.into_iter().chain(CA_FILES).chain(POLICY_FILES)
 }
 

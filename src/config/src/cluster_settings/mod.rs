@@ -12,7 +12,7 @@ use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
 pub use self::compare::{COMPARED, digests, same_sections};
-pub use self::document::{ClusterSettings, SECTIONS, keep_machine_options};
+pub use self::document::{ClusterSettings, SECTIONS, file_options, keep_machine_options};
 pub use self::local::{LocalCopy, Trial, inherit, local, propose, write_files};
 use crate::server::ServerConfig;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use barque_backup::Bundle;
 use barque_config::ServerConfig;
+use barque_config::cluster_settings::file_options;
 use barque_pki::certificates::authority_key;
 use barque_process::errors::chain;
 use barque_process::files::{self, FileError};
@@ -30,22 +31,9 @@ const LEFT_OUT: &[&str] = &[
     "/storage/encryptionKeys",
     "/auth/serviceAccounts/signingKey",
 ];
-/// The other options that name a file to read, or a list of them.
-const FILES: &[&str] = &[
-    "/admission/imagePolicy/kubeconfig",
-    "/audit/policyFile",
-    "/auth/authenticationConfig",
-    "/auth/authorization/configFile",
-    "/auth/authorization/webhook/kubeconfig",
-    "/auth/oidc/caFile",
-    "/auth/requestHeader/ca",
-    "/auth/serviceAccounts/verificationKeys",
-    "/auth/tokenFile",
-    "/auth/tokenWebhook/kubeconfig",
-    "/backup/s3/caFile",
-    "/backup/s3/credentialsFile",
-    "/scheduler/configFile",
-];
+/// Options that name a file to read, or a list of them, and that only a master's own file can set.
+const OWN_FILES: [&str; 3] =
+    ["auth.authorization.configFile", "auth.serviceAccounts.verificationKeys", "scheduler.configFile"];
 
 /// Reads the files anew, because rotations change them while the master runs.
 pub fn collect(config: &ServerConfig) -> Result<Bundle, FileError> {
@@ -76,9 +64,10 @@ fn portable(mut settings: Value) -> Value {
 
 /// A missing file, such as the bucket's credentials, is no reason to go without backups.
 fn named_files(settings: &Value) -> BTreeMap<String, String> {
-    let pointers = FILES.iter().flat_map(|pointer| match settings.pointer(pointer) {
+    let options = file_options().chain(OWN_FILES).map(|option| format!("/{}", option.replace('.', "/")));
+    let pointers = options.flat_map(|pointer| match settings.pointer(&pointer) {
         Some(Value::Array(list)) => (0..list.len()).map(|index| format!("{pointer}/{index}")).collect(),
-        _ => vec![(*pointer).to_owned()],
+        _ => vec![pointer],
     });
     let mut found = BTreeMap::new();
     for pointer in pointers {
