@@ -129,7 +129,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("prerequisites", &[]),
     ("tests", &["mounts", "netns", "prerequisites"]),
     ("bench", &["network", "tests"]),
-    ("fuzz", &["api", "apiserver", "cel", "proto", "raft", "sessions", "store"]),
+    ("fuzz", &["api", "apiserver", "backup", "cel", "proto", "raft", "sessions", "store"]),
     // Names of places and bugs only: its binary under test is another one.
     ("jepsen", &["faults", "history", "netns", "tests"]),
     (

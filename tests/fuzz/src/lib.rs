@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     ("protobuf_kinds", objects::protobuf_kinds),
     ("quantity", api::quantity),
     ("schedule", api::schedule),
+    ("sealed_backup", store::sealed_backup),
     ("selector", api::selector),
     ("snapshot", peers::snapshot),
     ("spdy", http::spdy),

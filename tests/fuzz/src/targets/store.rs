@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use barque_api::Object;
+use barque_backup::{Backup, RecoveryKey};
 use barque_raft::backup::{Header, Item, Reader, Writer};
 use barque_raft::{KeyRing, Vault, types};
 use barque_store::{Draft, Key, Record, Revision, Txn, TxnOutcome, codec};
@@ -82,4 +83,20 @@ pub fn backup(bytes: &[u8]) {
     let at = crc32c::crc32c(bytes) as usize % file.len();
     file[at] ^= 1 << (bytes.len() % 8);
     assert!(read(&file).is_err(), "nobody has noticed what happened to byte {at}");
+}
+
+/// Backups of format 2: any file; and the input as a head with the right length, key id and
+/// checksum, which must not open, because the key is random.
+pub fn sealed_backup(bytes: &[u8]) {
+    static RECOVERY_KEY: LazyLock<RecoveryKey> = LazyLock::new(RecoveryKey::generate);
+    let _ = Backup::open(bytes).and_then(|backup| backup.verify(&Vault::default()));
+    let _ = RecoveryKey::parse(&String::from_utf8_lossy(bytes));
+    let id = u64::from_str_radix(&RECOVERY_KEY.id(), 16).expect("an id has 64 bits").to_be_bytes();
+    let length = u32::try_from(id.len() + bytes.len()).expect("inputs are small").to_le_bytes();
+    let mut file = [b"BARQUE-BACKUP-2\n".as_slice(), length.as_slice(), id.as_slice(), bytes].concat();
+    let checksum = crc32c::crc32c(&file);
+    file.extend(checksum.to_le_bytes());
+    if let Ok(mut backup) = Backup::open(file.as_slice()) {
+        assert!(backup.unseal(&RECOVERY_KEY).is_err(), "a forged head was opened");
+    }
 }
