@@ -27,7 +27,7 @@ fn parse(text: &str) -> Result<Credentials, String> {
         let Some(name) = [ID, SECRET, TOKEN].into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             continue;
         };
-        if values.insert(name, value.trim().trim_matches(['"', '\''])).is_some() {
+        if values.insert(name, plain(value)).is_some() {
             return Err(format!("sets {name} twice: keep one profile"));
         }
     }
@@ -37,6 +37,13 @@ fn parse(text: &str) -> Result<Credentials, String> {
         (Some(id), Some(secret), None) => Ok(Credentials::new(*id, *secret)),
         _ => Err(format!("needs the lines {ID}=... and {SECRET}=...")),
     }
+}
+
+/// A value without its quotes, or a comment after it.
+fn plain(value: &str) -> &str {
+    let value = value.trim();
+    let quoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.split_once(quote));
+    quoted.or_else(|| value.split_once(" #")).map_or(value, |(text, _)| text.trim_end())
 }
 
 #[cfg(test)]
@@ -49,6 +56,7 @@ mod tests {
         for text in [profile, "#AWS_ACCESS_KEY_ID=old\nAWS_ACCESS_KEY_ID=id\r\nexport AWS_SECRET_ACCESS_KEY=\"a=b\""] {
             assert_eq!(parse(text), Ok(Credentials::new("id", "a=b")));
         }
+        assert_eq!(["a#b  # old", " 'a #b' # old"].map(plain), ["a#b", "a #b"]);
         assert_eq!(parse(&format!("{profile}aws_session_token=t")).unwrap().token(), Some("t"));
         assert!(parse(&profile.repeat(2)).unwrap_err().contains("twice"));
         assert!(parse("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=").unwrap_err().contains("needs the lines"));
