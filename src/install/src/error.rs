@@ -83,7 +83,7 @@ pub enum Error {
     },
     #[error(
         "{0} does not hold the CA's key, so it cannot set up a new master: restore it with `barque restore` \
-         and the old masters' /etc/barque"
+         and the old masters' /etc/barque. If the cluster runs, run `barque cluster recovery-key` and take another"
     )]
     NoKeysInBackup(String),
     #[error("the recovery key is needed: pass --recovery-key FILE, or set BARQUE_RECOVERY_KEY")]

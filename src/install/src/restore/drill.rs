@@ -75,7 +75,7 @@ pub async fn rehearse(
             let (remote, scratch) = (Remote::open(cluster)?, source::private_directory()?);
             let file = scratch.path().join("backup");
             download(&remote, &file).await?;
-            source::open_file(&file, format!("a new one from {}", remote.responder()), credentials)?
+            source::open_file(&file, format!("a new backup from {}", remote.responder()), credentials)?
         }
     };
     tokio::select! {
