@@ -98,11 +98,6 @@ impl Site {
         printed
     }
 
-    /// As [`Self::install_three`], without nodes.
-    pub async fn install_masters(&self, first_flags: &str) -> String {
-        self.install_three(&format!("--role master {first_flags}"), "--role master").await
-    }
-
     /// Waits until `barque cluster status` on a master counts so many reachable voters.
     pub async fn await_voters(&self, host: &str, reachable: usize) {
         self.until(host, &format!("barque cluster status -o json | grep '\"reachable\": {reachable}'")).await;

@@ -25,3 +25,4 @@ pub mod restore;
 mod systemd;
 
 pub use error::Error;
+pub use relocate::edit::save as replace_file;

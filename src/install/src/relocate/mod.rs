@@ -4,7 +4,7 @@
 //! its agent updates the Node. Every check comes before the first write, and the file that says
 //! which address is installed is written last, so an interrupted command can be repeated.
 
-mod edit;
+pub(crate) mod edit;
 mod master;
 mod members;
 mod node;

@@ -16,6 +16,8 @@ pub enum SettingsError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error(transparent)]
+    Rewrite(#[from] barque_install::Error),
     #[error("cannot print the settings")]
     Yaml(#[from] serde_yaml::Error),
     #[error("this master runs an older version, without cluster settings: upgrade all masters first")]

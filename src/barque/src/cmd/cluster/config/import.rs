@@ -41,8 +41,8 @@ pub async fn run(remote: &Remote, file: &Path, rollout: &Rollout) -> Result<(), 
     keep_machine_options(&mut rest);
     if rest != document {
         let copy = file.with_added_extension("before-import");
-        files::write(&copy, text.as_bytes())?;
-        files::write(&file, format!("{HEADER}{}", serde_yaml::to_string(&rest)?).as_bytes())?;
+        files::write_secret(&copy, text.as_bytes())?;
+        barque_install::replace_file(&file, &format!("{HEADER}{}", serde_yaml::to_string(&rest)?))?;
         rollout.output.note(format!("rewrote {}; the former file is {}", file.display(), copy.display()));
     }
     // Masters read their files again at each new version.
