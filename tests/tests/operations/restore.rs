@@ -25,7 +25,7 @@ async fn apply(site: &Site, items: &[Value]) {
 
 /// Waits until a Pod of a Deployment gets the Secret's content from the Service `web`.
 async fn serves(site: &Site, host: &str, client: &str) {
-    let get = "wget -T 2 -qO- http://web/password";
+    let get = "timeout 3 wget -qO- http://web/password";
     site.until(host, &format!("{KUBECTL} --request-timeout=10s exec deploy/{client} -- {get} | grep hunter2")).await;
 }
 
