@@ -203,10 +203,15 @@ impl ClusterPaths {
             }
             return Ok(done(&left_out, &witnesses));
         };
-        self.take_step(&masters[at], &order, new.as_ref()).await
+        self.take_key_step(&masters[at], &order, new.as_ref()).await
     }
 
-    async fn take_step(&self, master: &Member, order: &Order, new: Option<&String>) -> Result<OwnAnswer, StatusError> {
+    async fn take_key_step(
+        &self,
+        master: &Member,
+        order: &Order,
+        new: Option<&String>,
+    ) -> Result<OwnAnswer, StatusError> {
         if order.restart {
             // All are healthy but those that the operator skips.
             let locked =
