@@ -109,10 +109,10 @@ class Editor {
   }
 
   // Resolves to the response, or to nothing after it has shown a conflict.
-  async #put(text, options) {
+  async #put(text, options, accept) {
     const query = new URLSearchParams({ fieldManager: "barque-console", fieldValidation: "Strict", ...options });
     try {
-      return await request(`${this.#path}?${query}`, { method: "PUT", type: YAML, accept: YAML, body: text });
+      return await request(`${this.#path}?${query}`, { method: "PUT", type: YAML, accept, body: text });
     } catch (error) {
       if (error.status !== 409) throw error;
       this.#reviewed = undefined;
@@ -130,7 +130,8 @@ class Editor {
   async #review(...warnings) {
     const text = this.#text;
     this.#reviewed = undefined;
-    const response = await this.#put(text, { dryRun: "All" });
+    // A refusal comes in the format that was asked for, and the page reads only JSON.
+    const response = await this.#put(text, { dryRun: "All" }) && await this.#put(text, { dryRun: "All" }, YAML);
     if (!response) return;
     requireVersion(text, this.#base);
     const diff = diffView(this.#base, await yamlOf(response));
