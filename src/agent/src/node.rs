@@ -14,6 +14,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes;
 use barque_api::quantity::Quantity as Amount;
 use barque_eviction::signals::Signal;
+use barque_network::addresses::DIAL_OUT;
 
 use crate::docker::directory;
 use crate::options::Options;
@@ -123,6 +124,10 @@ pub fn node(
     let memory_left = (machine.memory - reserved(&options.reserved_memory, quantity::units)).max(0);
     let volumes = directory(&options.data_dir).display().to_string();
     let address = |kind: &str, address: &str| NodeAddress { type_: kind.to_owned(), address: address.to_owned() };
+    let external = options.external_address.map(|it| it.to_string()).filter(|it| *it != machine.address);
+    let mut addresses = vec![address("InternalIP", &machine.address)];
+    addresses.extend(external.map(|external| address("ExternalIP", &external)));
+    addresses.push(address("Hostname", &machine.hostname));
     Node {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
@@ -130,6 +135,7 @@ pub fn node(
             annotations: Some(BTreeMap::from([
                 (node_volumes::DIRECTORY.to_owned(), volumes),
                 (barque_api::nfs_volumes::SUPPORTED.to_owned(), "true".to_owned()),
+                (DIAL_OUT.to_owned(), options.dial_out.to_string()),
             ])),
             ..ObjectMeta::default()
         },
@@ -137,7 +143,7 @@ pub fn node(
         status: Some(NodeStatus {
             capacity: Some(amounts(machine.cpu_milli, machine.memory)),
             allocatable: Some(amounts(cpu_left, memory_left)),
-            addresses: Some(vec![address("InternalIP", &machine.address), address("Hostname", &machine.hostname)]),
+            addresses: Some(addresses),
             daemon_endpoints: Some(NodeDaemonEndpoints {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(log_port) }),
             }),
@@ -269,6 +275,20 @@ mod tests {
         assert_eq!(json["metadata"]["labels"]["topology.kubernetes.io/zone"], "z1");
         assert_eq!(json["metadata"]["labels"]["a"], "b");
         assert_eq!(json["status"]["conditions"][3]["type"], "Ready");
+    }
+
+    #[test]
+    fn a_node_reports_how_it_is_reached() {
+        let machine = Machine { address: "10.0.0.1".into(), ..Machine::default() };
+        let reported = |options: Options| {
+            let node = node(&options, "n", None, &machine, 1, Timestamp::UNIX_EPOCH);
+            let found = barque_network::addresses::NodeAddresses::of(&node).unwrap();
+            (found.external, found.dial_out)
+        };
+        let at = |address: [u8; 4]| Options { external_address: Some(address.into()), ..Options::default() };
+        assert_eq!(reported(at([203, 0, 113, 1])), (Some(IpAddr::from([203, 0, 113, 1])), false));
+        assert_eq!(reported(at([10, 0, 0, 1])), (None, false));
+        assert_eq!(reported(Options { dial_out: true, ..Options::default() }), (None, true));
     }
 
     /// Keeps out nodes that look dead because their engine is busy.

@@ -35,6 +35,7 @@ pub struct Firewall {
     site: Site,
     base: Base,
     external: ExternalTraffic,
+    alias: Option<services::Alias>,
     services: Arc<Services>,
     dead: Arc<DeadPeers>,
     /// Endpoints whose connections are reset once the rules avoid them.
@@ -60,6 +61,7 @@ impl Firewall {
             site,
             base: Base::default(),
             external: ExternalTraffic::default(),
+            alias: None,
             services: Arc::default(),
             dead: Arc::default(),
             to_reset: BTreeSet::new(),
@@ -79,6 +81,11 @@ impl Firewall {
     /// Takes effect with the next [`Self::set_base`].
     pub(crate) fn set_external_traffic(&mut self, external: ExternalTraffic) {
         self.external = external;
+    }
+
+    /// Call it before the first [`Self::set_services`].
+    pub(crate) fn set_alias(&mut self, alias: Option<services::Alias>) {
+        self.alias = alias;
     }
 
     /// Whether another program may have changed nftables since this was last true,
@@ -114,7 +121,8 @@ impl Firewall {
         }
         let reserved = self.reserved();
         for (name, offer) in all.changes_since(&self.services) {
-            let fragment = offer.map(|offer| services::fragment_avoiding(&self.site, &reserved, offer, &self.dead));
+            let fragment =
+                offer.map(|offer| services::fragment_avoiding(&self.site, &reserved, offer, &self.dead, self.alias));
             self.ruleset.put(Owner::Service(Arc::clone(name)), fragment.unwrap_or_default());
         }
         self.services = Arc::clone(all);
@@ -135,7 +143,8 @@ impl Firewall {
         for offer in self.services.iter().filter(|offer| offer.endpoints().any(|it| before.hosts(it) != dead.hosts(it)))
         {
             let name = Arc::new((offer.namespace().to_owned(), offer.name().to_owned()));
-            self.ruleset.put(Owner::Service(name), services::fragment_avoiding(&self.site, &reserved, offer, dead));
+            self.ruleset
+                .put(Owner::Service(name), services::fragment_avoiding(&self.site, &reserved, offer, dead, self.alias));
         }
         self.to_reset = if reset_connections { dead.dispensable(&self.services) } else { BTreeSet::new() };
     }

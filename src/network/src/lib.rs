@@ -7,6 +7,7 @@
 //! applies both and repairs drift. Everything it sets up lives in the kernel, so
 //! traffic does not depend on the agent or the masters.
 
+pub mod addresses;
 pub mod attachments;
 pub mod balancer;
 pub mod cni;

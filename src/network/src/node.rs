@@ -22,6 +22,7 @@ use crate::kernel::{conntrack, routes, sysctl, veth};
 use crate::policy::{self, PodFacts};
 use crate::records::Policy;
 use crate::rules::pods::{self, Isolation};
+use crate::rules::services::Alias;
 use crate::rules::{Fragment, Owner, Site};
 use crate::services::Services;
 use crate::topology::{Host, Plan, Tag, Topology, gateway};
@@ -127,6 +128,14 @@ impl NodeNetwork {
     pub fn with_external_traffic(mut self, external: ExternalTraffic) -> Self {
         self.state.get_mut().firewall.set_external_traffic(external.clone());
         self.external = external;
+        self
+    }
+
+    /// Serves the Services that list the node's external address at its internal one too.
+    /// Call it before the first [`Self::sync`].
+    pub fn with_external_address(mut self, external: Option<IpAddr>) -> Self {
+        let internal = self.config.address;
+        self.state.get_mut().firewall.set_alias(external.map(|external| Alias { external, internal }));
         self
     }
 

@@ -123,8 +123,16 @@ mod tests {
     use super::*;
 
     fn after(start: PeerState, rounds: usize, peers: &[(&str, PeerState, Outcome)]) -> Verdict {
-        let peer =
-            |name: &str, state| Peer { name: name.into(), address: [10, 0, 0, 1].into(), pod_cidrs: vec![], state };
+        let peer = |name: &str, state| Peer {
+            name: name.into(),
+            address: [10, 0, 0, 1].into(),
+            pod_cidrs: vec![],
+            state,
+            external: None,
+            dial_out: false,
+            keys: None,
+            revoked: false,
+        };
         let peers: Vec<_> = peers.iter().map(|(name, state, outcome)| (peer(name, *state), *outcome)).collect();
         let mut prober = Prober::new(Some(start));
         for _ in 0..rounds {

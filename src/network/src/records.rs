@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use crate::addresses::NodeAddresses;
+
 /// Resource name of the one [`Settings`] record.
 pub const SETTINGS: &str = "network.barque.io/settings";
 /// Resource name of records that each hold a list of [`Peer`]s.
@@ -24,6 +26,14 @@ pub const CONDITION: &str = "NetworkUnavailable";
 pub const BLOCKED: &str = "TunnelBlocked";
 /// Its reason when the Pod network is set up, but the machine has a [`Problem`](crate::host::Problem).
 pub const HOST_PROBLEM: &str = "HostNetworkProblem";
+
+/// The node condition by which an agent reports on encryption, and publishes its
+/// public keys: see [`encryption_message`].
+pub const ENCRYPTION: &str = "PodTrafficUnencrypted";
+/// Its reason when the node neither sends nor accepts Pod traffic in clear text.
+pub const ENCRYPTED: &str = "Encrypted";
+/// Its reason while traffic with some peers is still in clear text.
+pub const SWITCHING: &str = "Switching";
 
 /// How packets travel between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +64,9 @@ pub struct Settings {
     pub mtu: Option<u32>,
     /// How traffic leaves dead nodes and deleted Pods.
     pub failover: Failover,
+    /// Encryption between nodes. `None` if the leader does not say, which changes nothing on a node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wireguard: Option<WireGuard>,
 }
 
 impl Default for Settings {
@@ -65,8 +78,72 @@ impl Default for Settings {
             vxlan_port: 8472,
             mtu: None,
             failover: Failover::default(),
+            wireguard: None,
         }
     }
+}
+
+/// Encryption of the Pod network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WireGuard {
+    /// Whether Pod traffic between nodes is encrypted.
+    pub enabled: bool,
+    /// UDP port of a node's first device. The second one uses the next port.
+    pub port: u16,
+    /// How long nodes send with one key.
+    pub key_rotation_seconds: u64,
+}
+
+impl Default for WireGuard {
+    fn default() -> Self {
+        Self { enabled: false, port: 8473, key_rotation_seconds: 604_800 }
+    }
+}
+
+/// A WireGuard public key: 32 bytes in base64. Safe within the input of `wg`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct PublicKey(String);
+
+/// Text that is not a [`PublicKey`]. It is not quoted, since it may be a mangled private key.
+#[derive(Debug, thiserror::Error)]
+#[error("not a WireGuard key: expected 32 bytes in base64")]
+pub struct InvalidKey;
+
+impl TryFrom<String> for PublicKey {
+    type Error = InvalidKey;
+
+    fn try_from(text: String) -> Result<Self, InvalidKey> {
+        let [digits @ .., last, b'='] = text.as_bytes() else { return Err(InvalidKey) };
+        // `wg` refuses a whole configuration if the two spare bits of one key are not zero.
+        let is_valid = digits.len() == 42
+            && digits.iter().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(it))
+            && b"AEIMQUYcgkosw048".contains(last);
+        if is_valid { Ok(Self(text)) } else { Err(InvalidKey) }
+    }
+}
+
+impl std::fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The message of [`ENCRYPTION`]. It is stored, and [`Peer::of`] reads the keys from
+/// it, so its form must not change.
+pub fn encryption_message(keys: Option<&[PublicKey; 2]>, detail: &str) -> String {
+    match keys {
+        Some([first, second]) => format!("keys: {first} {second}; {detail}"),
+        None => format!("keys: none; {detail}"),
+    }
+}
+
+fn keys_in(message: &str) -> Option<[PublicKey; 2]> {
+    let (keys, _) = message.strip_prefix("keys: ")?.split_once(';')?;
+    let (first, second) = keys.split_once(' ')?;
+    let key = |text: &str| PublicKey::try_from(text.to_owned()).ok();
+    Some([key(first)?, key(second)?])
 }
 
 /// How traffic leaves dead nodes and deleted Pods.
@@ -99,6 +176,18 @@ pub struct Peer {
     pub pod_cidrs: Vec<IpNet>,
     /// Whether it can be expected to answer probes. Routes do not depend on this.
     pub state: PeerState,
+    /// Its `ExternalIP`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<IpAddr>,
+    /// Whether it can only open connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dial_out: bool,
+    /// The public keys of its two WireGuard devices.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<[PublicKey; 2]>,
+    /// Whether its credentials are revoked. It then has no keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
 }
 
 /// What a node reports about its network.
@@ -126,9 +215,19 @@ impl Peer {
             true if network.reason.as_deref() == Some(BLOCKED) => PeerState::Blocked,
             _ => PeerState::Down,
         };
-        let address = status.addresses.as_ref()?.iter().find(|it| it.type_ == "InternalIP")?.address.parse().ok()?;
+        let NodeAddresses { internal: address, external, dial_out } = NodeAddresses::of(node)?;
+        let keys = condition(ENCRYPTION).and_then(|it| keys_in(it.message.as_deref()?));
         let pod_cidrs = node.spec.as_ref()?.pod_cidrs.as_ref()?.iter().filter_map(|it| cidr(it)).collect();
-        Some(Self { name: node.metadata.name.clone()?, address, pod_cidrs, state })
+        Some(Self {
+            name: node.metadata.name.clone()?,
+            address,
+            pod_cidrs,
+            state,
+            external,
+            dial_out,
+            keys,
+            revoked: false,
+        })
     }
 }
 
@@ -229,4 +328,29 @@ pub fn cidr(text: &str) -> Option<IpNet> {
 /// A digest that is the same in every version, for names and record versions.
 pub fn digest(content: &[u8]) -> u128 {
     Sha256::digest(content).iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_survive_the_message_and_nothing_else_passes_for_one() {
+        let key = |start: &str, end: &str| PublicKey::try_from(format!("{}{end}", start.repeat(42)));
+        let keys = [key("+", "A=").unwrap(), key("z", "8=").unwrap()];
+        assert_eq!(keys_in(&encryption_message(Some(&keys), "a; b")), Some(keys));
+        assert_eq!(keys_in(&encryption_message(None, "wg is missing; install it")), None);
+        for (start, end) in [("A", "B="), ("A", "AA"), ("A", "="), ("A", "A=\n"), ("\n", "A="), ("", "")] {
+            assert!(key(start, end).is_err(), "{start:?} {end:?}");
+        }
+    }
+
+    #[test]
+    fn records_are_unchanged_without_external_addresses_and_encryption() {
+        let stored = json!({"name": "a", "address": "10.0.0.1", "podCidrs": ["10.244.0.0/24"], "state": "up"});
+        assert_eq!(json!(serde_json::from_value::<Peer>(stored.clone()).unwrap()), stored);
+        assert!(json!(Settings::default()).get("wireguard").is_none());
+    }
 }

@@ -10,6 +10,7 @@ pub use barque_eviction::images::ImageGcOptions;
 pub use barque_eviction::shutdown::ShutdownOptions;
 pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
+use barque_network::addresses::can_be_external;
 pub use barque_network::external::ExternalTraffic;
 use barque_settings::AgentError;
 pub use barque_settings::UpgradesConfig;
@@ -48,6 +49,12 @@ pub struct Options {
     /// A DNS name that selects among this machine's addresses when `address` is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_name: Option<String>,
+    /// The address at which clients and other sites reach the node, if that is not `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external_address: Option<IpAddr>,
+    /// Nobody can connect to this node, so it opens every connection itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dial_out: bool,
     /// Where log streams are served. Port 0 lets the system choose; the port
     /// is reported in the Node object.
     pub logs_listen: SocketAddr,
@@ -116,6 +123,8 @@ impl Default for Options {
             region: None,
             address: None,
             address_name: None,
+            external_address: None,
+            dial_out: false,
             logs_listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
@@ -336,6 +345,17 @@ impl Options {
             checked.or_else(|error| bad(option, &error.to_string()))?;
         }
         self.fencing.check().or_else(|(option, problem)| bad(option, &problem))?;
+        if self.external_address.is_some_and(|address| !can_be_external(address)) {
+            return bad("externalAddress", "must be a unicast address that other machines can reach");
+        }
+        if self.external_address.is_some() && self.dial_out {
+            return bad("dialOut", "cannot be combined with externalAddress: a node that dials out has none");
+        }
+        for (option, is_set) in [("externalAddress", self.external_address.is_some()), ("dialOut", self.dial_out)] {
+            if is_set && !matches!(self.runtime, RuntimeOptions::Docker(_)) {
+                return bad(option, "needs the Docker runtime");
+            }
+        }
         let on_bridge =
             matches!(&self.runtime, RuntimeOptions::Docker(it) if it.network == DockerOptions::default().network);
         if self.cni.is_some() && !on_bridge {
@@ -390,5 +410,17 @@ mod tests {
         let with = |pattern| Options { runtime: RuntimeOptions::Docker(docker(pattern)), ..options.clone() };
         with("net.core.*").check().expect("valid");
         assert!(with("vm.swappiness").check().is_err());
+    }
+
+    #[test]
+    fn an_external_address_must_be_reachable() {
+        let is_valid = |rest: &str| {
+            let text = format!(r#"{{"nodeName":"n","masters":["a:1"],{rest}}}"#);
+            serde_json::from_str::<Options>(&text).expect("parses").check().is_ok()
+        };
+        assert!(is_valid(r#""externalAddress":"203.0.113.1""#) && is_valid(r#""dialOut":true"#));
+        assert!(!is_valid(r#""externalAddress":"127.0.0.1""#));
+        assert!(!is_valid(r#""externalAddress":"203.0.113.1","dialOut":true"#));
+        assert!(!is_valid(r#""dialOut":true,"runtime":{"simulated":{}}"#));
     }
 }

@@ -212,7 +212,8 @@ impl Network {
             docker_network: self.has_docker_network(),
         };
         let node = NodeNetwork::open(config, self.inputs.subscribe(), self.services.subscribe())?
-            .with_external_traffic(options.external_traffic.clone());
+            .with_external_traffic(options.external_traffic.clone())
+            .with_external_address(options.external_address);
 
         if options.cluster_dns.is_empty() {
             self.site.write().cluster_dns = vec![dns_address.into()];

@@ -21,18 +21,38 @@ const API_SERVICE: &str = "default/kubernetes";
 /// The older form of `loadBalancerSourceRanges`.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
+/// The two addresses of a node that has an external one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Alias {
+    pub(crate) external: IpAddr,
+    pub(crate) internal: IpAddr,
+}
+
 /// The fragment of a Service. External addresses within `reserved` are ignored:
 /// they would capture the traffic of another Service or of a Pod.
 pub fn fragment(site: &Site, reserved: &[IpNet], offer: &Offer) -> Fragment {
-    fragment_avoiding(site, reserved, offer, &DeadPeers::default())
+    fragment_avoiding(site, reserved, offer, &DeadPeers::default(), None)
 }
 
-/// Like [`fragment`], while some peers are dead.
-pub(crate) fn fragment_avoiding(site: &Site, reserved: &[IpNet], offer: &Offer, dead: &DeadPeers) -> Fragment {
+/// Like [`fragment`], while some peers are dead, and on a node that may have two addresses.
+pub(crate) fn fragment_avoiding(
+    site: &Site,
+    reserved: &[IpNet],
+    offer: &Offer,
+    dead: &DeadPeers,
+    alias: Option<Alias>,
+) -> Fragment {
     let mut out = Fragment::default();
     let Some(spec) = offer.spec().filter(|_| offer.is_proxied()) else { return out };
     let name = identifier(&format!("{}/{}", offer.namespace(), offer.name()));
     let mut external = external_addresses(offer, spec);
+    // The status lists only the external address, but NAT delivers its packets to the internal one.
+    if let Some(alias) = alias
+        && external.get(&alias.external) == Some(&true)
+        && granted_ports(&offer.service).is_some()
+    {
+        external.entry(alias.internal).or_insert(true);
+    }
     external.retain(|address, _| !address.is_loopback() && !reserved.iter().any(|range| range.contains(address)));
     let service = Service { site, offer, dead, spec, name, external };
     for family in Family::BOTH {
