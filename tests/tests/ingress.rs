@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// Makes the image as `make ingress-image` does; `None` if a prerequisite is missing.
-async fn traefik_image() -> Option<&'static str> {
+pub(crate) async fn traefik_image() -> Option<&'static str> {
     if !hosts::available().await {
         return None;
     }

@@ -32,7 +32,7 @@ use crate::expansion::ExpansionController;
 use crate::flow_schemas::FlowSchemaController;
 use crate::garbage::{Dependents, GarbageCollector};
 use crate::indexes::Indexes;
-use crate::ingress::IngressController;
+use crate::ingress::{IngressController, IngressFeatures};
 use crate::job::ttl::TtlAfterFinished;
 use crate::job::{JobController, JobPodFinalizers};
 use crate::namespace::NamespaceController;
@@ -331,9 +331,14 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
 
 /// The duty `ingress`, which installs or removes the Traefik add-on.
 pub fn ingress_duty(addon: IngressAddon) -> Arc<dyn Duty> {
+    ingress_duty_with(addon, IngressFeatures::default())
+}
+
+/// Like [`ingress_duty`], with the features that the cluster has turned on.
+pub fn ingress_duty_with(addon: IngressAddon, features: IngressFeatures) -> Arc<dyn Duty> {
     Arc::new(ControllerDuty {
         name: "ingress",
-        controllers: Box::new(move || vec![Arc::new(IngressController(addon.clone()))]),
+        controllers: Box::new(move || vec![Arc::new(IngressController(addon.clone(), features))]),
     })
 }
 

@@ -69,8 +69,8 @@ pub use barque_settings::{
     IndivisibleNetwork, IngressAddon, NodeIpamOptions, PodNetwork, TRAEFIK_IMAGE, TraefikOptions,
 };
 pub use certificates::{CertificateAuthority, Signed};
-pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty};
-pub use ingress::IngressController;
+pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty, ingress_duty_with};
+pub use ingress::{IngressController, IngressFeatures, answers_challenges};
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{
     FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, is_absent_since_restore,

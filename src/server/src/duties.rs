@@ -9,7 +9,7 @@ use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_config::{ConfigError, Defaults, ServerConfig, switched_off};
-use barque_controllers::LiveMasters;
+use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Usage};
@@ -79,7 +79,8 @@ pub fn all(
     }));
     let serves = config.serves_load_balancers() && !switched_off(&config.duties)?.contains("service-lb-controller");
     duties.push(Arc::new(CleanupFinalizer { serves, adds: serves && config.defaults >= Defaults::V3 }));
-    duties.extend(config.ingress.addon(config.defaults).map(barque_controllers::ingress_duty));
+    let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
+    duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
     Ok(duties)
 }
 

@@ -2,6 +2,7 @@
 //! administrative routes, streams to nodes and telemetry. Start reading at [`run`].
 
 mod access;
+mod acme;
 mod aggregation;
 pub mod announce;
 mod backup;

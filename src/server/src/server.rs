@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing::{info, warn};
 
+use crate::acme::challenges::ChallengePaths;
 use crate::aggregation::Aggregation;
 use crate::backup::{self, BackupPaths, Backups};
 use crate::cluster::ClusterPaths;
@@ -280,6 +281,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         )?))
         .own_paths(Arc::new(volumes))
         .own_paths(Arc::new(upgrade_paths))
+        .own_paths(Arc::new(ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some())))
         .own_paths(Arc::new(BackupPaths::new(backups, backed_up)))
         .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
         .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))

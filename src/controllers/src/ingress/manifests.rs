@@ -9,8 +9,11 @@ use super::placement::Placement;
 /// The name of every object.
 pub const NAME: &str = "traefik";
 pub const NAMESPACE: &str = "kube-system";
+pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 /// The label of objects that the controller may change and delete.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "barque");
+/// Nodes reset the connections from Pods with this label to endpoints on dead nodes.
+const AVOID_DEAD_NODES: &str = "barque.io/avoid-dead-nodes";
 
 pub const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 pub const ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
@@ -48,10 +51,29 @@ const ARGUMENTS: &[&str] = &[
     "--providers.kubernetesingress.ingressendpoint.publishedservice=kube-system/traefik",
 ];
 
+/// See [`Additions::tuned_connections`].
+const TIMEOUT_ARGUMENTS: &[&str] = &[
+    // By default a request's body must arrive within 60 s.
+    "--entrypoints.web.transport.respondingtimeouts.readtimeout=0",
+    "--entrypoints.websecure.transport.respondingtimeouts.readtimeout=0",
+    // A node needs about as long to find a peer dead. From then on no pooled connection leads there.
+    "--serverstransport.forwardingtimeouts.idleconntimeout=2s",
+];
+
 const GATEWAY_ARGUMENTS: &[&str] = &[
     "--providers.kubernetesgateway.statusaddress.service.namespace=kube-system",
     "--providers.kubernetesgateway.statusaddress.service.name=traefik",
 ];
+
+/// What only some clusters get. Without any, the objects are those of earlier versions, so an
+/// upgrade does not restart Traefik.
+#[derive(Default)]
+pub struct Additions {
+    /// Uploads have no time limit, and requests do not wait on connections to dead nodes.
+    pub tuned_connections: bool,
+    /// Further configuration for the file provider, and the `env` entry that restarts Traefik for it.
+    pub route: Option<(&'static str, Value)>,
+}
 
 /// The fields that the controller keeps in one object.
 pub struct Manifest {
@@ -76,11 +98,12 @@ impl Manifest {
 }
 
 fn labels() -> Value {
-    json!({"app.kubernetes.io/name": NAME, MANAGED_BY.0: MANAGED_BY.1})
+    json!({NAME_LABEL: NAME, MANAGED_BY.0: MANAGED_BY.1})
 }
 
 /// All objects but the GatewayClass, in the order of creation.
-pub fn all(options: &TraefikOptions, placement: &Placement) -> Vec<Manifest> {
+pub fn all(options: &TraefikOptions, additions: &Additions, placement: &Placement) -> Vec<Manifest> {
+    let file = [MIDDLEWARES, additions.route.as_ref().map_or("", |(route, _)| *route)].concat();
     let binding = json!({
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": NAME},
         "subjects": [{"kind": "ServiceAccount", "name": NAME, "namespace": NAMESPACE}],
@@ -109,9 +132,9 @@ pub fn all(options: &TraefikOptions, placement: &Placement) -> Vec<Manifest> {
         Manifest::new(SERVICE_ACCOUNTS, "ServiceAccount", json!({})).namespaced(),
         Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api)})),
         Manifest::new(BINDINGS, "ClusterRoleBinding", binding),
-        Manifest::new(CONFIG_MAPS, "ConfigMap", json!({"data": {"middlewares.yaml": MIDDLEWARES}})).namespaced(),
+        Manifest::new(CONFIG_MAPS, "ConfigMap", json!({"data": {"middlewares.yaml": file}})).namespaced(),
         Manifest::new(SERVICES, "Service", service).namespaced(),
-        Manifest::new(DEPLOYMENTS, "Deployment", deployment(options, placement)).namespaced(),
+        Manifest::new(DEPLOYMENTS, "Deployment", deployment(options, additions, placement)).namespaced(),
         Manifest::new(BUDGETS, "PodDisruptionBudget", budget).namespaced(),
     ]
 }
@@ -145,9 +168,12 @@ fn rules(gateway_api: bool) -> Vec<Value> {
     rules
 }
 
-fn arguments(options: &TraefikOptions) -> Vec<&str> {
+fn arguments<'a>(options: &'a TraefikOptions, additions: &Additions) -> Vec<&'a str> {
     let name = |flag: &str| flag.split_once('=').map_or(flag, |(name, _)| name).to_ascii_lowercase();
     let mut arguments = ARGUMENTS.to_vec();
+    if additions.tuned_connections {
+        arguments.extend(TIMEOUT_ARGUMENTS);
+    }
     if options.gateway_api {
         arguments.extend(GATEWAY_ARGUMENTS);
     }
@@ -156,7 +182,11 @@ fn arguments(options: &TraefikOptions) -> Vec<&str> {
     arguments
 }
 
-fn deployment(options: &TraefikOptions, placement: &Placement) -> Value {
+fn deployment(options: &TraefikOptions, additions: &Additions, placement: &Placement) -> Value {
+    let mut pod_labels = labels();
+    if additions.tuned_connections {
+        pod_labels[AVOID_DEAD_NODES] = json!("true");
+    }
     let pod = json!({
         "serviceAccountName": NAME,
         "priorityClassName": "system-cluster-critical",
@@ -171,28 +201,30 @@ fn deployment(options: &TraefikOptions, placement: &Placement) -> Value {
             "topologyKey": placement.topology_key, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
             "labelSelector": {"matchLabels": labels()}, "matchLabelKeys": ["pod-template-hash"],
         }],
-        "containers": [container(options)],
+        "containers": [container(options, additions)],
         "volumes": [{"name": "config", "configMap": {"name": NAME}}, {"name": "tmp", "emptyDir": {}}],
     });
     json!({"spec": {
         "replicas": placement.replicas,
         "selector": {"matchLabels": labels()},
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "100%", "maxUnavailable": 0}},
-        "template": {"metadata": {"labels": labels()}, "spec": pod},
+        "template": {"metadata": {"labels": pod_labels}, "spec": pod},
     }})
 }
 
-fn container(options: &TraefikOptions) -> Value {
+fn container(options: &TraefikOptions, additions: &Additions) -> Value {
+    // By default client-go keeps watching a master that lost power for 45 s.
+    let mut env = vec![
+        json!({"name": "HTTP2_READ_IDLE_TIMEOUT_SECONDS", "value": "2"}),
+        json!({"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"}),
+    ];
+    env.extend(additions.route.iter().map(|(_, marker)| marker.clone()));
     let ping = json!({"path": "/ping", "port": "traefik"});
     json!({
         "name": NAME,
         "image": options.image,
-        "args": arguments(options),
-        // By default client-go keeps watching a master that lost power for 45 s.
-        "env": [
-            {"name": "HTTP2_READ_IDLE_TIMEOUT_SECONDS", "value": "2"},
-            {"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"},
-        ],
+        "args": arguments(options, additions),
+        "env": env,
         "ports": [
             {"name": "web", "containerPort": 80},
             {"name": "websecure", "containerPort": 443},

@@ -2,6 +2,7 @@
 //! when they are changed or deleted, and removes them when it is disabled.
 //! Fields that the manifests do not set belong to users.
 
+mod challenges;
 mod manifests;
 mod placement;
 #[cfg(test)]
@@ -12,13 +13,14 @@ use std::sync::Arc;
 use barque_runtime::{
     Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Write, WriteKind,
 };
-use barque_settings::{IngressAddon, TraefikOptions};
+use barque_settings::{Defaults, IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
 use serde_json::{Map, Value, json};
 
+pub use self::challenges::answers_challenges;
 use self::manifests::{
-    BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest, NAME,
-    NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES,
+    Additions, BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest,
+    NAME, NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES,
 };
 use self::placement::{Placement, eligible_zone};
 use crate::patch;
@@ -26,9 +28,18 @@ use crate::patch;
 const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
+/// The cluster's settings outside `ingress` that the add-on depends on.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct IngressFeatures {
+    /// From generation 3 on, uploads have no time limit and requests avoid dead nodes.
+    pub defaults: Defaults,
+    /// Whether ACME's HTTP-01 challenges are forwarded to the masters.
+    pub acme: bool,
+}
+
 /// The controller that brings the add-on into its desired state.
 #[derive(Debug, Clone)]
-pub struct IngressController(pub IngressAddon);
+pub struct IngressController(pub IngressAddon, pub IngressFeatures);
 
 impl Controller for IngressController {
     fn name(&self) -> &'static str {
@@ -101,9 +112,9 @@ impl Controller for IngressController {
         let snapshot = &*context.snapshot;
         match &self.0 {
             IngressAddon::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
-            IngressAddon::Installed(options) => install(snapshot, options),
+            IngressAddon::Installed(options) => install(snapshot, options, self.1),
             IngressAddon::Removed => {
-                let mut all = manifests::all(&TraefikOptions::default(), &Placement::default());
+                let mut all = manifests::all(&TraefikOptions::default(), &Additions::default(), &Placement::default());
                 all.push(manifests::gateway_class());
                 let writes = all.iter().rev().filter_map(|manifest| remove(snapshot, manifest)).collect();
                 Reconcile { writes, ..Reconcile::done() }
@@ -112,9 +123,13 @@ impl Controller for IngressController {
     }
 }
 
-fn install(snapshot: &Snapshot, options: &TraefikOptions) -> Reconcile {
+fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatures) -> Reconcile {
     let mut plan = Reconcile::done();
-    let all = manifests::all(options, &Placement::of(snapshot));
+    let additions = Additions {
+        tuned_connections: features.defaults >= Defaults::V3,
+        route: features.acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
+    };
+    let all = manifests::all(options, &additions, &Placement::of(snapshot));
     // Mixing with a user's own Traefik would break both, and could grant it access to all Secrets.
     for manifest in &all {
         if let Some(record) = stored(snapshot, manifest).filter(|record| !is_managed(record)) {

@@ -4,9 +4,21 @@ use barque_settings::TRAEFIK_IMAGE;
 use super::*;
 use crate::testing::Cluster;
 
-fn cluster() -> Cluster {
+fn controller(features: IngressFeatures) -> IngressController {
     let options = TraefikOptions { image: TRAEFIK_IMAGE.to_owned(), ..TraefikOptions::default() };
-    Cluster::with(move |_| vec![Arc::new(IngressController(IngressAddon::Installed(options.clone()))) as _])
+    IngressController(IngressAddon::Installed(options), features)
+}
+
+fn cluster_with(features: IngressFeatures) -> Cluster {
+    Cluster::with(move |_| vec![Arc::new(controller(features)) as _])
+}
+
+fn cluster() -> Cluster {
+    cluster_with(IngressFeatures::default())
+}
+
+fn template(cluster: &Cluster) -> Value {
+    cluster.object(DEPLOYMENTS, NAMESPACE, NAME).unwrap().get(&["spec", "template"]).unwrap().clone()
 }
 
 fn add_node(cluster: &mut Cluster, name: &str, zone: &str, taint: Option<&str>) {
@@ -21,7 +33,7 @@ fn replicas(cluster: &Cluster) -> Option<i64> {
 }
 
 fn removals(cluster: &Cluster) -> usize {
-    IngressController(IngressAddon::Removed)
+    IngressController(IngressAddon::Removed, IngressFeatures::default())
         .reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME))
         .writes
         .len()
@@ -75,6 +87,52 @@ fn a_users_own_traefik_is_neither_changed_nor_removed() {
     add_node(&mut cluster, "a1", "a", None);
     assert_eq!((replicas(&cluster), removals(&cluster)), (None, 0));
     assert!(cluster.told().iter().any(|event| event.contains("add-on is paused")), "{:?}", cluster.told());
+}
+
+#[test]
+fn only_new_clusters_get_the_timeouts_and_the_label() {
+    for (defaults, expected) in [(Defaults::V2, false), (Defaults::V3, true)] {
+        let mut cluster = cluster_with(IngressFeatures { defaults, acme: false });
+        add_node(&mut cluster, "a1", "a", None);
+        let template = template(&cluster).to_string();
+        for part in ["readtimeout=0", "idleconntimeout=2s", "barque.io/avoid-dead-nodes"] {
+            assert_eq!(template.contains(part), expected, "{part} in {template}");
+        }
+    }
+}
+
+#[test]
+fn challenges_are_answered_once_every_ready_replica_has_the_route() {
+    let add_pod = |cluster: &mut Cluster, name: &str, mut pod: Value| {
+        pod["metadata"]["name"] = json!(name);
+        pod["metadata"]["namespace"] = json!(NAMESPACE);
+        cluster.create("pods", pod);
+    };
+    let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    let (mut before, mut cluster) = (cluster(), cluster_with(IngressFeatures { defaults: Defaults::V3, acme: true }));
+    add_node(&mut before, "a1", "a", None);
+    add_node(&mut cluster, "a1", "a", None);
+    let (old, new) = (template(&before), template(&cluster));
+    add_pod(&mut cluster, "traefik-old", old);
+    add_pod(&mut cluster, "traefik-new", new);
+    assert!(!answers_challenges(&cluster.snapshot()));
+    cluster.patch_status("pods", NAMESPACE, "traefik-new", ready.clone());
+    assert!(answers_challenges(&cluster.snapshot()));
+    cluster.patch_status("pods", NAMESPACE, "traefik-old", ready);
+    assert!(!answers_challenges(&cluster.snapshot()));
+}
+
+#[test]
+fn a_new_ca_restarts_traefik_only_if_it_has_the_route() {
+    for acme in [false, true] {
+        let features = IngressFeatures { defaults: Defaults::V3, acme };
+        let mut cluster = cluster_with(features);
+        add_node(&mut cluster, "a1", "a", None);
+        let metadata = json!({"name": "kube-root-ca.crt", "namespace": NAMESPACE});
+        cluster.create(CONFIG_MAPS, json!({"metadata": metadata, "data": {"ca.crt": "another"}}));
+        let plan = controller(features).reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME));
+        assert_eq!(plan.writes.len(), usize::from(acme));
+    }
 }
 
 #[test]

@@ -1,0 +1,119 @@
+//! Serves the responses to HTTP-01 challenges (RFC 8555, section 8.3). The leader stores
+//! them and Traefik forwards the CA's request to any master, so a challenge needs no Pod of
+//! its own and survives a leader change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::{Reason, StatusError};
+use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
+use barque_store::Store;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::Method;
+
+use crate::records;
+
+/// The internal resource. A record has no namespace, is named after the token, and holds the key authorization.
+pub const RESOURCE: &str = "acmechallenges.barque";
+
+/// Covers an election, and is shorter than the time that Traefik waits.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether Traefik forwards requests for this token: base64url of at least 128 bits.
+pub fn is_token(text: &str) -> bool {
+    (22..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+/// Serves `/barque/v1/acme-challenges/TOKEN` without authentication.
+pub struct ChallengePaths {
+    store: Arc<dyn Store>,
+    /// Whether this master has ACME turned on. If not, it still serves what its replica has, because
+    /// settings reach masters one at a time, but anonymous requests cause no traffic between masters.
+    is_enabled: bool,
+}
+
+impl ChallengePaths {
+    /// Serves the challenges in `store`.
+    pub fn new(store: Arc<dyn Store>, is_enabled: bool) -> Self {
+        Self { store, is_enabled }
+    }
+
+    fn stored(&self, token: &str) -> Option<String> {
+        let snapshot = self.store.view().snapshot();
+        records::read(snapshot.find(RESOURCE, "", token)?)
+    }
+
+    async fn key_authorization(&self, token: &str) -> Result<Option<String>, StatusError> {
+        let found = self.stored(token);
+        if found.is_some() || !self.is_enabled {
+            return Ok(found);
+        }
+        // The CA can be faster than replication to this master.
+        let barrier = self.store.read_barrier(BARRIER_TIMEOUT).await;
+        barrier.map_err(|error| StatusError::new(Reason::ServiceUnavailable, error.to_string()))?;
+        Ok(self.stored(token))
+    }
+}
+
+fn token(path: &[String]) -> Option<&str> {
+    match path {
+        [version, name, token] if version == "v1" && name == "acme-challenges" && is_token(token) => {
+            Some(token.as_str())
+        }
+        _ => None,
+    }
+}
+
+impl OwnPaths for ChallengePaths {
+    fn serves(&self, path: &[String]) -> bool {
+        token(path).is_some()
+    }
+
+    fn is_open(&self, method: &Method, _path: &[String]) -> bool {
+        *method == Method::GET
+    }
+
+    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
+        async move {
+            if request.method != Method::GET {
+                return Ok(OwnAnswer::WrongMethod);
+            }
+            let Some(token) = token(&request.path) else { return Ok(OwnAnswer::NotFound) };
+            let found = self.key_authorization(token).await?;
+            Ok(found.map_or(OwnAnswer::NotFound, |text| OwnAnswer::Text("text/plain", text)))
+        }
+        .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_store::{Key, MemoryStore, RequestId, Txn};
+
+    use super::*;
+
+    const TOKEN: &str = "0123456789-abcdefgh_XY";
+
+    #[test]
+    fn only_paths_with_a_token_are_served() {
+        let served = |path: &str| token(&path.split('/').map(str::to_owned).collect::<Vec<_>>()).is_some();
+        assert!(served(&format!("v1/acme-challenges/{TOKEN}")));
+        for rest in [TOKEN[1..].to_owned(), "a".repeat(129), format!("{TOKEN}."), format!("{TOKEN}/more")] {
+            assert!(!served(&format!("v1/acme-challenges/{rest}")), "{rest}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stored_response_is_found_by_its_token() {
+        let store = Arc::new(MemoryStore::default());
+        let ops = vec![records::put(Key::new(RESOURCE, "", TOKEN), &"response")];
+        let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops };
+        store.propose(txn, BARRIER_TIMEOUT).await.unwrap();
+        for is_enabled in [false, true] {
+            let paths = ChallengePaths::new(store.clone(), is_enabled);
+            assert_eq!(paths.key_authorization(TOKEN).await.unwrap().as_deref(), Some("response"));
+            assert_eq!(paths.key_authorization("another").await.unwrap(), None);
+        }
+    }
+}

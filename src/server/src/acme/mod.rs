@@ -1,0 +1,3 @@
+//! Certificates for Ingresses from an ACME CA (RFC 8555).
+
+pub mod challenges;
