@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use barque_model::member::MemberRole;
 use barque_settings::{
     ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
-    VolumesConfig,
+    VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +87,9 @@ pub struct ClusterNetworks {
     /// The `failover` section.
     #[serde(default)]
     pub failover: FailoverConfig,
+    /// The `wireguard` section.
+    #[serde(default, skip_serializing_if = "WireGuardConfig::is_unset")]
+    pub wireguard: WireGuardConfig,
 }
 
 impl ClusterNetworks {

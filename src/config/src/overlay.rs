@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use barque_settings::{
     AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, IngressConfig,
     LoadBalancersConfig, LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig,
-    TracingConfig, VolumesConfig,
+    TracingConfig, VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +49,8 @@ pub struct Overlay {
     pub services: Option<ServicesConfig>,
     /// See [`ServerConfig::pod_networks`].
     pub pod_networks: Option<PodNetworksConfig>,
+    /// See [`ServerConfig::wireguard`].
+    pub wireguard: Option<WireGuardConfig>,
     /// See [`ServerConfig::ingress`].
     pub ingress: Option<IngressConfig>,
     /// See [`ServerConfig::load_balancers`].
@@ -126,6 +128,7 @@ impl Overlay {
         set(&mut config.leadership, self.leadership.as_ref());
         set(&mut config.services, self.services.as_ref());
         set(&mut config.pod_networks, self.pod_networks.as_ref());
+        set(&mut config.wireguard, self.wireguard.as_ref());
         set(&mut config.ingress, self.ingress.as_ref());
         set(&mut config.load_balancers, self.load_balancers.as_ref());
         set(&mut config.autoscaling, self.autoscaling.as_ref());

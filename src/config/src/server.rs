@@ -10,7 +10,7 @@ use barque_settings::{
     ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
     ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
     LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
-    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig, VolumesConfig,
+    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig, VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +100,9 @@ pub struct ServerConfig {
     /// Addresses that nodes get for their Pods.
     #[serde(default)]
     pub pod_networks: PodNetworksConfig,
+    /// Encryption of the Pod network.
+    #[serde(default, skip_serializing_if = "WireGuardConfig::is_unset")]
+    pub wireguard: WireGuardConfig,
     /// Addresses of LoadBalancer Services.
     #[serde(default, skip_serializing_if = "LoadBalancersConfig::is_default")]
     pub load_balancers: LoadBalancersConfig,
@@ -165,6 +168,7 @@ impl ServerConfig {
             fencing: FenceCommandConfig::default(),
             services: ServicesConfig::default(),
             pod_networks: PodNetworksConfig::default(),
+            wireguard: WireGuardConfig::default(),
             load_balancers: LoadBalancersConfig::default(),
             vip: None,
             ingress: IngressConfig::default(),
@@ -335,6 +339,7 @@ impl ServerConfig {
         self.fencing.check()?;
         self.ingress.check()?;
         let network = self.pod_networks.settings(&self.services)?;
+        self.wireguard.check(&self.pod_networks)?;
         let advertise = self.cluster.advertise.as_deref().unwrap_or_default();
         self.load_balancers.check(self.vip, &network, advertise, self.api.listen)?;
         let own = self.cluster.advertise.iter().map(|address| (&self.name, address));

@@ -110,6 +110,7 @@ pub async fn init(
     let advertise = barque_config::advertised(&identity.address, place.cluster_listen.port())?;
     // Before any file is written, so that the command can be repeated with other ranges.
     networks.pod_networks.settings(&networks.services)?;
+    networks.wireguard.check(&networks.pod_networks)?;
     networks.pod_networks.check_host(&identity.name, &advertise)?;
     networks.pod_networks.check_this_machine().await?;
     networks.check_virtual_ips(&advertise, place.api_listen)?;
@@ -300,6 +301,7 @@ pub(crate) fn configuration(place: &Place, master: Newcomer<'_>) -> Result<Serve
     config.ingress = master.networks.ingress;
     config.volumes = master.networks.volumes;
     config.failover = master.networks.failover;
+    config.wireguard = master.networks.wireguard;
     if master.has_front_proxy {
         let ca = pki.join(FRONT_PROXY_AUTHORITY).join("ca.crt");
         config.front_proxy = Some(FrontProxyConfig { ca, certificate: front.certificate, key: front.key });

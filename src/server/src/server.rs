@@ -158,6 +158,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
     let mut network = config.pod_networks.settings(&config.services)?;
     network.failover = config.failover.for_nodes(config.defaults);
+    network.wireguard = config.wireguard.for_nodes();
     // A route that somebody added to the machine must not keep a master from restarting.
     if let Err(error) = config.pod_networks.check_this_machine().await {
         warn!(%error, "pod network check failed");

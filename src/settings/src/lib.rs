@@ -30,6 +30,7 @@ mod timings;
 mod tls;
 mod upgrades;
 mod volumes;
+mod wireguard;
 
 pub use agent_error::AgentError;
 pub use api::ApiConfig;
@@ -59,3 +60,4 @@ pub use timings::TimingsConfig;
 pub use tls::{FrontProxyConfig, TlsConfig};
 pub use upgrades::UpgradesConfig;
 pub use volumes::{InvalidNfsExport, NfsExport, VolumesConfig};
+pub use wireguard::WireGuardConfig;

@@ -3,7 +3,7 @@
 use barque_admin::join::ClusterNetworks;
 use barque_config::{
     Defaults, FailoverConfig, IngressConfig, NfsExport, PodNetworkBackend, PodNetworksConfig, ServicesConfig,
-    VolumesConfig,
+    VolumesConfig, WireGuardConfig,
 };
 use barque_devtools::addons::AddonArgs;
 use clap::{Args, ValueEnum};
@@ -16,6 +16,9 @@ pub struct NetworkArgs {
     /// How Pods on different nodes reach each other.
     #[arg(long, value_enum, default_value = "vxlan")]
     pod_network: Backend,
+    /// Encrypt Pod traffic between nodes with WireGuard; nodes behind NAT need it.
+    #[arg(long)]
+    wireguard: bool,
     /// Range of Pod addresses; for dual-stack add an IPv6 range after a comma.
     /// By default 10.244.0.0/16, unless the Pod network is `none`.
     #[arg(long, value_delimiter = ',')]
@@ -64,6 +67,7 @@ impl NetworkArgs {
             ingress,
             volumes: VolumesConfig { nfs: self.nfs.clone() },
             failover: FailoverConfig::default(),
+            wireguard: WireGuardConfig { enabled: self.wireguard.then_some(true), ..WireGuardConfig::default() },
             services,
         }
     }

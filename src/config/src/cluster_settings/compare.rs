@@ -12,7 +12,7 @@ use super::tree;
 use crate::server::ServerConfig;
 
 /// The sections that should be the same on all masters.
-pub const COMPARED: [&str; 13] = [
+pub const COMPARED: [&str; 14] = [
     "admission",
     "audit",
     "auth",
@@ -26,6 +26,7 @@ pub const COMPARED: [&str; 13] = [
     "services",
     "vip",
     "volumes",
+    "wireguard",
 ];
 
 /// A digest of each of [`COMPARED`] that is not at its default. Files count by content and

@@ -19,8 +19,19 @@ use crate::autoscaling::AutoscalingConfig;
 use crate::server::ServerConfig;
 
 /// The sections of `server.yaml` that the cluster can hold.
-pub const SECTIONS: [&str; 10] =
-    ["admission", "audit", "auth", "autoscaling", "backup", "failover", "ingress", "loadBalancers", "vip", "volumes"];
+pub const SECTIONS: [&str; 11] = [
+    "admission",
+    "audit",
+    "auth",
+    "autoscaling",
+    "backup",
+    "failover",
+    "ingress",
+    "loadBalancers",
+    "vip",
+    "volumes",
+    "wireguard",
+];
 
 /// Options whose file may hold a credential.
 const SECRET_FILES: [&str; 5] = [

@@ -90,6 +90,7 @@ impl ClusterPaths {
             ingress: self.config.ingress.clone(),
             volumes: self.config.volumes.clone(),
             failover: self.config.failover.clone(),
+            wireguard: self.config.wireguard,
         };
         if networks.pod_networks.has_backend() && !adopts_networks && role != MemberRole::Witness {
             let text = "this cluster has a Pod network, which the joining version of barque cannot run: upgrade it";
