@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod docker;
 pub mod history;
 pub mod hosts;
+pub mod knot;
 pub mod kubeconfig;
 pub mod kubectl;
 pub mod load;

@@ -200,8 +200,18 @@ const README_LINES: usize = 80;
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
 /// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases.
-const NOT_IN_SCENARIOS: &[&str] =
-    &["bootstrap", "apiservice", "fencing", "ingress", "leader-events", "service-lb-controller", "sessions"];
+/// There is no DNS server to update, and no ACME server.
+const NOT_IN_SCENARIOS: &[&str] = &[
+    "acme",
+    "bootstrap",
+    "apiservice",
+    "fencing",
+    "ingress",
+    "leader-events",
+    "publish",
+    "service-lb-controller",
+    "sessions",
+];
 
 fn metadata() -> Value {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

@@ -51,13 +51,22 @@ unpack() (
   for archive in ./*.deb; do
     { dpkg-deb -x "$archive" . && rm "$archive"; } || return 1
   done
-  "$program" "$flag" && mv "$target.part" "$target"
+  LD_LIBRARY_PATH=$PWD/usr/lib/$(uname -m)-linux-gnu "$program" "$flag" && mv "$target.part" "$target"
 )
 
 # Since Debian 13 promtool has a package of its own.
 promtool() {
   [ -d "$clients/promtool" ] ||
     unpack promtool usr/bin/promtool --version "$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus)"
+}
+
+# The names of Knot's libraries change with each Debian release. Those that are installed are left out.
+knot() {
+  [ ! -d "$clients/knot" ] || return 0
+  apt-cache show knot >/dev/null 2>&1 || packages --update || return 1
+  needed=$(apt-get install --simulate --no-install-recommends knot knot-dnsutils | awk '$1 == "Inst" && $2 ~ /^lib/ { print $2 }')
+  # shellcheck disable=SC2086 # a list of names
+  unpack knot usr/sbin/knotd -V knot knot-dnsutils $needed
 }
 
 for package in systemd containernetworking-plugins e2fsprogs faketime haproxy; do
@@ -72,3 +81,5 @@ unpack nginx usr/sbin/nginx -v nginx libnginx-mod-stream || failed nginx
 promtool || failed promtool
 [ -x "$clients/promtool/usr/bin/prometheus" ] || unpack prometheus usr/bin/prometheus --version prometheus || failed Prometheus
 unpack registry usr/bin/docker-registry --version docker-registry || failed docker-registry
+knot || failed Knot
+unpack pebble usr/bin/pebble -h pebble || failed Pebble

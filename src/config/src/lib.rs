@@ -23,6 +23,7 @@ pub use agent::AgentConfig;
 pub use autoscaling::AutoscalingConfig;
 pub use barque_input::{Problem, from_value};
 pub use barque_settings::duties::switched_off;
+pub use barque_settings::{AcmeConfig, AddressHookConfig, DnsUpdateConfig, PublishConfig};
 pub use barque_settings::{
     AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig,
     BackupConfig, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig,

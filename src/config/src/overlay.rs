@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use barque_settings::{
-    AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, IngressConfig,
-    LoadBalancersConfig, LogConfig, PodNetworksConfig, ServicesConfig, Source, StorageConfig, TimingsConfig,
-    TracingConfig, VolumesConfig, WireGuardConfig,
+    AcmeConfig, AddressHookConfig, AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig,
+    FenceCommandConfig, IngressConfig, LoadBalancersConfig, LogConfig, PodNetworksConfig, PublishConfig,
+    ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig, VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +53,12 @@ pub struct Overlay {
     pub wireguard: Option<WireGuardConfig>,
     /// See [`ServerConfig::ingress`].
     pub ingress: Option<IngressConfig>,
+    /// See [`ServerConfig::acme`].
+    pub acme: Option<AcmeConfig>,
+    /// See [`ServerConfig::publish`].
+    pub publish: Option<PublishConfig>,
+    /// See [`ServerConfig::address_hook`].
+    pub address_hook: Option<AddressHookConfig>,
     /// See [`ServerConfig::load_balancers`].
     pub load_balancers: Option<LoadBalancersConfig>,
     /// See [`ServerConfig::autoscaling`].
@@ -100,6 +106,8 @@ impl Overlay {
         if let Some(s3) = overlay.backup.as_mut().and_then(|backup| backup.s3.as_mut()) {
             named.extend(s3.credentials_file.iter_mut().chain(&mut s3.ca_file));
         }
+        named.extend(overlay.acme.as_mut().and_then(|acme| acme.ca_file.as_mut()));
+        named.extend(overlay.publish.as_mut().and_then(|publish| publish.dns.as_mut()).map(|dns| &mut dns.key_file));
         for file in named {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);
@@ -130,6 +138,9 @@ impl Overlay {
         set(&mut config.pod_networks, self.pod_networks.as_ref());
         set(&mut config.wireguard, self.wireguard.as_ref());
         set(&mut config.ingress, self.ingress.as_ref());
+        set(&mut config.acme, self.acme.as_ref());
+        set(&mut config.publish, self.publish.as_ref());
+        set(&mut config.address_hook, self.address_hook.as_ref());
         set(&mut config.load_balancers, self.load_balancers.as_ref());
         set(&mut config.autoscaling, self.autoscaling.as_ref());
         set(&mut config.storage, self.storage.as_ref());

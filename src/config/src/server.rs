@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use barque_raft::{FEATURE_LEVEL, MemberRole};
 use barque_settings::duties::{all_duties, switched_off};
 use barque_settings::{
-    ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig, BalancerSettings, CertificateSettings,
-    ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
-    LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, RequestHeaderConfig, ServicesConfig,
-    StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig, VolumesConfig, WireGuardConfig,
+    AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
+    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig,
+    FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig,
+    RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig,
+    VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +113,15 @@ pub struct ServerConfig {
     /// The Traefik add-on.
     #[serde(default, skip_serializing_if = "IngressConfig::is_default")]
     pub ingress: IngressConfig,
+    /// Certificates for Ingresses.
+    #[serde(default, skip_serializing_if = "AcmeConfig::is_unset")]
+    pub acme: AcmeConfig,
+    /// Names that follow live machines.
+    #[serde(default, skip_serializing_if = "PublishConfig::is_unset")]
+    pub publish: PublishConfig,
+    /// The program that moves an address to a live machine.
+    #[serde(default, skip_serializing_if = "AddressHookConfig::is_unset")]
+    pub address_hook: AddressHookConfig,
     /// The StorageClass `nfs`.
     #[serde(default, skip_serializing_if = "VolumesConfig::is_default")]
     pub volumes: VolumesConfig,
@@ -172,6 +182,9 @@ impl ServerConfig {
             load_balancers: LoadBalancersConfig::default(),
             vip: None,
             ingress: IngressConfig::default(),
+            acme: AcmeConfig::default(),
+            publish: PublishConfig::default(),
+            address_hook: AddressHookConfig::default(),
             volumes: VolumesConfig::default(),
             autoscaling: AutoscalingConfig::default(),
             storage: StorageConfig::default(),
@@ -338,6 +351,9 @@ impl ServerConfig {
         self.failover.check()?;
         self.fencing.check()?;
         self.ingress.check()?;
+        self.acme.check()?;
+        self.publish.check()?;
+        self.address_hook.check()?;
         let network = self.pod_networks.settings(&self.services)?;
         self.wireguard.check(&self.pod_networks)?;
         let advertise = self.cluster.advertise.as_deref().unwrap_or_default();

@@ -10,6 +10,7 @@ mod cluster;
 mod cluster_admin;
 mod cluster_port;
 pub mod cluster_settings;
+mod dns_update;
 mod duties;
 mod error;
 mod fencing;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use barque_api::Object;
 use barque_api::world::World;
 use barque_raft::RaftStore;
+use barque_runtime::DutyContext;
 use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Store, StoreError, Txn, TxnOutcome};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,4 +34,15 @@ pub async fn commit(
 ) -> Result<bool, StoreError> {
     let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions, ops };
     Ok(matches!(store.propose(txn, WRITE_TIMEOUT).await?, TxnOutcome::Committed { .. }))
+}
+
+/// As [`commit`], and also false if the duty's term is over. Without operations it confirms leadership.
+pub async fn commit_as_leader(
+    context: &DutyContext,
+    preconditions: Vec<Precondition>,
+    ops: Vec<Op>,
+) -> Result<bool, StoreError> {
+    let request_id = RequestId(context.world.new_request_id());
+    let txn = Txn { request_id, actor_term: Some(context.token.term()), preconditions, ops };
+    Ok(matches!(context.store.propose(txn, WRITE_TIMEOUT).await?, TxnOutcome::Committed { .. }))
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, require};
 
 const DEFAULT_KEEP: usize = 48;
 
@@ -133,10 +133,6 @@ impl S3Config {
             "must be names of letters, digits and -_. between slashes",
         )
     }
-}
-
-fn require(holds: bool, option: &'static str, problem: &str) -> Result<(), ConfigError> {
-    if holds { Ok(()) } else { Err(ConfigError::Option { option, problem: problem.to_owned() }) }
 }
 
 #[cfg(test)]

@@ -63,6 +63,8 @@ pub const NAMES: &[&str] = &[
     "csrcleaner",
     "apiservice",
     "ingress",
+    "acme",
+    "publish",
     "sessions",
     "leader-events",
 ];

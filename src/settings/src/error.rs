@@ -62,3 +62,8 @@ impl From<ConfigError> for Problem {
         }
     }
 }
+
+/// Refuses an option unless a condition holds.
+pub(crate) fn require(holds: bool, option: &'static str, problem: &str) -> Result<(), ConfigError> {
+    if holds { Ok(()) } else { Err(ConfigError::Option { option, problem: problem.to_owned() }) }
+}

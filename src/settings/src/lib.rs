@@ -4,6 +4,7 @@
 //! `barque-config` assembles the sections into whole files. It also holds the
 //! sections that only a component can validate, such as `admission` and `scheduler`.
 
+mod acme;
 mod agent_error;
 mod api;
 mod audit;
@@ -22,6 +23,7 @@ mod master;
 mod nodeipam;
 mod pod_backend;
 mod pod_networks;
+mod publish;
 mod services;
 pub mod source;
 mod storage;
@@ -32,6 +34,7 @@ mod upgrades;
 mod volumes;
 mod wireguard;
 
+pub use acme::AcmeConfig;
 pub use agent_error::AgentError;
 pub use api::ApiConfig;
 pub use audit::AuditConfig;
@@ -52,6 +55,7 @@ pub use load_balancers::{AddressRange, InvalidAddressRange, LoadBalancersConfig,
 pub use master::{BalancerSettings, CertificateSettings};
 pub use nodeipam::{IndivisibleNetwork, NodeIpamOptions, PodNetwork};
 pub use pod_networks::PodNetworksConfig;
+pub use publish::{AddressHookConfig, DnsUpdateConfig, PublishConfig};
 pub use services::ServicesConfig;
 pub use source::Source;
 pub use storage::StorageConfig;

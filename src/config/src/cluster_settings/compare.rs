@@ -12,7 +12,8 @@ use super::tree;
 use crate::server::ServerConfig;
 
 /// The sections that should be the same on all masters.
-pub const COMPARED: [&str; 14] = [
+pub const COMPARED: [&str; 16] = [
+    "acme",
     "admission",
     "audit",
     "auth",
@@ -23,6 +24,7 @@ pub const COMPARED: [&str; 14] = [
     "ingress",
     "loadBalancers",
     "podNetworks",
+    "publish",
     "services",
     "vip",
     "volumes",

@@ -19,7 +19,8 @@ use crate::autoscaling::AutoscalingConfig;
 use crate::server::ServerConfig;
 
 /// The sections of `server.yaml` that the cluster can hold.
-pub const SECTIONS: [&str; 11] = [
+pub const SECTIONS: [&str; 13] = [
+    "acme",
     "admission",
     "audit",
     "auth",
@@ -28,20 +29,22 @@ pub const SECTIONS: [&str; 11] = [
     "failover",
     "ingress",
     "loadBalancers",
+    "publish",
     "vip",
     "volumes",
     "wireguard",
 ];
 
 /// Options whose file may hold a credential.
-const SECRET_FILES: [&str; 5] = [
+const SECRET_FILES: [&str; 6] = [
     "admission.imagePolicy.kubeconfig",
     "auth.authorization.webhook.kubeconfig",
     "auth.tokenFile",
     "auth.tokenWebhook.kubeconfig",
     "backup.s3.credentialsFile",
+    "publish.dns.keyFile",
 ];
-const CA_FILES: [&str; 3] = ["auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile"];
+const CA_FILES: [&str; 4] = ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile"];
 const POLICY_FILES: [&str; 2] = ["audit.policyFile", "auth.authenticationConfig"];
 /// Options of [`SECTIONS`] that name a place on one machine, or a file that names others.
 pub(super) const MACHINE_OPTIONS: [&str; 5] = [

@@ -3,12 +3,14 @@
 use std::error::Error;
 use std::net::{Ipv6Addr, SocketAddr};
 
+use barque_api::world::World;
 use barque_apiserver::auth::remote::kubeconfig_server;
 use barque_apiserver::auth::token::jwt::Algorithm;
 use barque_config::cluster_settings::{ClusterSettings, SECTIONS, write_files};
 use barque_config::{ConfigError, Problem, ServerConfig, from_value};
 use serde_json::Value;
 
+use crate::dns_update::DnsClient;
 use crate::policy_files;
 
 /// A master's effective configuration.
@@ -77,6 +79,9 @@ fn check_files(config: &ServerConfig, strict: bool) -> Result<(), Box<dyn Error>
     barque_pki::tls::front_proxy(config)?;
     if let Some(s3) = config.backup.as_ref().and_then(|it| it.s3.as_ref()).filter(|it| it.credentials_file.is_some()) {
         barque_backup::Bucket::open(s3)?;
+    }
+    if let Some(dns) = &config.publish.dns {
+        DnsClient::new(dns, World::system())?;
     }
     let mut algorithms = config.auth.oidc.iter().flat_map(|oidc| &oidc.signing_algs);
     if let Some(name) = algorithms.find(|name| Algorithm::parse(name).is_none()) {
