@@ -125,7 +125,7 @@ fn within<T: Send>(space: &str, work: impl FnOnce() -> io::Result<T> + Send) -> 
 }
 
 /// A socket that is given all frames that come in at a link, and puts others on it.
-fn tap(link: &str) -> io::Result<OwnedFd> {
+pub(crate) fn tap(link: &str) -> io::Result<OwnedFd> {
     let mut links = getifaddrs()?.filter(|found| found.interface_name == link);
     let address = links.find_map(|found| found.address?.as_link_addr().copied());
     let address = address.ok_or_else(|| io::Error::other(format!("there is no link {link}")))?;
@@ -143,7 +143,7 @@ fn tap(link: &str) -> io::Result<OwnedFd> {
 
 /// Carries frames in one direction until it is over.
 #[allow(clippy::disallowed_methods, reason = "real packets take real time")]
-fn carry(from: &OwnedFd, to: &OwnedFd, time: Duration, jitter: Duration, over: &AtomicBool) {
+pub(crate) fn carry(from: &OwnedFd, to: &OwnedFd, time: Duration, jitter: Duration, over: &AtomicBool) {
     let mut under_way: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
     let (mut buffer, mut held) = (vec![0; LONGEST], 0);
     while !over.load(Ordering::Relaxed) {

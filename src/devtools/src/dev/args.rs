@@ -2,8 +2,10 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use barque_agent::options::SESSIONS_PER_CONNECTION;
+use barque_netns::bed::Distance;
 use clap::{Args, Subcommand};
 
 use crate::addons::AddonArgs;
@@ -71,6 +73,12 @@ pub struct DevArgs {
     /// Give LoadBalancer Services virtual IPs from the hosts' subnet.
     #[arg(long, requires = "hosts", conflicts_with = "zones")]
     pub virtual_ips: bool,
+    /// Add this round-trip time between hosts of different zones.
+    #[arg(long, value_name = "MS", requires = "hosts", value_parser = clap::value_parser!(u16).range(0..=1000))]
+    pub zone_round_trip_ms: Option<u16>,
+    /// Drop this share of the packets between hosts of different zones, in each direction.
+    #[arg(long, value_name = "PERCENT", requires = "hosts", value_parser = loss_percent)]
+    pub zone_loss_percent: Option<f64>,
     /// Add-ons.
     #[command(flatten)]
     pub addons: AddonArgs,
@@ -81,6 +89,18 @@ impl DevArgs {
     pub fn agents(&self) -> u16 {
         self.agents.or(self.hosts).unwrap_or(1)
     }
+
+    /// The distance between zones, if one was asked for.
+    pub(super) fn distance(&self) -> Option<Distance> {
+        (self.zone_round_trip_ms.is_some() || self.zone_loss_percent.is_some()).then(|| Distance {
+            round_trip: Duration::from_millis(self.zone_round_trip_ms.unwrap_or(0).into()),
+            loss_percent: self.zone_loss_percent.unwrap_or(0.0),
+        })
+    }
+}
+
+fn loss_percent(text: &str) -> Result<f64, &'static str> {
+    text.parse::<f64>().ok().filter(|percent| (0.0..=50.0).contains(percent)).ok_or("expected a number from 0 to 50")
 }
 
 /// What `barque dev` does besides starting.

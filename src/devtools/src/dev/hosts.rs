@@ -66,6 +66,10 @@ pub fn check(args: &DevArgs) -> Result<(), DevError> {
     if args.zones.len() > usize::from(count) {
         return Err(DevError::Refused(format!("{} zones need as many hosts, not --hosts {count}", args.zones.len())));
     }
+    if args.distance().is_some() && args.zones.iter().all(|zone| *zone == args.zones[0]) {
+        let problem = "--zone-round-trip-ms and --zone-loss-percent need two different --zones";
+        return Err(DevError::Refused(problem.to_owned()));
+    }
     Ok(Bed::check(args.agents() > 0)?)
 }
 
@@ -87,6 +91,9 @@ pub fn boot(dir: &Path, args: &DevArgs) -> Result<(Option<Bed>, Vec<DevHost>), D
         .collect();
     let range = earlier.map(|topology| topology.range);
     let bed = Bed::start(BedOptions { hosts: specs.clone(), routed: true, dir: Some(dir.join("hosts")), range })?;
+    if let Some(distance) = args.distance() {
+        bed.set_distance(distance)?;
+    }
     remembered::write(&dir.join(FILE), &Topology { range: bed.range(), hosts: count, zones: args.zones.clone() })?;
     let mut hosts = Vec::new();
     for HostSpec { name, zone, docker } in specs {

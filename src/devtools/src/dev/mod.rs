@@ -282,6 +282,10 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     } else if let Some(why) = layout.pod_network.off_because {
         println!("Pods run on Docker's bridge and lack NetworkPolicy. The Pod network is off: {why}.");
     }
+    if let Some(distance) = args.distance() {
+        let (round_trip, loss) = (distance.round_trip.as_millis(), distance.loss_percent);
+        println!("Zones:        {round_trip} ms round trip, {loss}% packet loss in each direction");
+    }
     println!("All masters:  https://{}", layout.proxy);
     println!("Kubeconfig:   {}", layout.kubeconfig.display());
     println!();

@@ -40,6 +40,9 @@ pub enum BedError {
     /// The host runs.
     #[error("host {0} is already running")]
     Running(String),
+    /// The zones cannot be given that distance.
+    #[error("cannot set the distance between zones: {0}")]
+    Distance(&'static str),
     /// A program failed.
     #[error("{command} failed: {output}")]
     Command {

@@ -119,6 +119,11 @@ fn enter_other_namespaces(nsenter: &mut Command) {
 pub struct NetworkNamespace(PathBuf);
 
 impl NetworkNamespace {
+    /// That of a process, by the machine's PID for it.
+    pub(super) fn of_process(pid: u32) -> Self {
+        Self(PathBuf::from(format!("/proc/{pid}/ns/net")))
+    }
+
     /// Runs `work` on a new thread in the namespace and waits for it. Sockets,
     /// threads and processes that it creates stay in the namespace.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, BedError> {

@@ -21,6 +21,7 @@
 //! All calls block.
 
 mod addresses;
+mod distance;
 mod docker;
 mod error;
 mod host;
@@ -42,6 +43,8 @@ use parking_lot::Mutex;
 
 use self::addresses::Port;
 pub use self::addresses::{machine_routes, overlaps};
+use self::distance::DelayLine;
+pub use self::distance::Distance;
 pub use self::error::BedError;
 pub use self::host::{Host, NetworkNamespace};
 use self::process::Holder;
@@ -92,6 +95,7 @@ struct Slot {
 pub struct Bed {
     // Dropped in this order: the switch cleans up after the hosts.
     slots: Vec<Slot>,
+    delay_line: Mutex<Option<DelayLine>>,
     switch: Switch,
     /// Each slot's side of the partitions; 0 is the machine's.
     groups: Mutex<Vec<u32>>,
@@ -149,7 +153,8 @@ impl Bed {
             init: Arc::default(),
             watchdog: Arc::default(),
         });
-        let bed = Self { slots: slots.collect(), switch, groups, dir, cgroup, with_systemd };
+        let bed =
+            Self { slots: slots.collect(), delay_line: Mutex::default(), switch, groups, dir, cgroup, with_systemd };
         std::thread::scope(|scope| {
             let bed = &bed;
             let boots: Vec<_> = bed.names().map(|name| scope.spawn(move || bed.boot(name))).collect();
@@ -263,6 +268,17 @@ impl Bed {
     /// Ends the partition of hosts.
     pub fn heal(&self, names: &[&str]) -> Result<(), BedError> {
         self.regroup(names, |_| 0)
+    }
+
+    /// Delays and drops packets between routed zones for the rest of the bed's life. Packets within
+    /// a zone, to or from the machine, and between partitioned hosts are not affected.
+    pub fn set_distance(&self, distance: Distance) -> Result<(), BedError> {
+        let mut line = self.delay_line.lock();
+        if line.is_some() {
+            return Err(BedError::Distance("it is set already"));
+        }
+        *line = Some(DelayLine::start(&self.switch, self.slots.iter().map(|slot| slot.port), distance)?);
+        Ok(())
     }
 
     /// Copies images from the machine's Docker engine to those of all hosts.

@@ -12,7 +12,7 @@ use rand::seq::SliceRandom;
 
 use super::addresses::{POOL, Port, RANGE_PREFIX, machine_routes, overlaps};
 use super::process::{Holder, append_script, output, wait_until};
-use super::{BedError, Host};
+use super::{BedError, Host, NetworkNamespace};
 
 /// How long the bed of a killed owner may take to release its range.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -71,6 +71,10 @@ impl Switch {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.holder.pid.to_string(), "--net", "--", program]);
         command
+    }
+
+    pub fn network(&self) -> NetworkNamespace {
+        NetworkNamespace::of_process(self.holder.pid)
     }
 
     /// Gives a host its `eth0`, addresses and default routes.

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::process::{output, wait_until};
 use super::*;
@@ -77,4 +77,59 @@ fn hosts_are_separate_and_can_be_partitioned_and_rebooted() {
     let dir = bed.dir().to_owned();
     drop(bed);
     assert!(!exists(on_b) && !dir.exists());
+}
+
+/// How long a host takes to refuse a connection; `None` without a response.
+#[allow(clippy::disallowed_methods, reason = "real packets take real time")]
+fn round_trip(address: IpAddr) -> Option<Duration> {
+    let began = Instant::now();
+    // Shorter than the second after which TCP repeats a SYN.
+    let attempt = TcpStream::connect_timeout(&SocketAddr::new(address, 9), Duration::from_millis(800));
+    attempt.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused).then(|| began.elapsed())
+}
+
+#[test]
+fn distance_delays_and_drops_packets_only_between_zones() {
+    if let Err(error) = Bed::check(false) {
+        return barque_prerequisites::missing(&format!("test hosts ({error})"));
+    }
+    let start = |routed: bool| {
+        let hosts = [("a", "west"), ("b", "west"), ("c", "east")].map(|(name, zone)| HostSpec {
+            name: name.to_owned(),
+            zone: zone.to_owned(),
+            docker: false,
+        });
+        Bed::start(BedOptions { hosts: hosts.to_vec(), routed, ..BedOptions::default() }).unwrap()
+    };
+    let trips = |bed: &Bed, from: &str, to: &str| {
+        let addresses: [IpAddr; 2] = [bed.ipv4(to).unwrap().into(), bed.ipv6(to).unwrap().into()];
+        bed.host(from).unwrap().network().run(|| addresses.map(round_trip)).unwrap()
+    };
+    let far = Distance { round_trip: Duration::from_millis(100), loss_percent: 0.0 };
+    let is_near = |trip: Option<Duration>| trip.is_some_and(|took| took < far.round_trip);
+    assert!(matches!(start(false).set_distance(far), Err(BedError::Distance(_))), "there is one subnet");
+
+    let bed = start(true);
+    assert!(bed.set_distance(Distance { loss_percent: f64::NAN, ..far }).is_err());
+    bed.set_distance(far).unwrap();
+    assert!(bed.set_distance(far).is_err());
+    // The first packets also wait for address resolution.
+    for (from, to) in [("a", "c"), ("c", "a"), ("a", "c")] {
+        assert!(wait_until(DEADLINE, || {
+            let took = trips(&bed, from, to);
+            assert!(!took.into_iter().any(is_near), "{from} to {to} and back took {took:?}");
+            took.iter().all(Option::is_some)
+        }));
+    }
+    assert!(wait_until(DEADLINE, || trips(&bed, "a", "b").into_iter().all(is_near)));
+    assert!(wait_until(DEADLINE, || is_near(round_trip(bed.ipv4("c").unwrap().into()))), "the machine is near");
+    bed.partition(&["a", "c"]).unwrap();
+    assert_eq!([trips(&bed, "b", "c"), trips(&bed, "c", "b")], [[None; 2]; 2]);
+    assert!(wait_until(DEADLINE, || trips(&bed, "a", "c").iter().all(Option::is_some)));
+
+    let lossy = start(true);
+    assert!(wait_until(DEADLINE, || trips(&lossy, "a", "c").iter().all(Option::is_some)));
+    lossy.set_distance(Distance { round_trip: Duration::ZERO, loss_percent: 100.0 }).unwrap();
+    assert_eq!(trips(&lossy, "a", "c"), [None; 2]);
+    assert!(wait_until(DEADLINE, || trips(&lossy, "a", "b").iter().all(Option::is_some)));
 }
