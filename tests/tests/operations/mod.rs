@@ -2,6 +2,7 @@
 
 mod address;
 mod backups;
+mod distance;
 mod restore;
 mod settings;
 mod upgrade;

@@ -64,6 +64,7 @@ impl Application {
         namespace: &str,
         nodes: &[Node],
         image: &str,
+        request_timeout: Duration,
         notes: &mut Vec<String>,
     ) -> Result<Self, DrillError> {
         let replicas = nodes.iter().filter(|node| node.schedulable).count().min(MAX_NODES);
@@ -74,7 +75,7 @@ impl Application {
         }
         let mut application = Self {
             load: Arc::clone(load),
-            prober: Prober::new(namespace)?,
+            prober: Prober::new(namespace, request_timeout)?,
             replicas,
             namespace: namespace.to_owned(),
             nodes: nodes.to_vec(),

@@ -14,6 +14,7 @@ mod recording;
 mod report;
 mod round;
 mod stateful;
+mod steady;
 mod traffic;
 mod victims;
 mod workload;
@@ -35,6 +36,7 @@ use reqwest::Method;
 use round::{Runner, unless_interrupted};
 use serde_json::{Value, json};
 use stateful::Stateful;
+use steady::Steady;
 use tokio::task::JoinSet;
 use victims::{Cluster, Means};
 
@@ -147,6 +149,25 @@ pub struct DrillArgs {
     /// of `barque dev --hosts`.
     #[arg(long, value_name = "PATH", conflicts_with = "stateful", value_parser = absolute_path)]
     pub stateful_dir: Option<String>,
+    /// Before the first fault, run the load for this long. An election, an unready node or a disturbed Pod
+    /// in that time fails the drill.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u16).range(1..=3600))]
+    pub steady: Option<u16>,
+    /// A request to the web application fails after this long. Use 1500 on links that lose packets.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = traffic::TIMEOUT.as_millis() as u16,
+        conflicts_with = "no_traffic",
+        value_parser = clap::value_parser!(u16).range(100..=10_000)
+    )]
+    pub request_timeout_ms: u16,
+}
+
+impl DrillArgs {
+    fn request_timeout(&self) -> Duration {
+        Duration::from_millis(self.request_timeout_ms.into())
+    }
 }
 
 fn absolute_path(path: &str) -> Result<String, &'static str> {
@@ -189,6 +210,16 @@ pub enum DrillError {
         disturbed: usize,
         /// Rounds after which nothing could be written, or the application did not recover.
         unfinished: usize,
+    },
+    /// The cluster reacted to a fault during `--steady`, when there was none.
+    #[error("without a fault: {elections} elections; {not_ready} nodes not ready; {disturbed} Pods disturbed")]
+    Unsteady {
+        /// New terms.
+        elections: u64,
+        /// Nodes that stopped being ready.
+        not_ready: usize,
+        /// Pods whose containers were restarted, that moved, or that are gone.
+        disturbed: usize,
     },
 }
 
@@ -256,7 +287,6 @@ async fn rounds(
     let mut notes = Vec::new();
     let application = unless_interrupted(start_application(args, entry, &load, namespace, &nodes, &mut notes)).await?;
     let stateful = unless_interrupted(Stateful::start(args, entry, &load, namespace, &nodes)).await?;
-    let mut pods_before = pods(entry, namespace).await?;
     let mut tasks = JoinSet::new();
     for own in 0..usize::from(args.clients) {
         tasks.spawn(load::client(Arc::clone(&load), own));
@@ -264,6 +294,14 @@ async fn rounds(
     let watchers: Vec<_> =
         (0..load.masters.len()).map(|first| tokio::spawn(load::watch(Arc::clone(&load), first, from))).collect();
 
+    let mut steady = None;
+    if let Some(seconds) = args.steady {
+        if !args.json {
+            println!("running the load for {seconds} s without a fault");
+        }
+        steady = Some(unless_interrupted(Steady::observe(entry, &load, application.as_ref(), seconds)).await?);
+    }
+    let mut pods_before = pods(entry, namespace).await?;
     let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application, stateful: stateful.as_ref() };
     let (mut rounds, mut disturbed_pods) = (Vec::new(), Vec::new());
     for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
@@ -331,7 +369,8 @@ async fn rounds(
     }
     violations.extend(found.iter().map(|violation| format!("{}: {}", violation.kind, violation.detail)));
     disturbed_pods.extend(disturbed(&pods_before, &pods(entry, namespace).await?));
-    Ok(Report::new(rounds, &operations, violations, disturbed_pods).without(notes).with_appends(appends))
+    let report = Report::new(rounds, &operations, violations, disturbed_pods).without(notes).with_appends(appends);
+    Ok(report.with_steady(steady).with_request_timeout(args.request_timeout()))
 }
 
 /// Starts the web application. Unless the user named its image, the drill goes on without it if need be.
@@ -347,7 +386,7 @@ async fn start_application(
         return Ok(None);
     }
     let image = args.web_image.as_deref().unwrap_or(application::DEFAULT_IMAGE);
-    let why = match Application::start(entry, load, namespace, nodes, image, notes).await {
+    let why = match Application::start(entry, load, namespace, nodes, image, args.request_timeout(), notes).await {
         Ok(application) => return Ok(Some(Arc::new(application))),
         Err(error) if args.web_image.is_some() => return Err(error),
         Err(DrillError::Unfit(why)) => why,

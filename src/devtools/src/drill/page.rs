@@ -2,7 +2,7 @@
 
 use super::impact::{Impact, Route};
 use super::report::{Report, Round, name, seconds};
-use super::traffic::{PERIOD, TIMEOUT};
+use super::traffic::PERIOD;
 
 const SECOND: u64 = 1_000_000_000;
 /// The plot within a timeline, which is 1,000 units wide.
@@ -33,7 +33,8 @@ pub fn render(report: &Report) -> String {
     if !rows.is_empty() {
         page += &format!(
             "<h2>Application</h2><p class=hint>One request every {PERIOD:?} through each route, with a timeout of \
-             {TIMEOUT:?}. Times are the median / worst of all rounds.</p>\n"
+             {:?}. Times are the median / worst of all rounds.</p>\n",
+            report.request_timeout
         );
         page +=
             &table(["Fault", "Through", "Failed requests", "Longest outage", "Last failure", "Full strength"], &rows);

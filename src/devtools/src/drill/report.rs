@@ -1,6 +1,7 @@
 //! What a drill found.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use barque_history::appends::{LOST_APPEND, TWO_WRITERS};
 use barque_history::{Operation, Outcome, Violation, gaps};
@@ -8,6 +9,8 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use super::impact::{Impact, Route};
+use super::steady::Steady;
+use super::traffic::TIMEOUT;
 use super::{DrillError, Fault};
 
 /// Violations shown; the JSON has them all.
@@ -42,6 +45,8 @@ pub struct Round {
 #[derive(Debug)]
 pub struct Report {
     pub rounds: Vec<Round>,
+    pub request_timeout: Duration,
+    steady: Option<Steady>,
     not_measured: Vec<String>,
     answered: usize,
     unknown: usize,
@@ -184,6 +189,8 @@ impl Report {
             disturbed,
             not_measured: Vec::new(),
             appends: None,
+            request_timeout: TIMEOUT,
+            steady: None,
         }
     }
 
@@ -195,6 +202,16 @@ impl Report {
     /// Adds the findings about the stateful writer, if there was one.
     pub fn with_appends(self, appends: Option<Appends>) -> Self {
         Self { appends, ..self }
+    }
+
+    /// Adds what happened before the first fault, if that was watched.
+    pub fn with_steady(self, steady: Option<Steady>) -> Self {
+        Self { steady, ..self }
+    }
+
+    /// Says after how long a request counted as failed.
+    pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
+        Self { request_timeout, ..self }
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -236,6 +253,9 @@ impl Report {
         });
         if let Some(appends) = &self.appends {
             value["stateful"] = serde_json::json!(appends);
+        }
+        if let Some(steady) = &self.steady {
+            value["steady"] = serde_json::json!(steady);
         }
         format!("{value:#}")
     }
@@ -314,6 +334,9 @@ impl Report {
     /// The reasons for the verdict, one on each line.
     pub fn findings(&self) -> String {
         let mut text = String::new();
+        if let Some(steady) = &self.steady {
+            let _ = writeln!(text, "{}", steady.line());
+        }
         for note in &self.not_measured {
             let _ = writeln!(text, "Not measured: {note}");
         }
@@ -347,7 +370,7 @@ impl Report {
     pub fn verdict(&self) -> Result<(), DrillError> {
         let unfinished = self.rounds.iter().filter(|round| round.is_unfinished()).count();
         if self.violations.is_empty() && self.disturbed.is_empty() && unfinished == 0 {
-            return Ok(());
+            return self.steady.as_ref().map_or(Ok(()), Steady::verdict);
         }
         Err(DrillError::Failed { violations: self.violations.len(), disturbed: self.disturbed.len(), unfinished })
     }

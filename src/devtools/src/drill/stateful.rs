@@ -78,7 +78,8 @@ impl Stateful {
 
         let addresses: Vec<SocketAddr> =
             nodes.iter().filter_map(|node| node.addresses.first()).map(|ip| SocketAddr::new(*ip, port)).collect();
-        let (prober, acknowledgements) = (Prober::new(namespace)?, Arc::new(Mutex::new(Acknowledgements::default())));
+        let (prober, acknowledgements) =
+            (Prober::new(namespace, TIMEOUT)?, Arc::new(Mutex::new(Acknowledgements::default())));
         let polling = poll(prober.clone(), addresses.clone(), Arc::clone(load), Arc::clone(&acknowledgements));
         let stateful = Self {
             load: Arc::clone(load),

@@ -142,6 +142,26 @@ fn the_report_shows_the_stateful_writer_only_if_there_was_one() {
     assert_eq!(json["faults"][0]["statefulWriteGap"]["medianMs"], 41_500.0);
 }
 
+#[test]
+fn an_election_without_a_fault_fails_the_drill() {
+    let report = |steady: Option<Steady>| Report::new(Vec::new(), &[], Vec::new(), Vec::new()).with_steady(steady);
+    assert!(!report(None).json().contains("steady"));
+    report(Some(Steady::default())).verdict().unwrap();
+    let traffic = vec![steady::Requests { through: Route::Service, requests: 900, failed: 2 }];
+    let bad = report(Some(Steady { seconds: 45, elections: 3, traffic, ..Steady::default() }));
+    let error = bad.verdict().unwrap_err().to_string();
+    assert_eq!(error, "without a fault: 3 elections; 0 nodes not ready; 0 Pods disturbed");
+    for shown in [bad.text(), page::render(&bad)] {
+        assert!(shown.contains("45 s without a fault: 3 elections") && shown.contains("Service 2 of 900"), "{shown}");
+    }
+    let json: Value = serde_json::from_str(&bad.json()).unwrap();
+    let expected = json!({
+        "seconds": 45, "elections": 3, "nodesNotReady": [], "podsDisturbed": [], "longestWritePauseMs": 0,
+        "traffic": [{"through": "service", "requests": 900, "failed": 2}],
+    });
+    assert_eq!(json["steady"], expected);
+}
+
 /// Keeps out gaps that are the time-outs of clients who all wait for one master.
 #[test]
 fn clients_keep_to_their_masters_until_a_call_fails() {

@@ -17,7 +17,7 @@ use super::load::Load;
 
 /// Between two requests through a route.
 pub const PERIOD: Duration = Duration::from_millis(50);
-/// A request that takes longer has failed. This also bounds the requests in flight.
+/// The default of `--request-timeout-ms`.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A route and its addresses, of which there is at least one.
@@ -35,9 +35,10 @@ pub struct Prober {
 }
 
 impl Prober {
-    pub fn new(namespace: &str) -> Result<Self, DrillError> {
+    /// A request that outlasts the timeout has failed. This also bounds the requests in flight.
+    pub fn new(namespace: &str, timeout: Duration) -> Result<Self, DrillError> {
         let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
-        let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).timeout(TIMEOUT).build();
+        let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).timeout(timeout).build();
         let client = client.map_err(|error| DrillError::Unfit(errors::chain(&error)))?;
         Ok(Self { client, namespace: namespace.to_owned() })
     }
