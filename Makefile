@@ -59,7 +59,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -224,6 +224,11 @@ drill-dev: build ## The same in network namespaces, without Docker: zone faults 
 drill-power: build ingress-image ## Power off the leader's host of three, and measure requests, the virtual IP and Pod replacement (ROUNDS=10), as root
 	$(SUDO) env VIRTUAL_IPS=1 sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) 3 \
 	  --faults power-off-leader --rounds $(or $(ROUNDS),10) --clients 3 --html $(DRILL).html $(ARGS)
+
+drill-distance: build ## Compare the loss of a zone on one site and at 30 ms with 1% packet loss (ARGS="--steady 60 --rounds 3"), as root
+	@$(call need,python3)
+	@$(MAKE) -s ingress-image || echo "warning: the drill runs without an Ingress"
+	$(SUDO) python3 -B tests/tools/drill_distance.py $(BARQUE) $(DRILL)-distance $(ARGS)
 
 drill-postgresql: build clients ## Power off the primary's host under both manifests of docs/postgresql.md (ROUNDS=5 ARGS="--only patroni"), as root
 	@$(call need,mmdebstrap postgresql-client)
