@@ -1,7 +1,7 @@
 //! The composition of an agent process: its nodes, their runtime, their
 //! sessions and the log server.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,6 +201,11 @@ async fn run_docker(
     stop.arm(&pressure, &member);
     tasks.spawn(pressure.run(Arc::clone(&member)));
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
+    if options.dial_out {
+        let listening = SocketAddr::new(options.logs_listen.ip(), port);
+        let offering = barque_node::dial_out::run(Arc::clone(&masters), options.tls.clone(), listening);
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(offering));
+    }
     let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
     let (names, routes) = (vec![options.node_name.clone()], upgrade_routes(options, &masters));

@@ -6,6 +6,7 @@
 //! here spares both a dependency on `barque-agent`.
 
 pub mod allowed_masters;
+pub mod dial_out;
 pub mod masters;
 pub mod options;
 pub mod renewal;

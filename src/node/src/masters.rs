@@ -155,6 +155,11 @@ impl Masters {
         all
     }
 
+    /// All addresses, without changing whose turn it is.
+    pub(crate) fn known(&self) -> Vec<String> {
+        self.inner.lock().known.clone()
+    }
+
     /// What a master told about itself and the others.
     pub fn learn(&self, leader: Option<&str>, masters: &[String]) {
         if let Some(memory) = &self.memory {

@@ -9,8 +9,8 @@ use barque_proto::v1::tunnel_input::Kind;
 use barque_proto::v1::{TunnelInput, TunnelOutput};
 use barque_settings::AgentError;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_stream::StreamExt;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio_stream::{Stream, StreamExt};
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::Status;
 use tonic::transport::{Channel, Uri};
@@ -18,8 +18,8 @@ use tonic::transport::{Channel, Uri};
 use crate::options::Tls;
 use crate::tls;
 
-/// The most that one message to the relay carries.
-const CHUNK_BYTES: usize = 16 << 10;
+/// The most that one message to a master carries.
+pub(crate) const CHUNK_BYTES: usize = 16 << 10;
 /// The pause before each attempt to connect directly while a tunnel is in use.
 const DIRECT_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// So many in a row must succeed, or a session would keep returning to a link that flaps.
@@ -45,8 +45,16 @@ async fn open(
         ReaderStream::with_capacity(written, CHUNK_BYTES).map(|chunk| TunnelInput { kind: chunk.ok().map(Kind::Data) });
     let mut client = RelayClient::new(relay);
     let output = client.tunnel(tokio_stream::once(first).chain(rest)).await?.into_inner();
+    Ok(TokioIo::new(socket(output, writer)))
+}
+
+/// Reads what a master sends on a stream, and writes into the pipe that feeds that stream.
+pub(crate) fn socket(
+    output: impl Stream<Item = Result<TunnelOutput, Status>> + Send + Unpin + 'static,
+    writer: DuplexStream,
+) -> impl AsyncRead + AsyncWrite + Send + Unpin + 'static {
     let chunks = output.map(|chunk: Result<TunnelOutput, Status>| chunk.map(|it| it.data).map_err(io::Error::other));
-    Ok(TokioIo::new(tokio::io::join(StreamReader::new(chunks), writer)))
+    tokio::io::join(StreamReader::new(chunks), writer)
 }
 
 /// Completes once direct connections to `leader` work reliably.

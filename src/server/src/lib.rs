@@ -3,6 +3,7 @@
 
 mod access;
 mod acme;
+mod agent_address;
 mod aggregation;
 pub mod announce;
 mod backup;

@@ -1,38 +1,46 @@
 //! The way from any master to a node's agent, for streams such as logs. The
-//! Node object says where the agent listens; certificates say who is who.
+//! Node object says where the agent listens, or that it dials out; certificates say
+//! who is who.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_api::{Object, Reason, StatusError};
+use barque_api::{Reason, StatusError};
 use barque_apiserver::outbound::{PodDialer, PodPort};
 use barque_apiserver::{
     ExecRequest, FromContainer, FromPort, FromProcess, LogRequest, NodeProxy, PortRequest, ToContainer, ToProcess,
 };
 use barque_pki::certificates::Certificates;
+use barque_process::errors::chain;
 use barque_proto::v1::agent_streams_client::AgentStreamsClient;
 use barque_proto::v1::{
     ExecInput, ExecOutput, ExecStart, LogsRequest, PortInput, PortStart, TerminalSize, exec_input, exec_output,
     port_input,
 };
+use barque_sessions::CallbackService;
 use barque_store::Store;
 use barque_tls::Verifier;
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyExt as _, Limited};
-use serde_json::Value;
+use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity, Uri};
 use tower::ServiceExt as _;
+
+use crate::agent_address::AgentAddress;
 
 /// How long an agent may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The head start of a node's internal address over its external one.
+const EXTERNAL_DELAY: Duration = Duration::from_millis(300);
 /// Period and timeout of pings, which end pooled connections to Pods on a dead node.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// Limits for a response of an agent's kubelet endpoints.
@@ -43,12 +51,13 @@ const MAX_PAGE_BYTES: usize = 32 << 20;
 pub struct NodeStreams {
     store: Arc<dyn Store>,
     certificates: Certificates,
+    callbacks: CallbackService,
 }
 
 impl NodeStreams {
     /// With this master's certificates, whichever are current.
-    pub fn new(store: Arc<dyn Store>, certificates: Certificates) -> Self {
-        Self { store, certificates }
+    pub fn new(store: Arc<dyn Store>, certificates: Certificates, callbacks: CallbackService) -> Self {
+        Self { store, certificates, callbacks }
     }
 
     /// A client of a node's agent.
@@ -58,14 +67,16 @@ impl NodeStreams {
 
     /// A connection to a node's agent.
     pub(crate) async fn channel(&self, node: &str) -> Result<Channel, StatusError> {
-        let (host, port) = {
+        let address = {
             let snapshot = self.store.view().snapshot();
             let record =
                 snapshot.find("nodes", "", node).ok_or_else(|| unreachable_node(node, "the node does not exist"))?;
-            stream_address(record.object())
+            AgentAddress::of(record)
                 .ok_or_else(|| unreachable_node(node, "its agent has not reported an address and port"))?
         };
-        self.connect(node, &host, port).await.map_err(|error| unreachable_node(node, &error))
+        let connected =
+            if address.dial_out { self.call_back(node, &address).await } else { self.dial_any(node, &address).await };
+        connected.map_err(|error| unreachable_node(node, &error))
     }
 
     async fn get(&self, node: &str, path: &str) -> Result<Option<String>, StatusError> {
@@ -180,19 +191,48 @@ impl NodeStreams {
         Ok(output.map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, WHAT, &status))).boxed())
     }
 
-    async fn connect(&self, node: &str, host: &str, port: u16) -> Result<Channel, String> {
+    /// Connects over a stream that the agent has opened to this master.
+    async fn call_back(&self, node: &str, address: &AgentAddress) -> Result<Channel, String> {
+        let endpoint = self.endpoint(node, &address.internal, address.port)?;
+        let (callbacks, name) = (self.callbacks.clone(), node.to_owned());
+        let connector = tower::service_fn(move |_: Uri| {
+            let (callbacks, name) = (callbacks.clone(), name.clone());
+            async move { Ok::<_, io::Error>(TokioIo::new(callbacks.connect(&name).await)) }
+        });
+        let connected = endpoint.connect_with_connector(connector).await;
+        connected
+            .map_err(|error| format!("it dials out, and has no working connection to this master: {}", chain(&error)))
+    }
+
+    /// Connects at whichever address presents the node's certificate first.
+    async fn dial_any(&self, node: &str, address: &AgentAddress) -> Result<Channel, String> {
+        let began = Instant::now();
+        let internal = self.dial(node, &address.internal, address.port);
+        let Some(external) = &address.external else {
+            const HINT: &str = "; if it is behind NAT, set externalAddress or dialOut in its agent.yaml";
+            return internal
+                .await
+                .map_err(|error| if began.elapsed() < CONNECT_TIMEOUT { error } else { error + HINT });
+        };
+        let delayed = async {
+            sleep(EXTERNAL_DELAY).await;
+            self.dial(node, external, address.port).await
+        };
+        match future::select(internal.boxed(), delayed.boxed()).await.factor_first() {
+            (Ok(channel), _) => Ok(channel),
+            (Err(first), other) => other.await.map_err(|second| format!("{first}; {second}")),
+        }
+    }
+
+    async fn dial(&self, node: &str, host: &str, port: u16) -> Result<Channel, String> {
+        let endpoint = self.endpoint(node, host, port)?;
+        endpoint.connect().await.map_err(|error| format!("at {host}: {}", chain(&error)))
+    }
+
+    fn endpoint(&self, node: &str, host: &str, port: u16) -> Result<Endpoint, String> {
         let pem = self.certificates.current();
         let verifier = agent_verifier(&pem.authority, node).map_err(|error| error.to_string())?;
         let tls = ClientTlsConfig::new().domain_name(host).identity(Identity::from_pem(&pem.certificate, &pem.key));
-        let describe = |error: tonic::transport::Error| {
-            let mut text = error.to_string();
-            let mut cause = std::error::Error::source(&error);
-            while let Some(next) = cause {
-                text = format!("{text}: {next}");
-                cause = next.source();
-            }
-            text
-        };
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         Endpoint::from_shared(format!("https://{host}:{port}"))
             .and_then(|endpoint| {
@@ -202,10 +242,7 @@ impl NodeStreams {
                     .keep_alive_timeout(KEEPALIVE)
                     .tls_config_with_verifier(tls, verifier)
             })
-            .map_err(describe)?
-            .connect()
-            .await
-            .map_err(describe)
+            .map_err(|error| chain(&error))
     }
 }
 
@@ -297,13 +334,6 @@ fn port_messages(
     let data = input.map(futures::stream::iter).flatten_stream().flat_map(ReceiverStream::new);
     let kinds = futures::stream::iter([port_input::Kind::Start(start)]).chain(data.map(port_input::Kind::Data));
     kinds.map(|kind| PortInput { kind: Some(kind) })
-}
-
-pub(crate) fn stream_address(node: &Object) -> Option<(String, u16)> {
-    let addresses = node.get(&["status", "addresses"])?.as_array()?;
-    let host = addresses.iter().find(|a| a["type"] == "InternalIP")?["address"].as_str()?;
-    let port = node.get(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]).and_then(Value::as_u64)?;
-    Some((host.to_owned(), u16::try_from(port).ok().filter(|port| *port > 0)?))
 }
 
 /// Verifies an agent by subject: a node on a master's machine has no certificate for its address.

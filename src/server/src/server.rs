@@ -151,7 +151,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
     let pipeline =
         Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
-    let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone()));
+    let callbacks = barque_sessions::CallbackService::new(Arc::clone(store.view()));
+    let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone(), callbacks.clone()));
     pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
@@ -166,7 +167,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
-    let routes = routes.add_service(upgrades::service(&upgrader, &store));
+    let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     let routes = crate::node_links::start(routes, &store, &machines, &certificates, &token);
     let cluster_token = CancellationToken::new();
@@ -277,6 +278,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
             config.clone(),
             certificates.clone(),
             agents.clone(),
+            Arc::clone(&node_streams),
             restart.clone(),
             Arc::clone(settings),
         )?))

@@ -10,6 +10,7 @@
 //! be there by then. A slow agent costs nothing but its own delay.
 
 mod active;
+mod callbacks;
 mod certificates;
 mod deleted_node;
 mod identity;
@@ -38,6 +39,7 @@ mod fixtures;
 #[cfg(test)]
 mod server_tests;
 
+pub use callbacks::CallbackService;
 pub use certificates::{CertificateIssuer, ShownCertificate};
 pub use identity::Identity;
 pub use machines::{IndirectProbe, MachineMonitor, Reach};

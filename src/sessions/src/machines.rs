@@ -11,12 +11,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_network::addresses::NodeAddresses;
 use barque_network::reachability::{Detector, PROBE_TIMEOUT, Target, answers};
 use barque_network::records::CONDITION;
 use barque_runtime::Liveness;
 use barque_store::View;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -63,7 +65,8 @@ pub struct MachineMonitor {
     heartbeats: Arc<dyn Liveness>,
     down: Mutex<BTreeMap<String, Duration>>,
     indirect_probe: OnceLock<IndirectProbe>,
-    addresses: Mutex<BTreeSet<SocketAddr>>,
+    /// Where machines are probed, each with the external address that is probed along with it.
+    addresses: Mutex<BTreeMap<SocketAddr, Option<SocketAddr>>>,
     reach: Mutex<Reach>,
 }
 
@@ -91,7 +94,15 @@ impl MachineMonitor {
 
     /// Whether a node is probed at this address.
     pub(crate) fn watches(&self, address: SocketAddr) -> bool {
-        self.addresses.lock().contains(&address)
+        self.addresses.lock().contains_key(&address)
+    }
+
+    /// Whether the machine that is probed at this address responds there, or at its external address.
+    pub(crate) fn probe(&self, address: SocketAddr) -> BoxFuture<'static, bool> {
+        let external = self.addresses.lock().get(&address).copied().flatten();
+        let addresses = std::iter::once(address).chain(external);
+        let probes: FuturesUnordered<_> = addresses.map(|address| answers(address, PROBE_TIMEOUT)).collect();
+        probes.any(std::future::ready).boxed()
     }
 
     /// Probes for ever. Simulated nodes have no machine, and report no network.
@@ -99,7 +110,7 @@ impl MachineMonitor {
         let has_machine = |node: &Node| {
             node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == CONDITION)
         };
-        self.run_with(view, has_machine, |address| answers(address, PROBE_TIMEOUT)).await;
+        Arc::clone(&self).run_with(view, has_machine, |address| self.probe(address)).await;
     }
 
     /// Like [`Self::run`], over another network.
@@ -157,13 +168,16 @@ impl MachineMonitor {
     }
 
     fn list(&self, view: &View, has_machine: fn(&Node) -> bool, detector: &mut Detector) {
-        detector.watch(view.snapshot().list("nodes", None).filter_map(|record| {
+        let snapshot = view.snapshot();
+        let machines = snapshot.list("nodes", None).filter_map(|record| {
             let name = &record.key().object.name;
             self.last_seen(name)?;
             let node = record.typed::<Node>().ok().filter(|node| has_machine(node))?;
-            Some((name.to_string(), kubelet_address(&node)?))
-        }));
-        *self.addresses.lock() = detector.targets().map(|(_, target)| target.address()).collect();
+            Machine::of(name, &node)
+        });
+        let machines = told_apart(machines.collect());
+        *self.addresses.lock() = machines.iter().map(|it| (it.address, it.external)).collect();
+        detector.watch(machines.into_iter().map(|it| (it.node, it.address)));
     }
 
     fn judge(&self, detector: &mut Detector, indirect: &mut Detector, overdue: Duration) {
@@ -187,12 +201,33 @@ impl MachineMonitor {
     }
 }
 
-/// The port that firewalls leave open to masters.
-fn kubelet_address(node: &Node) -> Option<SocketAddr> {
-    let status = node.status.as_ref()?;
-    let address = status.addresses.as_ref()?.iter().find(|it| it.type_ == "InternalIP")?.address.parse().ok()?;
-    let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
-    Some(SocketAddr::new(address, port.try_into().ok()?))
+/// Where a node is probed: at its agent's port, which firewalls leave open to masters.
+struct Machine {
+    node: String,
+    /// It also names the machine in requests to other masters.
+    address: SocketAddr,
+    external: Option<SocketAddr>,
+}
+
+impl Machine {
+    /// `None` for a dial-out node: it would count as silent, or another machine would respond for it.
+    fn of(name: &str, node: &Node) -> Option<Self> {
+        let addresses = NodeAddresses::of(node).filter(|it| !it.dial_out)?;
+        let port = node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+        let port = u16::try_from(port).ok()?;
+        let external = addresses.external.map(|ip| SocketAddr::new(ip, port));
+        Some(Self { node: name.to_owned(), address: SocketAddr::new(addresses.internal, port), external })
+    }
+}
+
+/// Machines at different sites may have the same internal address. Those are probed only at their external one.
+fn told_apart(mut machines: Vec<Machine>) -> Vec<Machine> {
+    let mut seen = BTreeSet::new();
+    let shared: BTreeSet<SocketAddr> = machines.iter().map(|it| it.address).filter(|it| !seen.insert(*it)).collect();
+    for machine in machines.iter_mut().filter(|it| shared.contains(&it.address)) {
+        machine.address = machine.external.take().unwrap_or(machine.address);
+    }
+    machines
 }
 
 impl Liveness for MachineMonitor {

@@ -91,3 +91,25 @@ async fn only_nodes_may_be_probed_for_other_masters() {
     let watches = |port: u16| network.monitor.watches(([192, 0, 2, 1], port).into());
     assert!(watches(5) && !watches(6));
 }
+
+#[test]
+fn dial_out_nodes_are_not_probed_and_a_shared_address_yields_to_the_external_one() {
+    let nodes = [
+        ("10.0.0.1", "203.0.113.1", "false"),
+        ("10.0.0.2", "203.0.113.2", "false"),
+        ("10.0.0.2", "", "false"),
+        ("10.0.0.1", "", "true"),
+    ];
+    let machines = nodes.into_iter().filter_map(|(internal, external, dial_out)| {
+        let status = json!({
+            "addresses": [{"type": "InternalIP", "address": internal}, {"type": "ExternalIP", "address": external}],
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": 1}},
+        });
+        let annotations = BTreeMap::from([(barque_network::addresses::DIAL_OUT, dial_out)]);
+        let node = json!({"metadata": {"annotations": annotations}, "status": status});
+        Machine::of("n", &serde_json::from_value(node).unwrap())
+    });
+    let probed: Vec<String> =
+        told_apart(machines.collect()).iter().map(|it| format!("{} {:?}", it.address, it.external)).collect();
+    assert_eq!(probed, ["10.0.0.1:1 Some(203.0.113.1:1)", "203.0.113.2:1 None", "10.0.0.2:1 None"]);
+}

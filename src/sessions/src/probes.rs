@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use barque_network::reachability::{PROBE_TIMEOUT, answers};
 use barque_proto::v1::probes_server::{Probes, ProbesServer};
 use barque_proto::v1::{ProbeReply, ProbeRequest};
 use tokio::runtime::Handle;
@@ -44,7 +43,7 @@ impl Probes for ProbeService {
             return Err(Status::not_found("no known node has this address"));
         };
         let _slot = self.slots.try_acquire().map_err(|_| Status::resource_exhausted("too many probes"))?;
-        let probe = AbortOnDropHandle::new(self.runtime.spawn(answers(address, PROBE_TIMEOUT)));
+        let probe = AbortOnDropHandle::new(self.runtime.spawn(self.machines.probe(address)));
         let answered = probe.await.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ProbeReply { answered }))
     }

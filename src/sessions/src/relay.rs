@@ -16,7 +16,7 @@ use barque_revocation::records::RevokedNode;
 use barque_store::View;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -34,15 +34,15 @@ const MAX_TUNNELS_PER_NODE: usize = 4;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a deleted node's tunnel lasts: enough for a handshake and the leader's refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most that is read from the leader at once.
-const CHUNK_BYTES: usize = 16 << 10;
+/// The most that is read from a socket at once.
+pub(crate) const CHUNK_BYTES: usize = 16 << 10;
 /// Chunks that wait for a slow agent.
-const QUEUED_CHUNKS: usize = 2;
-const MAX_MESSAGE_BYTES: usize = 64 << 10;
+pub(crate) const QUEUED_CHUNKS: usize = 2;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The number of tunnels of each node that has any.
 type Tunnels = Arc<Mutex<BTreeMap<String, usize>>>;
-type Output = Result<TunnelOutput, Status>;
+pub(crate) type Output = Result<TunnelOutput, Status>;
 
 /// Relays agents' connections to the leader. Clones share their tunnels.
 #[derive(Clone)]
@@ -142,7 +142,7 @@ impl Relay for RelayService {
         let replaced = replaced(self.leader.clone(), address);
         tokio::spawn(async move {
             tokio::select! {
-                () = forward(input, socket, &output) => {}
+                () = forward(input, data_of, socket, &output) => {}
                 () = output.closed() => {}
                 () = replaced => {}
                 () = sleep(REFUSAL_TIMEOUT), if slot.is_deleted => {}
@@ -159,11 +159,23 @@ async fn replaced(mut leader: watch::Receiver<Option<String>>, address: String) 
     let _ = leader.wait_for(|now| now.as_ref().is_some_and(|now| *now != address)).await;
 }
 
-/// Copies bytes both ways until either side closes.
-async fn forward(mut input: Streaming<TunnelInput>, mut socket: TcpStream, output: &mpsc::Sender<Output>) {
-    let (mut reader, mut writer) = socket.split();
-    let to_leader = async {
-        while let Ok(Some(TunnelInput { kind: Some(Kind::Data(data)) })) = input.message().await {
+fn data_of(message: TunnelInput) -> Option<Bytes> {
+    match message.kind? {
+        Kind::Data(data) => Some(data),
+        Kind::Leader(_) => None,
+    }
+}
+
+/// Copies bytes between an agent's stream and a socket, until either closes or a message has no `payload`.
+pub(crate) async fn forward<T>(
+    mut input: Streaming<T>,
+    payload: fn(T) -> Option<Bytes>,
+    socket: impl AsyncRead + AsyncWrite,
+    output: &mpsc::Sender<Output>,
+) {
+    let (mut reader, mut writer) = tokio::io::split(socket);
+    let to_socket = async {
+        while let Some(data) = input.message().await.ok().flatten().and_then(payload) {
             if writer.write_all(&data).await.is_err() {
                 return;
             }
@@ -179,7 +191,7 @@ async fn forward(mut input: Streaming<TunnelInput>, mut socket: TcpStream, outpu
         }
     };
     tokio::select! {
-        () = to_leader => {}
+        () = to_socket => {}
         () = to_agent => {}
     }
 }

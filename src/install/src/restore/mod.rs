@@ -17,7 +17,7 @@ use barque_config::{PoolConfig, ServerConfig};
 use barque_process::files;
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
-use barque_server::restore::responding_nodes;
+use barque_server::restore::{dial_out_nodes, responding_nodes};
 use barque_store::Snapshot;
 
 pub use self::drill::{Rehearsal, rehearse};
@@ -93,6 +93,7 @@ pub async fn write(
         return Err(Error::OtherCluster("backup: run `barque reset` first"));
     }
     let survivors = check(restore, &backup, identity, place).await?;
+    let unprobed = dial_out_nodes(backup.objects.snapshot());
     let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
 
     files::create_dir(&place.dir.join(PKI))?;
@@ -110,6 +111,10 @@ pub async fn write(
         println!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
         let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
         println!("  sudo barque install --server {url}");
+    }
+    if !unprobed.is_empty() {
+        println!("Dial-out nodes cannot be probed, and count as surviving: {}.", listed(&unprobed));
+        println!("  If one is gone, run: kubectl delete node NAME");
     }
     if !absent.is_empty() {
         println!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
@@ -146,6 +151,8 @@ async fn check(
         return Err(Error::OldMasterRuns { name, address });
     }
     survivors.extend(declared);
+    // An absent node loses Pods and its name, which needs evidence that it is off.
+    survivors.extend(dial_out_nodes(snapshot));
     Ok(survivors)
 }
 

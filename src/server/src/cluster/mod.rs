@@ -46,6 +46,7 @@ pub(crate) use self::keys::ROTATIONS as KEY_ROTATIONS;
 pub(crate) use self::token::TOKENS as JOIN_TOKENS;
 use crate::backup::Backups;
 use crate::cluster_settings::Active;
+use crate::nodes::NodeStreams;
 
 /// Longest time for one change.
 const CHANGE_WAIT: Duration = Duration::from_secs(30);
@@ -66,6 +67,7 @@ pub struct ClusterPaths {
     certificates: Certificates,
     /// Knows what agents and witnesses have told of their certificates.
     agents: SessionServer,
+    nodes: Arc<NodeStreams>,
     /// Those of the scheduler that runs when this master leads.
     profiles: Arc<Profiles>,
     /// The keys of what is stored that this master knows; the first one encrypts.
@@ -106,13 +108,27 @@ impl ClusterPaths {
         config: ServerConfig,
         certificates: Certificates,
         agents: SessionServer,
+        nodes: Arc<NodeStreams>,
         restart: CancellationToken,
         settings: Arc<Active>,
     ) -> Result<Self, ConfigError> {
         let profiles = config.scheduler.options()?.profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
         let keys = keys::lines(&keys.unwrap_or_default());
-        Ok(Self { store, pipeline, backups, world, config, certificates, agents, profiles, keys, restart, settings })
+        Ok(Self {
+            store,
+            pipeline,
+            backups,
+            world,
+            config,
+            certificates,
+            agents,
+            nodes,
+            profiles,
+            keys,
+            restart,
+            settings,
+        })
     }
 
     /// The authority's certificates as they are trusted now, PEM.

@@ -22,7 +22,6 @@ use tracing::info;
 use super::orders::refused;
 use super::token::{Entrant, Replacement, Row};
 use super::{CHANGE_WAIT, ClusterPaths, membership_error};
-use crate::nodes::NodeStreams;
 
 /// How long the old machine's agent gets to accept a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -242,8 +241,7 @@ impl ClusterPaths {
         }
         // A revoked agent is silent, but may run. This verifies the agent's
         // certificate, so another machine at the old address does not count.
-        let agents = NodeStreams::new(Arc::clone(self.pipeline.store()), self.certificates.clone());
-        let responds = matches!(timeout(PROBE_TIMEOUT, agents.channel(name)).await, Ok(Ok(_)));
+        let responds = matches!(timeout(PROBE_TIMEOUT, self.nodes.channel(name)).await, Ok(Ok(_)));
         if responds { Err(still_responds(name)) } else { Ok(()) }
     }
 }
