@@ -11,6 +11,7 @@ use barque_api::k8s_openapi::api::networking::v1::{NetworkPolicySpec, ServiceCID
 use barque_api::typed;
 use barque_network::policy::{Compiled, Labels, Namespace, PodFacts};
 use barque_network::records::{self, Backend, Peer, Settings, cidr, digest};
+use barque_revocation::records::{REVOKED_NODES, RevokedNode};
 use barque_runtime::{Event, EventKind, Key, Outline, Record, Revision, Snapshot};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,7 +48,7 @@ pub struct NetworkIndex {
 
 impl NetworkIndex {
     /// Resources whose changes matter, besides Pods and Nodes.
-    pub const RESOURCES: [&'static str; 3] = [POLICIES, SERVICE_CIDRS, NAMESPACES];
+    pub const RESOURCES: [&'static str; 4] = [POLICIES, SERVICE_CIDRS, NAMESPACES, REVOKED_NODES];
 
     pub fn new(configured: Settings) -> Self {
         Self { configured, ..Self::default() }
@@ -85,7 +86,13 @@ impl NetworkIndex {
             self.derive_settings(snapshot);
         }
         if self.configured.backend != Backend::None {
-            changed |= self.take_nodes(&changes(NODES, self.at)?);
+            let mut nodes = changes(NODES, self.at)?;
+            // A revocation changes a peer, but not its Node.
+            for (revocation, _) in changes(REVOKED_NODES, self.at)? {
+                let node = snapshot.find(NODES, "", &revocation.key().object.name);
+                nodes.extend(node.map(|node| (Arc::clone(node), true)));
+            }
+            changed |= self.take_nodes(snapshot, &nodes);
         }
         for (record, exists) in changes(POLICIES, self.at)? {
             self.take_policy(&record, exists);
@@ -121,7 +128,7 @@ impl NetworkIndex {
         }
     }
 
-    fn take_nodes(&mut self, changes: &[(Arc<Record>, bool)]) -> bool {
+    fn take_nodes(&mut self, snapshot: &Snapshot, changes: &[(Arc<Record>, bool)]) -> bool {
         let mut outdated = BTreeSet::new();
         for (record, exists) in changes {
             let name = &*record.key().object.name;
@@ -131,6 +138,8 @@ impl NetworkIndex {
             else {
                 continue;
             };
+            let is_revoked = RevokedNode::find(snapshot, name).is_some_and(|it| it.admitted_keys.is_empty());
+            let peer = peer.map(|peer| if is_revoked { Peer { keys: None, revoked: true, ..peer } } else { peer });
             let number = digest(name.as_bytes()) % SHARDS;
             let shard = self.peers.entry(number).or_default();
             if shard.remove(name) != peer {
@@ -234,4 +243,46 @@ fn field<T: DeserializeOwned>(object: &[u8], name: &str) -> Option<T> {
 fn derived(key: Key, content: &impl Serialize) -> Arc<Record> {
     let json = serde_json::to_vec(content).expect("records have only string keys");
     Arc::new(Record::from_parts(key, format!("{:032x}", digest(&json)), json.into(), 0, Revision(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_store::Store;
+    use serde_json::json;
+
+    use super::*;
+    use crate::SessionOptions;
+    use crate::fixtures::Master;
+
+    #[tokio::test]
+    async fn a_revoked_node_has_no_keys_until_it_is_readmitted() {
+        let master = Master::new(SessionOptions::default()).await;
+        let (client, view) = (&master.client, master.client.store.view());
+        let mut index = NetworkIndex::new(Settings { backend: Backend::Vxlan, ..Settings::default() });
+        // Whether the peer has keys, and whether it is revoked.
+        let mut refreshed = || {
+            let history = |resource: &str, after: Revision| Some(view.changes(resource, after, 100).ok()?.0);
+            assert!(index.refresh(&view.snapshot(), &history));
+            let record = index.records(&[]).into_iter().find(|it| &*it.key().resource == records::PEERS).unwrap();
+            let peers: Vec<Peer> = serde_json::from_slice(record.bytes()).unwrap();
+            (peers[0].keys.is_some(), peers[0].revoked)
+        };
+        let keys = ["A", "B"].map(|it| records::PublicKey::try_from(format!("{}A=", it.repeat(42))).unwrap());
+        let conditions = json!([
+            {"type": records::CONDITION, "status": "False"},
+            {"type": records::ENCRYPTION, "status": "False", "message": records::encryption_message(Some(&keys), "")},
+        ]);
+        let node = json!({
+            "apiVersion": "v1", "kind": "Node",
+            "metadata": {"name": "n", "uid": "n"},
+            "spec": {"podCIDRs": ["10.244.0.0/24"]},
+            "status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.1"}], "conditions": conditions},
+        });
+        client.put(NODES, node).await;
+        assert_eq!(refreshed(), (true, false));
+        for (admitted, expected) in [(json!([]), (false, true)), (json!(["new"]), (true, false))] {
+            client.put(REVOKED_NODES, json!({"metadata": {"name": "n", "uid": "r"}, "admittedKeys": admitted})).await;
+            assert_eq!(refreshed(), expected);
+        }
+    }
 }

@@ -4,13 +4,15 @@
 
 use barque_admin::revocation::{Outcome, Readmit, Revocation, Revocations, Revoke};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, User};
+use barque_apiserver::{Door, OwnAnswer, Patch, PatchKind, RequestContext, User};
+use barque_network::records::ENCRYPTION;
 use barque_pki::inspect;
 use barque_raft::{MASTER_PREFIX, MemberRole, MembershipError, feature_level, is_removed};
 use barque_revocation::records::{self, FEATURE_LEVEL, REVOKED_KEYS, REVOKED_NODES, RevokedKey, RevokedNode};
 use barque_revocation::{Credential, Holder};
 use barque_sessions::Identity;
 use barque_store::{Key, Op, Precondition, Store};
+use serde_json::json;
 use tracing::info;
 
 use super::node::put_joined;
@@ -179,7 +181,22 @@ impl ClusterPaths {
         let snapshot = self.store.view().snapshot();
         let Some(record) = snapshot.find(REVOKED_NODES, "", node) else { return Ok(()) };
         let (unchanged, op) = records::admit(record, vec![parse(certificate)?.key]);
+        if snapshot.find("nodes", "", node).is_some() {
+            self.forget_wireguard_keys(node).await?;
+        }
         self.commit_revocation(vec![unchanged], vec![op]).await
+    }
+
+    /// Otherwise peers would trust the revoked machine's keys again, until the admitted agent reports its own.
+    async fn forget_wireguard_keys(&self, node: &str) -> Result<(), StatusError> {
+        let body = json!({"status": {"conditions": [{"type": ENCRYPTION, "$patch": "delete"}]}});
+        let patch = Patch { kind: PatchKind::Strategic, body };
+        let (context, target) =
+            (RequestContext::internal("node-readmission", None), self.pipeline.target("nodes", "", node)?);
+        match self.pipeline.patch(&context, &target, Door::Status, &patch).await {
+            Err(error) if error.reason != Reason::NotFound => Err(error),
+            _ => Ok(()),
+        }
     }
 
     async fn commit_revocation(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<(), StatusError> {
