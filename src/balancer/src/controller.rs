@@ -197,6 +197,9 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         }
         reserve(Protocol::Tcp, PROBE_PORT, "the agents");
         reserve(Protocol::Udp, config.pod_networks().vxlan_port, "the Pod network");
+        for number in config.wireguard_port().into_iter().flat_map(|port| [port, port.saturating_add(1)]) {
+            reserve(Protocol::Udp, number, "the Pod network");
+        }
         let own = config.listeners().map(|it| it.to_string());
         for (host, port) in (self.options.masters)().iter().chain(&own).filter_map(|it| it.rsplit_once(':')) {
             if let Ok(number) = port.parse() {

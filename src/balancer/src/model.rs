@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
+use barque_network::addresses::NodeAddresses;
 use barque_network::balancer::{Holder, granted_ports};
 use barque_network::records::{self, Protocol};
 use barque_network::vip::Subnets;
@@ -30,7 +31,12 @@ pub struct Candidate {
     /// It is silent, but not tainted for eviction: the masters may be at fault.
     pub(crate) spared: bool,
     pub(crate) cordoned: bool,
+    /// Those that Services list.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The external address, and the internal one that it stands for. The node serves both.
+    pub(crate) alias: Option<(IpAddr, IpAddr)>,
+    /// Only clients on its own network reach it.
+    pub(crate) dial_out: bool,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) agent_port: Option<u16>,
     pub(crate) subnets: Option<Subnets>,
@@ -47,12 +53,17 @@ impl Candidate {
         let agent = status.daemon_endpoints.as_ref().and_then(|it| it.kubelet_endpoint.as_ref());
         let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let is_tainted = taints.any(|it| it.key == UNREACHABLE && it.effect == "NoExecute");
+        let reported = NodeAddresses::of(node);
+        let alias = reported.and_then(|it| it.alias());
+        let is_listed = |address: &IpAddr| alias.is_none_or(|(_, internal)| *address != internal);
         let candidate = Self {
             name: node.metadata.name.clone()?,
             ready: network.status == "False" && condition("Ready").is_some_and(|it| it.status == "True"),
             spared: !is_tainted && condition("Ready").is_some_and(|it| it.status == "Unknown"),
             cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
-            addresses: node_addresses(node).collect(),
+            addresses: node_addresses(node).filter(is_listed).collect(),
+            alias,
+            dial_out: reported.is_some_and(|it| it.dial_out),
             labels,
             agent_port: agent.and_then(|it| it.port.try_into().ok()),
             subnets: Subnets::of(node),

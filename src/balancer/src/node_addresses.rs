@@ -14,6 +14,8 @@ const PORT_IN_USE: &str = "PortInUse";
 pub struct Ports<'a> {
     cluster: &'a Cluster,
     owners: BTreeMap<Port, &'a str>,
+    /// The nodes' internal addresses, by their external ones.
+    internal: BTreeMap<IpAddr, IpAddr>,
 }
 
 fn in_use((protocol, number): Port, user: &str) -> String {
@@ -24,7 +26,11 @@ impl<'a> Ports<'a> {
     pub fn new(cluster: &'a Cluster, requests: &'a [Request]) -> Self {
         // In reverse, so that the earlier of two Services that show one port keeps it.
         let owners = requests.iter().rev().flat_map(|it| it.granted.iter().map(move |port| (*port, it.name.as_str())));
-        Self { cluster, owners: owners.collect() }
+        Self {
+            cluster,
+            owners: owners.collect(),
+            internal: cluster.nodes.iter().filter_map(|node| node.alias).collect(),
+        }
     }
 
     /// Who else uses a port on all nodes.
@@ -40,6 +46,12 @@ impl<'a> Ports<'a> {
         used_ports.get(&port).cloned().or_else(|| owner.map(|owner| format!("Service {owner}")))
     }
 
+    /// Who uses a port at a node's listed address, or at the one behind it.
+    fn local_user(&self, address: IpAddr, port: Port) -> Option<&String> {
+        let mut both = std::iter::once(address).chain(self.internal.get(&address).copied());
+        both.find_map(|address| self.cluster.used_locally.get(&(address, port)))
+    }
+
     pub fn decide(&mut self, request: &'a Request) -> Decision {
         let ports: Vec<_> = request.ports.iter().map(|port| (*port, self.user(request, *port).is_none())).collect();
         let free = || ports.iter().filter(|it| it.1).map(|it| it.0);
@@ -53,7 +65,7 @@ impl<'a> Ports<'a> {
         }
         let mut addresses = self.addresses(request);
         addresses.retain(|address| {
-            let used = free().find_map(|port| Some((port, self.cluster.used_locally.get(&(*address, port))?)));
+            let used = free().find_map(|port| Some((port, self.local_user(*address, port)?)));
             if let Some((port, user)) = used {
                 clash.get_or_insert_with(|| format!("{} at {address}", in_use(port, user)));
             }
@@ -82,8 +94,11 @@ impl<'a> Ports<'a> {
             // If no node is ready, more likely the masters are cut off from them.
             &is_shown,
         ];
-        let mut choices = best_first.into_iter().map(|fits| {
-            let all = self.cluster.nodes.iter().filter(|node| fits(node)).flat_map(|node| &node.addresses);
+        // Most clients cannot reach a node that dials out, so within each tier it is the last resort.
+        let tiers = best_first.into_iter().flat_map(|fits| [(fits, false), (fits, true)]);
+        let mut choices = tiers.map(|(fits, dial_out)| {
+            let nodes = self.cluster.nodes.iter().filter(|node| node.dial_out == dial_out && fits(node));
+            let all = nodes.flat_map(|node| &node.addresses);
             all.copied().filter(|it| request.families.contains(&it.is_ipv4())).collect::<BTreeSet<_>>()
         });
         choices.find(|it| !it.is_empty()).into_iter().flatten().collect()

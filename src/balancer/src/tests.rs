@@ -2,6 +2,7 @@
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Object, typed};
+use barque_network::addresses::DIAL_OUT;
 use barque_network::balancer::Holder;
 use barque_network::records::Protocol::{Tcp, Udp};
 use barque_network::vip::Subnets;
@@ -103,6 +104,31 @@ fn a_silent_node_keeps_its_address_until_it_is_tainted_for_eviction() {
         check(&cluster, &[(served(), expected)]);
         check(&cluster, &[(service("new"), "[10.0.0.1]; ok")]);
     }
+}
+
+#[test]
+fn a_service_lists_the_addresses_that_clients_reach() {
+    let node = |name: &str, internal: &str, external: &str, dial_out: &str| {
+        let node = json!({
+            "metadata": {"name": name, "annotations": {DIAL_OUT: dial_out}},
+            "status": {
+                "addresses": [{"type": "InternalIP", "address": internal}, {"type": "ExternalIP", "address": external}],
+                "conditions": [{"type": "Ready", "status": "True"}, {"type": "NetworkUnavailable", "status": "False"}],
+            },
+        });
+        Candidate::of(&typed::from_value(node).unwrap()).unwrap()
+    };
+    let mut cluster = cluster(0, json!([]));
+    cluster.nodes = vec![
+        node("translated", "10.0.0.1", "203.0.113.1", "false"),
+        node("ipv6", "10.0.0.2", "2001:db8::2", "false"),
+        node("home", "192.168.0.3", "", "true"),
+    ];
+    check(&cluster, &[(service("a"), "[10.0.0.2, 203.0.113.1]; ok")]);
+    let local = Some([("home".to_owned(), true)].into());
+    check(&cluster, &[(Request { local, ..service("a") }, "[192.168.0.3]; ok")]);
+    cluster.used_locally.insert(([10, 0, 0, 1].into(), (Tcp, 80)), "Service b".into());
+    check(&cluster, &[(service("a"), "[10.0.0.2]; Port 80/TCP is used by Service b")]);
 }
 
 #[test]

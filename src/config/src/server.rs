@@ -405,4 +405,8 @@ impl BalancerSettings for ServerConfig {
     fn listeners(&self) -> [SocketAddr; 2] {
         [self.api.listen, self.cluster.listen]
     }
+
+    fn wireguard_port(&self) -> Option<u16> {
+        self.wireguard.for_nodes().filter(|it| it.enabled).map(|it| it.port)
+    }
 }

@@ -32,6 +32,12 @@ impl NodeAddresses {
             dial_out: annotation.is_some_and(|value| value == "true"),
         })
     }
+
+    /// The external address and the internal one, if Services list the former in place of the latter.
+    pub fn alias(&self) -> Option<(IpAddr, IpAddr)> {
+        let external = self.external.filter(|it| *it != self.internal && it.is_ipv4() == self.internal.is_ipv4())?;
+        Some((external, self.internal))
+    }
 }
 
 /// Whether an address is valid only within one site: private (RFC 1918, RFC 4193),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
 use crate::NetworkError;
+use crate::addresses::NodeAddresses;
 use crate::attachments::{self, Attachment, Attachments};
 use crate::cni::CniOptions;
 use crate::dead_peers::DeadPeers;
@@ -134,8 +135,8 @@ impl NodeNetwork {
     /// Serves the Services that list the node's external address at its internal one too.
     /// Call it before the first [`Self::sync`].
     pub fn with_external_address(mut self, external: Option<IpAddr>) -> Self {
-        let internal = self.config.address;
-        self.state.get_mut().firewall.set_alias(external.map(|external| Alias { external, internal }));
+        let alias = NodeAddresses { internal: self.config.address, external, dial_out: false }.alias();
+        self.state.get_mut().firewall.set_alias(alias.map(|(external, internal)| Alias { external, internal }));
         self
     }
 

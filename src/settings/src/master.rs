@@ -58,4 +58,8 @@ pub trait BalancerSettings: Send + Sync + 'static {
     fn pod_networks(&self) -> &PodNetworksConfig;
     /// `api.listen` and `cluster.listen`.
     fn listeners(&self) -> [SocketAddr; 2];
+    /// The first of WireGuard's two UDP ports, while the Pod network is encrypted.
+    fn wireguard_port(&self) -> Option<u16> {
+        None
+    }
 }
