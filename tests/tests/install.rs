@@ -108,6 +108,7 @@ async fn repeating_is_harmless(site: &Site) {
 
     site.refused("h2", "barque install --name other", "installed with --name \"h2\"").await;
     site.refused("h4", "barque install --role master", "pass a token").await;
+    site.refused("h4", "barque install --external-address 10.0.0.3", "Set externalAddress").await;
     let foreign = format!("barque install -s 10.0.0.1 barque1.abcdef.{:032}.{:064}", 0, 0);
     site.refused("h2", &foreign, "another cluster").await;
     let again = "barque join-node TOKEN -s 10.0.0.1 --name h4 --address 10.0.0.4";
@@ -156,6 +157,8 @@ async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
         ("install --role master --name 'a b'", "cannot be this machine's name"),
         ("install --role master --tls-san bäd", "bäd"),
         ("install --role node", "pass a token"),
+        ("install --role master --external-address 127.0.0.1", "that other machines can reach"),
+        ("install --dial-out", "only with --role node"),
         ("install --server 10.0.0.2", "required"),
         ("install --server 10.0.0.2 x --pod-cidr 10.9.0.0/16", "cannot be used with"),
         ("doctor --role master --server 10.0.0.2", "cannot reach"),

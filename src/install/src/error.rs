@@ -19,6 +19,18 @@ pub enum Error {
     OtherCluster(&'static str),
     #[error("this machine is installed with {flag} {installed:?}: keep that, or run `barque reset` first")]
     Differs { flag: &'static str, installed: String },
+    #[error(
+        "this node is installed without that {flag}; nothing was changed. \
+             Set {option} in /etc/barque-agent/agent.yaml and restart barque-agent (see docs/nat.md)"
+    )]
+    ReachDiffers { flag: &'static str, option: &'static str },
+    #[error(
+        "this master's certificate does not name {0}; nothing was changed. \
+             Add it (see docs/certificates.md), and repeat this command"
+    )]
+    NotCertified(std::net::IpAddr),
+    #[error("a master cannot dial out, because other machines connect to it: use --dial-out only with --role node")]
+    MasterDialsOut,
     #[error("this machine is {0}: to add the other role, pass a token for it and --server")]
     NeedsToken(&'static str),
     #[error("{0} is too old to replace a machine; nothing was changed. Upgrade it, or pass another --server")]

@@ -13,6 +13,7 @@ use barque_raft::MemberRole;
 use reqwest::Method;
 use serde_json::json;
 
+use crate::addresses::Reach;
 use crate::config_file::Detail;
 use crate::doctor::{self, Target};
 use crate::error::Error;
@@ -38,6 +39,8 @@ pub struct Request {
     pub name: Option<String>,
     /// Host name or address at which others reach this machine. An installed machine moves to it.
     pub address: Option<String>,
+    /// How it is reached from outside its site. Without `address`, a new master is known by its external address.
+    pub reach: Reach,
     /// Failure zone.
     pub zone: Option<String>,
     /// Further names in the certificates.
@@ -78,12 +81,18 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
         Some(backup) => restore_roles(request, backup, &installed)?,
         None => roles(request, &installed)?,
     };
+    let reach = request.reach.or_installed(&installed)?;
+    if reach.dial_out && (roles.master || installed.master.is_some()) {
+        return Err(Error::MasterDialsOut);
+    }
     let identity = identity(request, &installed, roles)?;
     let (new_master, new_node) = (roles.master && installed.master.is_none(), roles.node && installed.node.is_none());
+    let identity = if new_master { reach.certify(identity, &request.place.dir) } else { identity };
     if (new_master || new_node) && !request.skip_checks {
         println!("Checking {} ({})", identity.name, identity.address);
         let target = Target {
             address: Some(identity.address.clone()),
+            external: reach.external,
             server: request.invitation.as_ref().map(|it| it.server.clone()),
             master: new_master.then(|| request.place.clone()),
             node: new_node.then(|| doctor::NodeTarget::new(request.agent_data_dir.clone(), request.logs_listen)),
@@ -189,7 +198,9 @@ fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> R
     if roles.master && installed.master.is_none() && !detect::is_member_name(&name) {
         return Err(Error::Name(name));
     }
-    let address = match request.address.clone().or_else(|| installed.address()) {
+    // A master has one address for all other machines.
+    let external = request.reach.external.filter(|_| roles.master).map(|ip| ip.to_string());
+    let address = match request.address.clone().or_else(|| installed.address()).or(external) {
         Some(address) => address,
         None => detect::address(request.server.as_deref())?.to_string(),
     };
@@ -262,6 +273,7 @@ async fn set_up_node(
     let spec = node::Spec {
         pin_address: request.address.is_some() || identity.address != barque_agent::node::own_address(&[]).to_string(),
         identity,
+        reach: request.reach,
         dir: NODE_DIR.into(),
         data_dir: std::path::absolute(&request.agent_data_dir).map_err(Error::file("find", &request.agent_data_dir))?,
         logs_listen: request.logs_listen,

@@ -67,7 +67,11 @@ impl Installed {
 
     pub(crate) fn address(&self) -> Option<String> {
         let advertised = self.master.as_ref().and_then(|it| it.cluster.advertise.as_deref());
-        advertised.map(|it| detect::host_of(it).to_owned()).or_else(|| Some(self.node.as_ref()?.address?.to_string()))
+        advertised.map(|it| detect::host_of(it).to_owned()).or_else(|| {
+            let node = self.node.as_ref()?;
+            // Behind NAT, `--address` became the external address.
+            Some(node.address.or(node.external_address.filter(|_| node.address_name.is_none()))?.to_string())
+        })
     }
 
     /// The cluster's CA bundle, PEM.

@@ -5,6 +5,7 @@
 //! The configuration file marks a role as installed: it is written last and removed last,
 //! so an interrupted command can be repeated.
 
+pub mod addresses;
 mod api;
 pub mod config_file;
 mod detect;

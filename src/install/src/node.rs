@@ -14,6 +14,7 @@ use barque_process::files;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::addresses::{Reach, add_name};
 use crate::config_file::{self, Detail};
 use crate::error::Error;
 use crate::installed::NODE_CONFIG;
@@ -32,6 +33,8 @@ pub struct Spec {
     pub identity: Identity,
     /// Whether the address is configured. Otherwise the agent detects it at each start.
     pub pin_address: bool,
+    /// How it is reached from outside its site.
+    pub reach: Reach,
     /// For credentials and configuration.
     pub dir: PathBuf,
     /// For the agent's data.
@@ -72,8 +75,17 @@ pub fn check_absent(dir: &Path) -> Result<(), Error> {
 
 /// Joins, after approval if the token requires it.
 pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Result<Joined, Error> {
-    let identity = &spec.identity;
     check_absent(&spec.dir)?;
+    let mut identity = spec.identity.clone();
+    let split = spec.reach.split(&identity.address, &spec.dir);
+    if let Some(external) = split.external {
+        add_name(&mut identity, external);
+        if spec.reach.external.is_none() {
+            eprintln!(
+                "note: {external} is this machine's external address; externalAddress in {NODE_CONFIG} changes it"
+            );
+        }
+    }
     files::create_dir(&spec.dir)?;
     let dir = std::path::absolute(&spec.dir).map_err(Error::file("find", &spec.dir))?;
     let names: Vec<String> = std::iter::once(identity.address.clone()).chain(identity.also.iter().cloned()).collect();
@@ -89,8 +101,10 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         data_dir: spec.data_dir.clone(),
         tls: Tls { ca, cert: paths.certificate, key: paths.key, ..Tls::default() },
         zones: Some(identity.zone.clone()).filter(|zone| !zone.is_empty()).into_iter().collect(),
-        address: identity.address.parse().ok().filter(|_| spec.pin_address),
+        address: identity.address.parse().ok().filter(|_| spec.pin_address && !split.is_translated),
         address_name: Some(identity.address.clone()).filter(|address| address.parse::<IpAddr>().is_err()),
+        external_address: split.external,
+        dial_out: spec.reach.dial_out,
         logs_listen: spec.logs_listen,
         shutdown: ShutdownOptions::recommended(),
         upgrades: UpgradesConfig { enabled: admitted.upgrades_enabled },

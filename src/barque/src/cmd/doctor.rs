@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use barque_install::addresses::Reach;
 use barque_install::doctor::{self, NodeTarget, Roles, Target};
 use barque_install::installed::Installed;
 use barque_install::master::{self, Identity, Place};
@@ -71,22 +72,31 @@ pub struct PreflightArgs {
 }
 
 impl PreflightArgs {
-    pub async fn master(&self, identity: &Identity, place: &Place) -> Result<(), Error> {
+    pub async fn master(&self, identity: &Identity, reach: Reach, place: &Place) -> Result<(), Error> {
         master::check_absent(place)?;
-        self.machine(identity, place).await
+        self.machine(identity, reach, place).await
     }
 
     /// As [`Self::master`], whatever the directories hold.
-    pub async fn machine(&self, identity: &Identity, place: &Place) -> Result<(), Error> {
-        let target =
-            Target { address: Some(identity.address.clone()), master: Some(place.clone()), ..Target::default() };
+    pub async fn machine(&self, identity: &Identity, reach: Reach, place: &Place) -> Result<(), Error> {
+        let target = Target {
+            address: Some(identity.address.clone()),
+            external: reach.external,
+            master: Some(place.clone()),
+            ..Target::default()
+        };
         if self.skip_checks { Ok(()) } else { doctor::before_writing(&target, &place.dir).await }
     }
 
     pub async fn node(&self, spec: &node::Spec) -> Result<(), Error> {
         node::check_absent(&spec.dir)?;
         let node = Some(NodeTarget::new(spec.data_dir.clone(), spec.logs_listen));
-        let target = Target { address: Some(spec.identity.address.clone()), node, ..Target::default() };
+        let target = Target {
+            address: Some(spec.identity.address.clone()),
+            external: spec.reach.external,
+            node,
+            ..Target::default()
+        };
         if self.skip_checks { Ok(()) } else { doctor::before_writing(&target, &spec.dir).await }
     }
 }

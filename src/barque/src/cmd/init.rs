@@ -11,6 +11,7 @@ use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init_network::NetworkArgs;
+use crate::cmd::reach_flags::ExternalFlag;
 use crate::cmd::restore_flags::RestoreFlags;
 
 /// Options of `barque init`.
@@ -22,6 +23,8 @@ pub struct InitArgs {
     /// Host name or address at which others reach this machine.
     #[arg(long)]
     pub address: String,
+    #[command(flatten)]
+    pub external: ExternalFlag,
     /// Additional DNS names and IP addresses for the TLS certificate.
     #[arg(long = "tls-san", visible_alias = "also", value_name = "NAME", value_delimiter = ',')]
     pub also: Vec<String>,
@@ -73,14 +76,16 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
         also: args.also.clone(),
         zone: args.zone.clone(),
     };
+    let reach = args.external.reach();
+    let identity = reach.certify(identity, &place.dir);
     let networks = args.network.networks();
     if let Some(backup) = args.restore.request(&networks, args.preflight.skip_checks) {
-        args.preflight.machine(&identity, &place).await?;
+        args.preflight.machine(&identity, reach, &place).await?;
         restore::write(&backup, &identity, &place, args.server.clone(), None).await?;
         restore::finish(&place)?;
         println!("Cluster restored. Start its first master:");
     } else {
-        args.preflight.master(&identity, &place).await?;
+        args.preflight.master(&identity, reach, &place).await?;
         master::init(&identity, &place, networks, args.server.clone(), Detail::Full).await?;
         println!("Cluster initialized. Start its first master:");
     }
@@ -157,6 +162,15 @@ mod tests {
         // A second time nothing is overwritten.
         let again = init(directory.path(), &["--address", "10.0.0.1"]).unwrap_err();
         assert!(matches!(again, Error::MasterExists(_)), "{again}");
+    }
+
+    #[test]
+    fn the_certificate_names_the_external_address() {
+        let directory = tempfile::tempdir().unwrap();
+        init(directory.path(), &["--address", "10.0.0.1", "--external-address", "203.0.113.1"]).unwrap();
+        let certificate = std::fs::read_to_string(directory.path().join("etc/pki/master.crt")).unwrap();
+        let names = barque_pki::inspect::first(&certificate).unwrap().names;
+        assert!(["10.0.0.1", "203.0.113.1"].map(String::from).iter().all(|it| names.contains(it)), "{names:?}");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use clap::Args;
 
 use crate::cmd::doctor::{PreflightArgs, Role};
 use crate::cmd::init_network::NetworkArgs;
+use crate::cmd::reach_flags::ReachFlags;
 use crate::cmd::restore_flags::RestoreFlags;
 
 /// Options of `barque install`.
@@ -35,6 +36,8 @@ pub struct InstallArgs {
     /// Host name or address at which others reach this machine; default: detected. An installed machine moves to it.
     #[arg(long)]
     address: Option<String>,
+    #[command(flatten)]
+    reach: ReachFlags,
     /// Failure zone of this machine.
     #[arg(long, env = "BARQUE_ZONE")]
     zone: Option<String>,
@@ -88,6 +91,7 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
         roles: args.role.map(Into::into),
         name: args.name,
         address: args.address,
+        reach: args.reach.reach(),
         zone: args.zone,
         tls_sans: args.tls_san,
         place: Place { dir: MASTER_DIR.into(), data_dir, api_listen, cluster_listen },

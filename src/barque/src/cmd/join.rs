@@ -9,6 +9,7 @@ use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init::PlaceArgs;
+use crate::cmd::reach_flags::ExternalFlag;
 
 /// Options of `barque join`.
 #[derive(Debug, Args)]
@@ -25,6 +26,8 @@ pub struct JoinArgs {
     /// Host name or address at which others reach this machine.
     #[arg(long)]
     pub address: String,
+    #[command(flatten)]
+    pub external: ExternalFlag,
     /// Additional DNS names and IP addresses for the TLS certificate.
     #[arg(long = "tls-san", visible_alias = "also", value_name = "NAME", value_delimiter = ',')]
     pub also: Vec<String>,
@@ -45,8 +48,10 @@ pub async fn run(args: JoinArgs) -> Result<(), Error> {
     let invitation = Invitation::parse(&args.token, &args.server)?.replacing(args.replace);
     let place = Place::from(args.place);
     let identity = Identity { name: args.name, address: args.address, also: args.also, zone: args.zone };
+    let reach = args.external.reach();
+    let identity = reach.certify(identity, &place.dir);
     master::discard_interrupted_join(&place, &invitation)?;
-    args.preflight.master(&identity, &place).await?;
+    args.preflight.master(&identity, reach, &place).await?;
     let config = master::join(&identity, &place, &invitation, Detail::Full).await?;
     if config.authority_key().is_some() {
         eprintln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());

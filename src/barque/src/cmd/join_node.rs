@@ -11,6 +11,7 @@ use barque_install::{Error, node};
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
+use crate::cmd::reach_flags::ReachFlags;
 
 /// Options of `barque join-node`.
 #[derive(Debug, Args)]
@@ -27,6 +28,8 @@ pub struct JoinNodeArgs {
     /// Host name or address at which masters reach this machine.
     #[arg(long)]
     pub address: String,
+    #[command(flatten)]
+    pub reach: ReachFlags,
     /// Additional DNS names and IP addresses for the TLS certificate.
     #[arg(long = "tls-san", visible_alias = "also", value_name = "NAME", value_delimiter = ',')]
     pub also: Vec<String>,
@@ -63,6 +66,7 @@ pub async fn run(args: JoinNodeArgs) -> Result<(), Error> {
             zone: args.zone.unwrap_or_default(),
         },
         pin_address: true,
+        reach: args.reach.reach(),
         dir: args.dir,
         data_dir: args.data_dir,
         logs_listen: args.logs_listen,

@@ -17,6 +17,7 @@ pub mod install;
 pub mod join;
 pub mod join_node;
 mod output;
+mod reach_flags;
 pub mod recovery;
 pub mod reset;
 mod restore_flags;

@@ -7,7 +7,7 @@ mod peers;
 mod report;
 mod watchdog;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
@@ -37,6 +37,8 @@ pub struct Roles {
 pub struct Target {
     /// Its host name or address; detected if absent.
     pub address: Option<String>,
+    /// Its external address, if that was given. No interface needs to have it.
+    pub external: Option<IpAddr>,
     /// The URL of a master to compare with.
     pub server: Option<String>,
     /// Present if it is to be a master.
@@ -73,6 +75,9 @@ pub(crate) async fn before_install(target: &Target) -> Report {
     let mut findings =
         vec![
             match target.address.clone().or_else(|| Some(detect::address(target.server.as_deref()).ok()?.to_string())) {
+                Some(address) if target.external.is_some_and(|ip| address.parse::<IpAddr>() == Ok(ip)) => {
+                    Finding::ok("address", format!("{address} is this machine's external address"))
+                }
                 Some(address) => machine::address(&address),
                 None => Finding::fail("address", "there is no default route, and no single address", "pass --address"),
             },
@@ -152,6 +157,7 @@ pub async fn examine(
     let new_node = || NodeTarget::new(NODE_DATA.into(), node::LOGS_LISTEN);
     let target = Target {
         address: address.or_else(|| installed.address()),
+        external: installed.node.as_ref().and_then(|node| node.external_address),
         server: server.map(barque_admin::address::server_url).transpose()?,
         master: installed.master.as_ref().map(place).or_else(|| roles.master.then(Place::default)),
         node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),

@@ -91,7 +91,9 @@ async fn probe(peer: &Peer) -> Option<(&Peer, Reached)> {
             .is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
     };
     let inside = gateway(peer.pod_cidrs.iter().find(|range| range.addr().is_ipv4())?);
-    let reached = match tokio::join!(answers(inside), answers(peer.address)) {
+    // Another site's internal address may be a stranger's here, and nothing reaches a node that dials out.
+    let outside = async { !peer.dial_out && answers(peer.external.unwrap_or(peer.address)).await };
+    let reached = match tokio::join!(answers(inside), outside) {
         (true, _) => Reached::Inside,
         (false, true) => Reached::OnlyOutside,
         (false, false) => Reached::Nowhere,
@@ -110,7 +112,11 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
         Some(abridged(results.iter().flatten().filter(|it| it.1 == wanted).map(|it| it.0.name.clone())))
             .filter(|it| !it.is_empty())
     };
-    let open = format!("allow UDP {} between all nodes, in both directions", topology.settings.vxlan_port);
+    let ports = match topology.settings.wireguard.filter(|it| it.enabled) {
+        Some(wireguard) => format!("{} and {}", wireguard.port, wireguard.port.saturating_add(1)),
+        None => topology.settings.vxlan_port.to_string(),
+    };
+    let open = format!("allow UDP {ports} between all nodes, in both directions");
     let findings = [
         results.is_empty().then(|| Finding::ok("tunnel", "there is no other node")),
         names(Reached::Inside).map(|names| Finding::ok("tunnel", format!("reaches {names}"))),

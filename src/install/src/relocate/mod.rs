@@ -63,7 +63,12 @@ impl Pending {
     /// As [`ready::node`], and the Node has its address.
     pub async fn node_is_ready(&self, options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
         let address = self.address.as_ref().and_then(|it| it.parse::<IpAddr>().ok());
-        ready::node_at(options, masters, address.filter(|ip| options.address == Some(*ip))).await
+        ready::node_at(
+            options,
+            masters,
+            address.filter(|ip| [options.address, options.external_address].contains(&Some(*ip))),
+        )
+        .await
     }
 }
 

@@ -10,6 +10,7 @@ use barque_admin::join::NodeAdmitted;
 use barque_admin::remote::RemoteError;
 use barque_agent::Options;
 use barque_agent::session::masters::last_known;
+use barque_network::addresses::can_be_external;
 use barque_process::errors::chain;
 use barque_process::files;
 use serde_json::json;
@@ -73,6 +74,14 @@ impl<'a> Update<'a> {
 
     /// `from` is the machine's installed address.
     pub fn set_address(&mut self, from: Option<&str>, to: &str) {
+        // Behind NAT, the machine is known by its external address, and keeps its internal one.
+        let is_external =
+            |host: &str| self.old.external_address.is_some_and(|ip| detect::is_same_host(&ip.to_string(), host));
+        let translated = to.parse::<IpAddr>().ok().filter(|ip| can_be_external(*ip) && detect::own_ip(to).is_none());
+        if translated.is_some() && (from.is_some_and(is_external) || is_external(to)) {
+            self.new.external_address = translated;
+            return;
+        }
         // Beside a master, a node may have been given another of the machine's addresses.
         let is_separate =
             |own: &str| from.is_some_and(|from| !detect::is_same_host(own, from)) && detect::own_ip(own).is_some();
@@ -102,6 +111,7 @@ impl<'a> Update<'a> {
         document.put("masters", json!(new.masters));
         document.put("address", json!(new.address));
         document.put("addressName", json!(new.address_name));
+        document.put("externalAddress", json!(new.external_address));
         if new.logs_listen != old.logs_listen {
             document.put("logsListen", json!(new.logs_listen));
         }
@@ -156,5 +166,13 @@ mod tests {
         let mut update = Update::new(&moved);
         update.set_address(Some("203.0.113.9"), "n.example.com");
         assert_eq!((update.new.address, update.new.address_name), (None, old.address_name));
+    }
+
+    #[test]
+    fn behind_nat_the_external_address_moves() {
+        let old = Options { external_address: "203.0.113.1".parse().ok(), ..Options::default() };
+        let mut update = Update::new(&old);
+        update.set_address(Some("203.0.113.1"), "203.0.113.9");
+        assert_eq!(update.new, Options { external_address: "203.0.113.9".parse().ok(), ..Options::default() });
     }
 }
