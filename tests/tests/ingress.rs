@@ -1,5 +1,6 @@
 //! The ingress add-on with the real Traefik, and the drill's requests through it.
 
+use std::error::Error;
 use std::net::Ipv4Addr;
 use std::process::Output;
 use std::time::Duration;
@@ -48,8 +49,8 @@ async fn serves(hosts: &Hosts, node: &str, url: &str, expected: &str) {
     .await;
 }
 
-/// The key and the frame are the examples of RFC 6455.
-async fn websocket_echo(address: Ipv4Addr) -> Result<(), Box<dyn std::error::Error>> {
+/// Connects to the endpoint of `ingress.yaml`. The key, like the frame below, is the example of RFC 6455.
+pub(crate) async fn open_websocket(address: Ipv4Addr) -> Result<BufReader<TcpStream>, Box<dyn Error>> {
     let mut stream = BufReader::new(TcpStream::connect((address, 80)).await?);
     let upgrade = "GET /socket HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
@@ -59,6 +60,10 @@ async fn websocket_echo(address: Ipv4Addr) -> Result<(), Box<dyn std::error::Err
     if !head.starts_with("HTTP/1.1 101") || !head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=") {
         return Err(head.into());
     }
+    Ok(stream)
+}
+
+pub(crate) async fn echo_frame(stream: &mut BufReader<TcpStream>) -> Result<(), Box<dyn Error>> {
     let (frame, mut echo) = (*b"\x81\x85\x37\xfa\x21\x3d\x7f\x9f\x4d\x51\x58", [0; 11]);
     stream.write_all(&frame).await?;
     stream.read_exact(&mut echo).await?;
@@ -142,7 +147,8 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
         }
     }
     eventually("a WebSocket frame comes back", || async {
-        tokio::time::timeout(DEADLINE / 4, websocket_echo(hosts.ipv4("h2"))).await?
+        let echo = async { echo_frame(&mut open_websocket(hosts.ipv4("h2")).await?).await };
+        tokio::time::timeout(DEADLINE / 4, echo).await?
     })
     .await;
 

@@ -13,7 +13,7 @@ use crate::attachments;
 use crate::probe::PROBE_PORT;
 use crate::reachability::{Detector, PROBE_TIMEOUT, answers};
 use crate::records::Peer;
-use crate::services::{Services, is_ready};
+use crate::services::{Offer, Services, is_ready};
 use crate::topology::{Plan, Topology, gateway};
 
 /// Pause between probes of one peer, while the detector's budget allows.
@@ -50,9 +50,22 @@ impl DeadPeers {
     /// Their endpoints that no Service depends on. Connections to the others have
     /// nowhere better to go, and may outlast the fault.
     pub(crate) fn dispensable(&self, services: &Services) -> BTreeSet<IpAddr> {
+        self.dispensable_among(services.iter().filter(|offer| offer.cluster_ip().is_some()))
+    }
+
+    /// Like [`Self::dispensable`], for clients that pick endpoints themselves, also those of headless Services.
+    pub(crate) fn dispensable_to_proxies(&self, services: &Services) -> BTreeSet<IpAddr> {
+        if self.names.is_empty() { BTreeSet::new() } else { self.dispensable_among(services.iter()) }
+    }
+
+    fn dispensable_among<'a>(&self, offers: impl Iterator<Item = &'a Offer>) -> BTreeSet<IpAddr> {
+        let is_usable = |endpoint: &Endpoint| is_ready(endpoint) && !self.hosts(endpoint);
         let mut found = BTreeMap::new();
-        for offer in services.iter().filter(|offer| offer.cluster_ip().is_some()) {
-            let has_other = offer.proxied_endpoints().any(|endpoint| is_ready(endpoint) && !self.hosts(endpoint));
+        for offer in offers {
+            let has_other = match offer.cluster_ip() {
+                Some(_) => offer.proxied_endpoints().any(is_usable),
+                None => offer.endpoints().any(is_usable),
+            };
             for address in offer.endpoints().filter(|endpoint| self.hosts(endpoint)).filter_map(address_of) {
                 *found.entry(address).or_insert(true) &= has_other;
             }
@@ -166,6 +179,14 @@ mod tests {
         let found = select(&site, services.get("", "web").unwrap(), &ServicePort::default(), Family::V4, false, &dead);
         assert!(found.iter().map(SocketAddr::ip).eq(chosen.iter().map(ip)), "{endpoints}: {found:?}");
         assert!(dead.dispensable(&services).into_iter().eq(reset.iter().map(ip)), "{endpoints}");
+        assert_eq!(dead.dispensable_to_proxies(&services), dead.dispensable(&services), "{endpoints}");
+
+        let mut offer = services.get("", "web").unwrap().clone();
+        Arc::make_mut(&mut offer.service).spec = None;
+        let mut headless = Services::default();
+        headless.set(&Arc::new((String::new(), "web".to_owned())), Some(Arc::new(offer)));
+        assert!(dead.dispensable(&headless).is_empty(), "{endpoints}");
+        assert_eq!(dead.dispensable_to_proxies(&headless), dead.dispensable(&services), "{endpoints}");
     }
 
     #[test]

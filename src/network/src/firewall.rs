@@ -15,7 +15,7 @@ use crate::external::ExternalTraffic;
 use crate::kernel::nft::{self, Generation};
 use crate::kernel::{conntrack, iptables, sysctl};
 use crate::rules::base::Base;
-use crate::rules::{Fragment, Owner, Ruleset, Site, access, identifier, listing, services};
+use crate::rules::{Fragment, Owner, Ruleset, Site, access, identifier, listing, proxies, services};
 use crate::services::Services;
 use crate::topology::Plan;
 
@@ -38,6 +38,8 @@ pub struct Firewall {
     alias: Option<services::Alias>,
     services: Arc<Services>,
     dead: Arc<DeadPeers>,
+    /// The option `failover.resetConnections`.
+    reset_connections: bool,
     /// Endpoints whose connections are reset once the rules avoid them.
     to_reset: BTreeSet<IpAddr>,
     ruleset: Ruleset,
@@ -64,6 +66,7 @@ impl Firewall {
             alias: None,
             services: Arc::default(),
             dead: Arc::default(),
+            reset_connections: false,
             to_reset: BTreeSet::new(),
             ruleset: Ruleset::default(),
             installed: false,
@@ -126,6 +129,7 @@ impl Firewall {
             self.ruleset.put(Owner::Service(Arc::clone(name)), fragment.unwrap_or_default());
         }
         self.services = Arc::clone(all);
+        self.render_avoided();
         // New Pods on the bridge are about to become endpoints.
         if let Some(bridge) = &self.site.bridge
             && let Err(error) = sysctl::hairpin(&Path::new("/sys/class/net").join(bridge).join("brif"))
@@ -136,9 +140,10 @@ impl Firewall {
 
     /// Takes in the dead peers; only Services with endpoints on them are rendered.
     pub(crate) fn set_dead(&mut self, dead: &Arc<DeadPeers>, reset_connections: bool) {
-        if *dead == self.dead {
+        if *dead == self.dead && reset_connections == self.reset_connections {
             return;
         }
+        self.reset_connections = reset_connections;
         let (before, reserved) = (std::mem::replace(&mut self.dead, Arc::clone(dead)), self.reserved());
         for offer in self.services.iter().filter(|offer| offer.endpoints().any(|it| before.hosts(it) != dead.hosts(it)))
         {
@@ -147,6 +152,13 @@ impl Firewall {
                 .put(Owner::Service(name), services::fragment_avoiding(&self.site, &reserved, offer, dead, self.alias));
         }
         self.to_reset = if reset_connections { dead.dispensable(&self.services) } else { BTreeSet::new() };
+        self.render_avoided();
+    }
+
+    fn render_avoided(&mut self) {
+        let endpoints =
+            if self.reset_connections { self.dead.dispensable_to_proxies(&self.services) } else { BTreeSet::new() };
+        self.ruleset.put(proxies::owner(), proxies::avoided(&endpoints));
     }
 
     pub(crate) fn put(&mut self, owner: Owner, fragment: Fragment) {

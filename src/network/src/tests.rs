@@ -14,7 +14,7 @@ use crate::attachments::{Attachment, Attachments};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
 use crate::records::Backend;
-use crate::rules::{Owner, Ruleset, Site, access, base, identifier, listing, services};
+use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, proxies, services};
 use crate::services::{Offer, Services};
 use crate::topology::{Host, Interface, Plan, Topology};
 
@@ -216,6 +216,33 @@ fn only_the_api_service_opens_the_hosts_firewall_to_pods() {
         ruleset.update("t").contains("add element inet t api/ip {\n  10.244.0.2 . 8080\n}")
     };
     assert_eq!(["default", "other"].map(opened), [true, false]);
+}
+
+#[tokio::test]
+async fn a_proxy_is_kept_from_dead_endpoints_only_while_there_are_any() {
+    let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+    if !barque_prerequisites::check(isolated && nft::check().await.is_ok(), "root and nftables") {
+        return;
+    }
+    let mut pods = Fragment::default();
+    for (value, address) in [("true", "10.244.0.7"), ("false", "10.244.0.8")] {
+        let labels = BTreeMap::from([("barque.io/avoid-dead-nodes".to_owned(), value.to_owned())]);
+        proxies::enroll(&mut pods, &labels, address.parse().unwrap());
+    }
+    let mut ruleset = Ruleset::default();
+    ruleset.put(Owner::Base, base::fragment(&site(), &base::Base::default()));
+    ruleset.put(Owner::Sandbox("pods".into()), pods);
+    nft::apply(&ruleset.replacement("t")).await.unwrap();
+    for dead in [vec!["10.244.2.2", "fd44::2"], vec!["fd44::2"], vec![]] {
+        ruleset.commit();
+        ruleset.put(proxies::owner(), proxies::avoided(&dead.iter().map(|it| it.parse().unwrap()).collect()));
+        nft::apply(&ruleset.update("t")).await.unwrap();
+        let table = nft::list(&["table", "inet", "t"]).await.unwrap();
+        assert!(listing::agrees(&table, &ruleset), "{table}");
+        assert!(table.contains("10.244.0.7") && !table.contains("10.244.0.8"), "{table}");
+        assert!(dead.iter().all(|address| table.contains(*address)), "{table}");
+        assert_eq!(table.contains("avoid-dead"), !dead.is_empty(), "{table}");
+    }
 }
 
 /// The Services here also compete for one load balancer address.

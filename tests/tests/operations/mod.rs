@@ -3,6 +3,7 @@
 mod address;
 mod backups;
 mod distance;
+mod ingress_failover;
 mod restore;
 mod settings;
 mod upgrade;

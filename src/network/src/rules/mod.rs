@@ -10,6 +10,7 @@ pub mod base;
 pub(crate) mod listing;
 mod nat;
 pub mod pods;
+pub(crate) mod proxies;
 mod ruleset;
 pub mod services;
 

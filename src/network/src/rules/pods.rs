@@ -7,7 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::nat::Frontend;
-use super::{Family, Fragment, Site, identifier};
+use super::{Family, Fragment, Site, identifier, proxies};
 use crate::attachments::Attachment;
 use crate::policy::{DNS_PORTS, PodFacts};
 use crate::records::{Policy, Rule};
@@ -108,6 +108,7 @@ pub fn sandbox(attachment: &Attachment, pod: &PodFacts, policies: &[&Policy], is
     for (ip, address) in addresses() {
         out.member(&format!("pods/{ip}"), address.to_string());
         host_ports(&mut out, attachment, address, &comment);
+        proxies::enroll(&mut out, &pod.labels, address);
     }
     let interface = attachment.interface();
     for ((direction, peer), _) in DIRECTIONS.into_iter().zip(isolation).filter(|(_, isolated)| *isolated) {
