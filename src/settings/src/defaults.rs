@@ -14,7 +14,7 @@ pub enum Defaults {
     V2 = 2,
     /// Adds the cleanup finalizer of LoadBalancer Services. Versions that would never
     /// remove it refuse this generation. The class `node-local` enforces sizes. Masters take
-    /// scheduled backups, under a recovery key.
+    /// scheduled backups, under a recovery key. Traefik avoids dead nodes and allows long uploads.
     V3 = 3,
 }
 

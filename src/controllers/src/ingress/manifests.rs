@@ -66,7 +66,7 @@ const GATEWAY_ARGUMENTS: &[&str] = &[
 ];
 
 /// What only some clusters get. Without any, the objects are those of earlier versions, so an
-/// upgrade does not restart Traefik.
+/// upgrade does not change how Traefik behaves.
 #[derive(Default)]
 pub struct Additions {
     /// Uploads have no time limit, and requests do not wait on connections to dead nodes.
