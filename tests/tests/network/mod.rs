@@ -2,6 +2,7 @@
 
 mod application;
 mod echo;
+mod external;
 mod failover;
 mod faults;
 mod load_balancers;
@@ -21,6 +22,13 @@ use serde_json::{Value, json};
 fn dual_stack(roles: &[Role]) -> Plan {
     let ranges = vec!["--pod-cidr", "10.244.0.0/16,fd10:244::/56", "--service-cidr", "10.96.0.0/16,fd10:96::/112"];
     Plan { init_arguments: ranges, ..Plan::new(roles) }
+}
+
+/// Whether nodes can encrypt here. If not, that is reported.
+fn has_wireguard() -> bool {
+    let runs = |program| std::process::Command::new(program).arg("--version").output().is_ok();
+    let has_device = std::path::Path::new("/sys/module/wireguard").exists() || runs("wireguard-go");
+    barque_prerequisites::check(runs("wg") && has_device, "wg, and the wireguard module or wireguard-go (make clients)")
 }
 
 /// An idle Pod on a node, labelled with its name.
