@@ -15,7 +15,8 @@ use barque_api::selector::LabelSelector;
 use barque_api::validation::Fields as _;
 use barque_apiserver::OwnAnswer;
 use barque_config::PodNetworksConfig;
-use barque_network::records::{CONDITION, HOST_PROBLEM};
+use barque_network::addresses::DIAL_OUT;
+use barque_network::records::{CONDITION, ENCRYPTED, ENCRYPTION, HOST_PROBLEM, SWITCHING};
 use barque_store::{Record, Snapshot, Store as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -25,13 +26,15 @@ use super::orders::report;
 
 const POLICIES: &str = "networkpolicies.networking.k8s.io";
 const MANUAL: &str = "see docs/networking.md";
+const ENCRYPTION_MANUAL: &str = "see docs/pod-encryption.md";
 /// Faulty nodes that get a line each.
 const MAX_NODE_LINES: usize = 10;
 
 impl ClusterPaths {
     pub(super) async fn network(&self) -> Result<OwnAnswer, StatusError> {
         let (snapshot, config) = (self.store.view().snapshot(), self.config.pod_networks.clone());
-        let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config)).await;
+        let encrypts = self.config.wireguard.is_enabled();
+        let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config, encrypts)).await;
         report(&status.map_err(|error| StatusError::internal(error.to_string()))?)
     }
 }
@@ -57,6 +60,9 @@ struct Node {
     pod_cidrs: Vec<Network>,
     /// `NetworkUnavailable`; null for agents that predate the Pod network.
     condition: Value,
+    /// Null unless its agent knows encryption, and has been told about it.
+    encryption: Value,
+    dial_out: bool,
 }
 
 impl Node {
@@ -64,11 +70,15 @@ impl Node {
         let status = part(record, "status");
         let cidrs: Vec<String> = field(part(record, "spec"), "podCIDRs");
         let conditions: Vec<Value> = field(status, "conditions");
+        let condition = |kind: &str| conditions.iter().find(|one| one["type"] == kind).cloned().unwrap_or_default();
+        let annotations: Map<String, Value> = field(part(record, "metadata"), "annotations");
         Self {
             runtime: field(member(status, "nodeInfo").unwrap_or_default(), "containerRuntimeVersion"),
             ready: conditions.iter().any(|one| one["type"] == "Ready" && one["status"] == "True"),
             pod_cidrs: cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect(),
-            condition: conditions.into_iter().find(|one| one["type"] == CONDITION).unwrap_or_default(),
+            condition: condition(CONDITION),
+            encryption: condition(ENCRYPTION),
+            dial_out: annotations.get(DIAL_OUT).and_then(Value::as_str) == Some("true"),
         }
     }
 
@@ -92,6 +102,10 @@ impl Node {
     fn uses_docker_network(&self) -> bool {
         self.condition.is_null() || self.condition.text("reason") == "DockerNetwork"
     }
+
+    fn runs_wireguard(&self) -> bool {
+        [ENCRYPTED, SWITCHING].contains(&self.encryption.text("reason"))
+    }
 }
 
 /// The node and addresses of a Pod that has addresses of its own now.
@@ -105,12 +119,18 @@ fn placement(pod: &Record) -> Option<(String, Vec<IpAddr>)> {
     (!addresses.is_empty()).then(|| (field(spec, "nodeName"), addresses))
 }
 
-fn inspect(snapshot: &Snapshot, config: &PodNetworksConfig) -> NetworkStatus {
+fn inspect(snapshot: &Snapshot, config: &PodNetworksConfig, encrypts: bool) -> NetworkStatus {
     let list = |resource: &str| -> Vec<&Record> { snapshot.list(resource, None).map(|record| &**record).collect() };
-    diagnose(&list("nodes"), &list("pods"), &list(POLICIES), config)
+    diagnose(&list("nodes"), &list("pods"), &list(POLICIES), config, encrypts)
 }
 
-fn diagnose(nodes: &[&Record], pods: &[&Record], policies: &[&Record], config: &PodNetworksConfig) -> NetworkStatus {
+fn diagnose(
+    nodes: &[&Record],
+    pods: &[&Record],
+    policies: &[&Record],
+    config: &PodNetworksConfig,
+    encrypts: bool,
+) -> NetworkStatus {
     let nodes: BTreeMap<&str, Node> = nodes.iter().map(|node| (&*node.key().object.name, Node::read(node))).collect();
     let mut holders: BTreeMap<IpAddr, Vec<&Record>> = BTreeMap::new();
     let mut unmigrated_pods = BTreeMap::new();
@@ -141,6 +161,7 @@ fn diagnose(nodes: &[&Record], pods: &[&Record], policies: &[&Record], config: &
         "set podNetworks.backend and move the nodes to the Pod network"
     };
     let mut problems = node_faults(&nodes);
+    problems.extend(wireguard_faults(&nodes, encrypts));
     holders.retain(|_, pods| pods.len() > 1);
     if !holders.is_empty() {
         let shared =
@@ -163,6 +184,45 @@ fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<String> {
     let rest = faults.count();
     if rest > 0 {
         lines.push(format!("{rest} more nodes report a fault in their NetworkUnavailable condition; {MANUAL}"));
+    }
+    lines
+}
+
+/// Nodes whose Pod traffic is in clear text against the setting, and dial-out nodes that are cut off.
+fn wireguard_faults(nodes: &BTreeMap<&str, Node>, encrypts: bool) -> Vec<String> {
+    let names = |wanted: fn(&Node) -> bool| -> Vec<String> {
+        let on_network = nodes.iter().filter(|(_, node)| node.is_managed() && !node.uses_docker_network());
+        on_network.filter(|(_, node)| wanted(node)).map(|(name, _)| (*name).to_owned()).collect()
+    };
+    let mut lines = Vec::new();
+    let switching = names(|node| node.encryption.text("reason") == SWITCHING);
+    for name in switching.iter().take(MAX_NODE_LINES) {
+        // The message begins with the node's public keys.
+        let detail = nodes[name.as_str()].encryption.text("message").split_once("; ").unwrap_or_default().1;
+        let line = format!("node {name} is still switching to encryption: {detail}; {ENCRYPTION_MANUAL}");
+        lines.push(line.replace(char::is_control, " "));
+    }
+    if switching.len() > MAX_NODE_LINES {
+        let rest = switching.len() - MAX_NODE_LINES;
+        lines.push(format!("{rest} more nodes are still switching to encryption; {ENCRYPTION_MANUAL}"));
+    }
+
+    let (dialling, listening) = (names(|node| node.dial_out), names(|node| !node.dial_out));
+    let (problem, affected) = if encrypts {
+        let problem = "these nodes do not encrypt Pod traffic; start or upgrade their agents";
+        (problem, names(|node| !node.runs_wireguard()))
+    } else {
+        let problem = "without wireguard.enabled, the Pods of these dial-out nodes reach no other node";
+        let mut affected = names(|node| node.dial_out && !node.runs_wireguard());
+        affected.retain(|_| dialling.len() + listening.len() > 1);
+        (problem, affected)
+    };
+    if !affected.is_empty() {
+        lines.push(format!("{problem}: {}; {ENCRYPTION_MANUAL}", abridged(affected)));
+    }
+    if dialling.len() > 1 && listening.is_empty() {
+        let problem = "all nodes dial out, so none can relay their Pod traffic";
+        lines.push(format!("{problem}; add a node that accepts connections; see docs/dial-out.md"));
     }
     lines
 }
@@ -234,7 +294,7 @@ mod tests {
         });
         let policies =
             placed.map(|(name, ..)| record(name, json!({"podSelector": {"matchLabels": {"app": name}}}), json!({})));
-        let with = |config| diagnose(&nodes.each_ref(), &pods.each_ref(), &policies.each_ref(), &config);
+        let with = |config| diagnose(&nodes.each_ref(), &pods.each_ref(), &policies.each_ref(), &config, false);
         let status = with(PodNetworksConfig::vxlan());
         assert_eq!(json!(status.unmigrated_pods), json!({"new": 1, "old": 1}));
         let [duplicates, unenforced] = status.problems.as_slice() else { panic!("{status:?}") };
@@ -244,11 +304,34 @@ mod tests {
         assert!(before.unmigrated_pods.is_empty() && before.problems[0].contains("set podNetworks.backend"));
     }
 
+    /// Each node is its reason for [`ENCRYPTION`], and whether it dials out.
+    fn check_wireguard(encrypts: bool, states: &[(&str, bool)], expected: &[&str]) {
+        let nodes = ["a", "b"].into_iter().zip(states).map(|(name, &(reason, dial_out))| {
+            let ready = Node::read(&node(name, "docker://28", "False", "PodNetworkReady"));
+            let encryption = json!({"reason": reason, "message": "keys: none; clear with\nb"});
+            (name, Node { encryption, dial_out, ..ready })
+        });
+        let lines = wireguard_faults(&nodes.collect(), encrypts);
+        assert_eq!(lines.len(), expected.len(), "{lines:?}");
+        assert!(lines.iter().zip(expected).all(|(line, part)| line.contains(*part)), "{lines:?}");
+    }
+
+    #[test]
+    fn clear_text_and_stranded_dial_out_nodes_are_named() {
+        check_wireguard(true, &[(ENCRYPTED, false), (ENCRYPTED, true)], &[]);
+        check_wireguard(false, &[("", false), ("", false)], &[]);
+        check_wireguard(false, &[("", true)], &[]);
+        check_wireguard(true, &[(SWITCHING, false), ("", false)], &["to encryption: clear with b; see", "agents: b;"]);
+        check_wireguard(false, &[("", false), ("Disabled", true)], &["reach no other node: b;"]);
+        check_wireguard(true, &[(ENCRYPTED, true), (ENCRYPTED, true)], &["none can relay"]);
+    }
+
     #[test]
     fn faulty_nodes_are_listed_up_to_a_limit() {
         let mut nodes = vec![node("a", "docker://28", "False", "PeersUnreachable")];
         nodes.extend((0..20).map(|n| node(&format!("n{n}"), "docker://28", "True", "NoVxlan")));
-        let problems = diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan()).problems;
+        let problems =
+            diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan(), false).problems;
         assert_eq!(problems[0], "node a cannot reach all other nodes (PeersUnreachable): a b; see docs/networking.md");
         assert!(problems[1].starts_with("node n0 has no working network"), "{problems:?}");
         assert!(problems[MAX_NODE_LINES].starts_with("11 more nodes"), "{problems:?}");

@@ -52,3 +52,28 @@ async fn handshake(node: &str, host: &str, port: u16, ca: &str) -> Option<()> {
     let connecting = TlsConnector::from(Arc::new(config)).connect(ServerName::from(address), stream);
     timeout(HANDSHAKE_TIMEOUT, connecting).await.ok()?.ok().map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use barque_api::Object;
+    use barque_network::addresses::DIAL_OUT;
+    use barque_store::{Draft, Key, Op};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn dial_out_nodes_are_told_from_the_others() {
+        let mut snapshot = Snapshot::default();
+        for (name, dial_out) in [("home", "true"), ("cloud", "false")] {
+            let status = json!({
+                "addresses": [{"type": "InternalIP", "address": "192.0.2.1"}],
+                "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
+            });
+            let metadata = json!({"name": name, "uid": name, "annotations": {DIAL_OUT: dial_out}});
+            let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status});
+            snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
+        }
+        assert_eq!(dial_out_nodes(&snapshot), BTreeSet::from(["home".to_owned()]));
+    }
+}
