@@ -80,6 +80,15 @@ enum Reached {
     Inside,
     OnlyOutside,
     Nowhere,
+    /// One of the two dials out, and the cluster offers no way around that.
+    NoPath,
+}
+
+/// Whether NAT keeps a node from a peer: without WireGuard, or without a node to relay between them.
+fn lacks_path(node: &str, peer: &Peer, topology: &Topology) -> bool {
+    let is_behind_nat = peer.dial_out || topology.peer(node).is_some_and(|own| own.dial_out);
+    let encrypts = topology.settings.wireguard.is_some_and(|it| it.enabled);
+    is_behind_nat && (!encrypts || topology.peers.iter().all(|it| it.dial_out))
 }
 
 /// The peer's kernel answers even without a listener. `None` for a node without a Pod range.
@@ -107,7 +116,12 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
         return vec![Finding::ok("tunnel", "the cluster has no Pod network")];
     }
     let probes = topology.peers.iter().filter(|peer| peer.name != node).map(probe);
-    let results: Vec<_> = futures::stream::iter(probes).buffered(PARALLEL_PROBES).collect().await;
+    let mut results: Vec<_> = futures::stream::iter(probes).buffered(PARALLEL_PROBES).collect().await;
+    for (peer, reached) in results.iter_mut().flatten() {
+        if *reached != Reached::Inside && lacks_path(node, peer, topology) {
+            *reached = Reached::NoPath;
+        }
+    }
     let names = |wanted| {
         Some(abridged(results.iter().flatten().filter(|it| it.1 == wanted).map(|it| it.0.name.clone())))
             .filter(|it| !it.is_empty())
@@ -116,12 +130,21 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
         Some(wireguard) => format!("{} and {}", wireguard.port, wireguard.port.saturating_add(1)),
         None => topology.settings.vxlan_port.to_string(),
     };
-    let open = format!("allow UDP {ports} between all nodes, in both directions");
+    let open = if topology.peers.iter().any(|peer| peer.dial_out) {
+        format!("allow UDP {ports} from all nodes to those that do not dial out")
+    } else {
+        format!("allow UDP {ports} between all nodes, in both directions")
+    };
     let findings = [
         results.is_empty().then(|| Finding::ok("tunnel", "there is no other node")),
         names(Reached::Inside).map(|names| Finding::ok("tunnel", format!("reaches {names}"))),
         names(Reached::OnlyOutside).map(|names| {
             Finding::fail("tunnel", format!("up, but not reached through the Pod network: {names}"), &open)
+        }),
+        names(Reached::NoPath).map(|names| {
+            let remedy =
+                "dial-out nodes need wireguard.enabled and a node that accepts connections: see docs/dial-out.md";
+            Finding::warn("tunnel", format!("NAT leaves no path to {names}"), remedy)
         }),
         names(Reached::Nowhere).map(|names| {
             Finding::fail(
@@ -136,8 +159,32 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::super::report::Level;
     use super::*;
+
+    #[test]
+    fn dial_out_nodes_need_wireguard_and_a_relay() {
+        for (enabled, dial_out, expected) in [
+            (false, [false, false, true], false),
+            (false, [true, false, false], true),
+            (false, [false, true, false], true),
+            (true, [true, true, false], false),
+            (true, [true, true, true], true),
+        ] {
+            let peers: Vec<_> = ["own", "peer", "third"].into_iter().zip(dial_out).map(|(name, dial_out)| {
+                json!({"name": name, "address": "192.0.2.1", "podCidrs": [], "state": "up", "dialOut": dial_out})
+            }).collect();
+            let topology = json!({"settings": {"wireguard": {"enabled": enabled}}, "peers": peers});
+            let topology: Topology = serde_json::from_value(topology).unwrap();
+            assert_eq!(
+                lacks_path("own", topology.peer("peer").unwrap(), &topology),
+                expected,
+                "{enabled} {dial_out:?}"
+            );
+        }
+    }
 
     #[test]
     fn a_slow_response_is_no_skew() {
