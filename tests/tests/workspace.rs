@@ -63,6 +63,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "config",
             "controllers",
             "kubelet",
+            "model",
             "mounts",
             "network",
             "node",

@@ -5,6 +5,7 @@ mod asked;
 mod authority;
 pub mod certificates;
 pub mod inspect;
+pub mod request;
 pub mod tls;
 pub mod trust;
 

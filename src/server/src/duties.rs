@@ -73,6 +73,7 @@ pub fn all(
     // Pods wait for this one.
     duties.insert(0, barque_scheduler::duty(config.scheduler.options()?));
     duties.push(fencing);
+    duties.push(crate::acme::duty(config));
     duties.push(Arc::new(Bootstrap {
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },
