@@ -218,6 +218,12 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "It should have been renewed at two thirds of its life: `barque cluster certs` and the log say why not."
+      - alert: BarqueIngressCertificateExpires
+        expr: min by (namespace, secret) (barque_acme_certificate_expiration_timestamp_seconds{job="barque"}) - time() < 7 * 86400
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate in Secret {{ $labels.namespace }}/{{ $labels.secret }} expires in {{ $value | humanizeDuration }}"
+          action: "Its renewal by ACME fails. `kubectl describe ingress` shows why; see docs/acme.md."
   - name: barque-process
     rules:
       - alert: BarqueFilesRunOut

@@ -20,6 +20,7 @@ pub mod kubeconfig;
 pub mod kubectl;
 pub mod load;
 pub mod markdown;
+pub mod pebble;
 pub mod ports;
 pub mod process;
 pub mod s3;

@@ -117,6 +117,7 @@ async fn dashboard_and_alerts_name_what_masters_export() {
             "apiserver_flowcontrol_",
             "apiserver_longrunning_",
             "apiserver_watch_",
+            "barque_acme_",
             "scheduler_",
         ]
         .iter()

@@ -1,5 +1,6 @@
 //! Operating an installed cluster, by the commands of the guides.
 
+mod acme;
 mod address;
 mod backups;
 mod distance;
