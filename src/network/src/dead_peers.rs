@@ -28,12 +28,21 @@ pub struct DeadPeers {
 
 impl<'a> FromIterator<&'a Peer> for DeadPeers {
     fn from_iter<T: IntoIterator<Item = &'a Peer>>(peers: T) -> Self {
-        let (names, addresses) = peers.into_iter().map(|peer| (peer.name.clone(), peer.address)).unzip();
-        Self { names, addresses }
+        let mut dead = Self::default();
+        for peer in peers {
+            dead.names.insert(peer.name.clone());
+            // The address of a node that only dials out may be a master's at another site.
+            dead.addresses.extend((!peer.dial_out).then_some(peer.address).into_iter().chain(peer.external));
+        }
+        dead
     }
 }
 
 impl DeadPeers {
+    pub(crate) fn contains(&self, peer: &Peer) -> bool {
+        self.names.contains(&peer.name)
+    }
+
     /// Whether one of them has this address.
     pub fn has_address(&self, address: IpAddr) -> bool {
         self.addresses.contains(&address)
@@ -120,9 +129,10 @@ impl PeerMonitor {
             let routes = plan.iter().flat_map(|plan| &plan.routes).map(|route| route.range);
             let routed: BTreeSet<_> = routes.filter(|range| range.addr().is_ipv4()).collect();
             let enabled = topology.settings.failover.avoid_dead_nodes;
-            self.detector.watch(topology.peers.iter().filter(|peer| enabled && peer.address != own).map(|peer| {
-                let address = peer.pod_cidrs.iter().find(|range| routed.contains(*range)).map_or(peer.address, gateway);
-                (peer.name.clone(), SocketAddr::new(address, PROBE_PORT))
+            self.detector.watch(topology.peers.iter().filter(|_| enabled).filter_map(|peer| {
+                let inside = peer.pod_cidrs.iter().find(|range| routed.contains(*range)).map(gateway);
+                let outside = (peer.address != own && !peer.dial_out).then_some(peer.address);
+                Some((peer.name.clone(), SocketAddr::new(inside.or(outside)?, PROBE_PORT)))
             }));
             self.watched = (Arc::clone(topology), plan);
         }

@@ -18,7 +18,7 @@ pub enum NetworkError {
         /// The kernel's response.
         cause: io::Error,
     },
-    /// `nft`, `iptables` or a CNI plugin failed.
+    /// `nft`, `iptables`, `wg` or a CNI plugin failed.
     #[error("{program}: {message}")]
     Program {
         /// Its name.
@@ -32,6 +32,15 @@ pub enum NetworkError {
     /// Something else listens on the tunnel's port.
     #[error("UDP port {0} for VXLAN is in use on this node: free it, or change podNetworks.vxlanPort")]
     PortInUse(u16),
+    /// The program `wg` is not installed.
+    #[error("the program wg is missing: run `apt-get install --no-install-recommends wireguard-tools`")]
+    NoWg,
+    /// Neither the kernel nor `wireguard-go` can create WireGuard devices.
+    #[error("the kernel has no WireGuard support: load the wireguard module, or install wireguard-go")]
+    NoWireGuard,
+    /// Something else listens on one of WireGuard's ports.
+    #[error("UDP port {0} for WireGuard is in use on this node: free it, or change wireguard.port")]
+    WireGuardPortInUse(u16),
     /// The Pod range collides with one of the host's networks.
     #[error("the Pod range overlaps a host network ({0}): change podNetworks.clusterCidrs or remove that network")]
     Overlap(String),

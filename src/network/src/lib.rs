@@ -31,7 +31,9 @@ pub mod services;
 mod tests;
 pub mod topology;
 pub mod vip;
+mod wireguard;
 
 pub use error::NetworkError;
 pub use kernel::nft::check;
 pub use node::{Config, Inputs, NodeNetwork, remove_cluster, stored_topology};
+pub use wireguard::EncryptionStatus;

@@ -27,6 +27,7 @@ use crate::rules::services::Alias;
 use crate::rules::{Fragment, Owner, Site};
 use crate::services::Services;
 use crate::topology::{Host, Plan, Tag, Topology, gateway};
+use crate::wireguard::{Encryption, EncryptionStatus};
 
 /// What is fixed while the agent runs.
 #[derive(Debug, Clone)]
@@ -90,12 +91,14 @@ pub struct NodeNetwork {
     attachments: parking_lot::Mutex<Attachments>,
     effective: parking_lot::Mutex<Effective>,
     dead: parking_lot::Mutex<Arc<DeadPeers>>,
+    encryption: parking_lot::Mutex<Option<EncryptionStatus>>,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
     firewall: Firewall,
+    encryption: Encryption,
     /// Whether the last reconciliation of routes and devices succeeded.
     healthy: bool,
     /// What the fragments of policies and sandboxes were rendered from.
@@ -111,8 +114,11 @@ impl NodeNetwork {
         services: watch::Receiver<Arc<Services>>,
     ) -> Result<Self, NetworkError> {
         let firewall = Firewall::new(&config.cluster, config.site.clone());
+        let tag = Tag::of(&config.cluster);
+        let encryption = Encryption::open(&config.dir, &config.site.node, tag);
         Ok(Self {
-            tag: Tag::of(&config.cluster),
+            tag,
+            encryption: parking_lot::Mutex::default(),
             external: ExternalTraffic::default(),
             problems: parking_lot::Mutex::default(),
             dead: parking_lot::Mutex::default(),
@@ -120,7 +126,13 @@ impl NodeNetwork {
             services,
             attachments: Attachments::open(&config.dir)?.into(),
             effective: attachments::read::<Effective>(&config.dir.join("effective.json"))?.unwrap_or_default().into(),
-            state: Mutex::new(State { firewall, healthy: false, inputs: Arc::default(), sandboxes: Vec::new() }),
+            state: Mutex::new(State {
+                firewall,
+                encryption,
+                healthy: false,
+                inputs: Arc::default(),
+                sandboxes: Vec::new(),
+            }),
             config,
         })
     }
@@ -144,6 +156,11 @@ impl NodeNetwork {
     pub fn problems(&self) -> Vec<Problem> {
         let (firewalls, others) = self.problems.lock().clone();
         [others, firewalls].concat()
+    }
+
+    /// How far Pod traffic is encrypted; `None` if encryption is off, and before the first [`Self::sync`].
+    pub fn encryption(&self) -> Option<EncryptionStatus> {
+        self.encryption.lock().clone()
     }
 
     /// The topology and the plan in effect.
@@ -172,6 +189,7 @@ impl NodeNetwork {
         if !topology.is_enabled() && self.attachments.lock().iter().any(|it| it.cni.is_none()) {
             topology = self.effective().0;
         }
+        let topology = state.encryption.inherit(topology, &self.effective().0);
         self.render_pods(state, inputs);
         state.firewall.set_services(&services);
         state.firewall.set_dead(&self.dead.lock(), topology.settings.failover.reset_connections);
@@ -179,21 +197,30 @@ impl NodeNetwork {
             return state.firewall.apply().await;
         }
         state.healthy = false;
-        self.reconcile(&mut state.firewall, topology).await?;
+        self.reconcile(state, topology).await?;
         state.healthy = true;
         Ok(())
     }
 
-    async fn reconcile(&self, firewall: &mut Firewall, topology: Arc<Topology>) -> Result<(), NetworkError> {
+    async fn reconcile(&self, state: &mut State, topology: Arc<Topology>) -> Result<(), NetworkError> {
+        let State { firewall, encryption, .. } = state;
         let Config { site, address, cni, docker_network, dir, .. } = &self.config;
         let netlink = Netlink::open()?;
         let mut host = netlink.host().await?;
         host.routes.extend(self.config.masters.iter().copied().map(ipnet::IpNet::from));
         let planned =
             topology.is_enabled().then(|| topology.plan(&site.node, *address, &host, cni.is_some() || *docker_network));
-        let planned = planned.transpose().map(|plan| plan.map(Arc::new));
         let before = self.effective.lock().clone();
-        let now = Effective { plan: planned.as_ref().unwrap_or(&before.plan).clone(), topology };
+        let (mut plan, planned) = match planned.transpose() {
+            Ok(plan) => (plan, Ok(())),
+            Err(error) => (before.plan.as_deref().cloned(), Err(error)),
+        };
+        // A plan that is kept from before is left alone, unless it is encrypted: keys go on rotating, and are revoked.
+        let is_applied = planned.is_ok() || plan.as_ref().is_some_and(|plan| plan.wireguard.is_some());
+        let (previous, dead) = ((&*before.topology, before.plan.as_deref()), Arc::clone(&self.dead.lock()));
+        let pending =
+            encryption.prepare(&netlink, &topology, plan.as_mut().filter(|_| is_applied), previous, &dead).await;
+        let now = Effective { plan: plan.map(Arc::new), topology };
         self.effective.lock().clone_from(&now);
         if now != before
             && let Err(error) = attachments::write(&dir.join("effective.json"), &now)
@@ -213,19 +240,34 @@ impl NodeNetwork {
         if let Err(error) = routes::route_services(&netlink, self.tag, &service_ranges, uplink, source).await {
             tracing::debug!(%error, "cannot route the Service ranges");
         }
-        let forwarding = if let Ok(Some(plan)) = &planned { sysctl::forward(plan, &host) } else { Ok(()) };
+        let plan = now.plan.as_deref().filter(|_| is_applied);
+        let forwarding = plan.map_or(Ok(()), |plan| sysctl::forward(plan, &host));
         let recheck_firewalls = firewall.take_foreign_change() || now.topology.settings != before.topology.settings;
         self.examine(&netlink, host, &now.topology, recheck_firewalls).await;
-        let plan = planned?;
+        let (status, encrypted) = match pending {
+            Some(pending) => {
+                let (status, result) = pending.apply(&netlink, plan).await;
+                (Some(status), result)
+            }
+            None => (None, Ok(())),
+        };
+        *self.encryption.lock() = status;
+        if planned.is_err()
+            && is_applied
+            && let Err(error) = routes::reconcile(&netlink, self.tag, plan).await
+        {
+            tracing::debug!(%error, "cannot update the routes of the previous plan");
+        }
+        planned?;
         forwarding?;
-        let ranges = plan.as_ref().map(|plan| plan.pod_cidrs.clone()).unwrap_or_default();
+        let ranges = plan.map(|plan| plan.pod_cidrs.clone()).unwrap_or_default();
         for old in before.plan.map(|plan| plan.pod_cidrs.clone()).unwrap_or_default() {
             if !ranges.contains(&old) {
                 routes::remove_addresses(&netlink, self.tag, Some(gateway(&old))).await?;
             }
         }
-        routes::reconcile(&netlink, self.tag, plan.as_deref()).await?;
-        if let Some(plan) = &plan {
+        routes::reconcile(&netlink, self.tag, plan).await?;
+        if let Some(plan) = plan {
             let routed: BTreeSet<IpAddr> = netlink.routes(true).await?.iter().map(|route| route.to.addr()).collect();
             for attachment in self.attachments(|it| it.complete && it.cni.is_none()) {
                 let restored = if attachment.addresses.iter().all(|it| routed.contains(it)) {
@@ -239,7 +281,7 @@ impl NodeNetwork {
                 }
             }
         }
-        opened.and(cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop)))
+        encrypted.and(opened).and(cni.as_ref().map_or(Ok(()), |cni| cni.load(&ranges).map(drop)))
     }
 
     /// Updates [`Self::problems`]. What cannot be read keeps its last result.
@@ -363,7 +405,7 @@ pub fn stored_topology(dir: &Path) -> Option<Arc<Topology>> {
     Some(attachments::read::<Effective>(&dir.join("effective.json")).ok()??.topology)
 }
 
-/// Removes a cluster's rules, routes, addresses and tunnel from this machine. Pod
+/// Removes a cluster's rules, routes, addresses and tunnels from this machine. Pod
 /// interfaces go with their sandboxes.
 pub async fn remove_cluster(cluster: &str) -> Result<(), NetworkError> {
     let (netlink, tag) = (Netlink::open()?, Tag::of(cluster));

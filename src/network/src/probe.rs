@@ -110,7 +110,7 @@ async fn probe(peer: &Peer, gateway: IpAddr) -> (&Peer, Outcome) {
     let outcome = match connect(gateway).await {
         Ok(Ok(_)) => Outcome::Answered,
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Outcome::Answered,
-        _ if matches!(connect(peer.address).await, Ok(Ok(_))) => Outcome::OnlyOutside,
+        _ if !peer.dial_out && matches!(connect(peer.address).await, Ok(Ok(_))) => Outcome::OnlyOutside,
         _ => Outcome::Silent,
     };
     (peer, outcome)

@@ -83,6 +83,21 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// The settings of encryption, if it is on.
+    pub fn encryption(&self) -> Option<WireGuard> {
+        self.wireguard.filter(|it| it.enabled)
+    }
+
+    /// The UDP ports that must be open between nodes, for messages: `8472`, or `8473 and 8474`.
+    pub fn udp_ports(&self) -> String {
+        match self.encryption().map(|it| it.ports()) {
+            Some([first, second]) => format!("{first} and {second}"),
+            None => self.vxlan_port.to_string(),
+        }
+    }
+}
+
 /// Encryption of the Pod network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -98,6 +113,13 @@ pub struct WireGuard {
 impl Default for WireGuard {
     fn default() -> Self {
         Self { enabled: false, port: 8473, key_rotation_seconds: 604_800 }
+    }
+}
+
+impl WireGuard {
+    /// The UDP ports of a node's two devices.
+    pub fn ports(&self) -> [u16; 2] {
+        [self.port, self.port.saturating_add(1)]
     }
 }
 

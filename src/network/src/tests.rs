@@ -16,7 +16,7 @@ use crate::kernel::nft;
 use crate::records::Backend;
 use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, proxies, services};
 use crate::services::{Offer, Services};
-use crate::topology::{Host, Interface, Plan, Topology};
+use crate::topology::{Host, Interface, Mesh, Plan, Tag, Topology};
 
 fn net(text: &str) -> IpNet {
     text.parse().unwrap()
@@ -254,8 +254,11 @@ async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
     }
     let empty = || {
         let mut ruleset = Ruleset::default();
-        let base =
-            base::Base { plan: plan(|_, _| ()).ok(), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
+        // In the middle of the switch to WireGuard, every kind of rule is there.
+        let mut plan = plan(|it, _| it.settings.backend = Backend::Direct).unwrap();
+        let accepted = plan.routes.iter().map(|route| route.range).collect();
+        plan.wireguard = Some(Mesh { devices: Tag::of("c").wireguard(), ports: [8473, 8474], mtu: 1420, accepted });
+        let base = base::Base { plan: Some(plan), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
         let external = json!({"interfaces": ["eth0", "wg*"], "sources": ["192.0.2.0/24", "fd00::1"]});
         ruleset.put(Owner::Base, access::fragment(&site(), &base, &serde_json::from_value(external).unwrap()));
         ruleset

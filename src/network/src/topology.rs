@@ -91,6 +91,11 @@ impl Tag {
         format!("{TUNNEL_PREFIX}{:06x}", self.0)
     }
 
+    /// Names of the two WireGuard devices.
+    pub fn wireguard(self) -> [String; 2] {
+        ['a', 'b'].map(|slot| format!("{}{slot}", self.tunnel()))
+    }
+
     /// Label of addresses on the loopback device.
     pub fn label(self) -> String {
         format!("lo:bq{:06x}", self.0)
@@ -106,6 +111,9 @@ pub struct PeerRoute {
     pub node: IpAddr,
     /// The MAC address of its tunnel device; `None` for a direct route.
     pub tunnel: Option<[u8; 6]>,
+    /// The WireGuard device that carries it instead, as an index of [`Mesh::devices`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<usize>,
 }
 
 /// What this node's part of the Pod network should be.
@@ -125,6 +133,43 @@ pub struct Plan {
     pub tunnel: Option<Tunnel>,
     /// Routes to nodes on other machines.
     pub routes: Vec<PeerRoute>,
+    /// Present if the Pod network is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wireguard: Option<Mesh>,
+}
+
+impl Plan {
+    pub(crate) fn min_mtu(&self) -> u32 {
+        min_mtu(&self.pod_cidrs)
+    }
+
+    /// The WireGuard devices that should exist: none without another machine.
+    pub(crate) fn devices(&self) -> Option<&Mesh> {
+        self.wireguard.as_ref().filter(|_| !self.routes.is_empty())
+    }
+
+    /// Whether clear text is accepted from no other node.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.wireguard.as_ref().is_some_and(|mesh| mesh.accepted.is_empty())
+            && self.routes.iter().all(|route| route.slot.is_some())
+    }
+}
+
+fn min_mtu(ranges: &[IpNet]) -> u32 {
+    if ranges.iter().all(|range| range.addr().is_ipv4()) { MIN_MTU.0 } else { MIN_MTU.1 }
+}
+
+/// A node's two WireGuard devices.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mesh {
+    /// Their names.
+    pub devices: [String; 2],
+    /// Their UDP ports.
+    pub ports: [u16; 2],
+    /// Their MTU.
+    pub mtu: u32,
+    /// Ranges of peers that have just switched, and may still send in clear text.
+    pub accepted: Vec<IpNet>,
 }
 
 /// A VXLAN device.
@@ -177,6 +222,27 @@ impl Topology {
         peer.pod_cidrs.iter().copied().filter(within).collect()
     }
 
+    /// Whether a peer that has one of this machine's addresses is taken to run on it.
+    /// With encryption, nodes may be at sites that use the same private addresses.
+    pub(crate) fn may_share_machine(&self, own: Option<&Peer>, peer: &Peer) -> bool {
+        self.settings.encryption().is_none()
+            || own.is_none_or(|own| !own.dial_out && !peer.dial_out && own.external == peer.external)
+    }
+
+    /// The peers that a plan has routes to, in the order of their names, with those ranges.
+    pub(crate) fn routed(&self, plan: &Plan) -> Vec<(&Peer, BTreeSet<IpNet>)> {
+        let mut routes: BTreeSet<_> = plan.routes.iter().map(|route| (route.node, route.range)).collect();
+        let mut routed = Vec::new();
+        for peer in &self.peers {
+            let ranges: BTreeSet<IpNet> =
+                peer.pod_cidrs.iter().copied().filter(|range| routes.remove(&(peer.address, *range))).collect();
+            if !ranges.is_empty() {
+                routed.push((peer, ranges));
+            }
+        }
+        routed
+    }
+
     /// The Service ranges in which unknown destinations may be rejected. One that
     /// covers real networks is left out: rejecting it would cut the node off.
     pub fn rejected_ranges(&self, host: &Host) -> Vec<IpNet> {
@@ -188,11 +254,12 @@ impl Topology {
         self.settings.service_cidrs.iter().copied().filter(is_virtual).collect()
     }
 
-    /// The plan for a node. With `shares_range`, a CNI plugin or a Docker network
-    /// may put addresses and routes of the node's own range on the host.
+    /// The plan for a node, before encryption. With `shares_range`, a CNI plugin or a
+    /// Docker network may put addresses and routes of the node's own range on the host.
     pub fn plan(&self, node: &str, address: IpAddr, host: &Host, shares_range: bool) -> Result<Plan, NetworkError> {
         let settings = &self.settings;
-        let pod_cidrs = self.peer(node).map(|own| self.ranges_of(own)).unwrap_or_default();
+        let own = self.peer(node);
+        let pod_cidrs = own.map(|own| self.ranges_of(own)).unwrap_or_default();
         let mac = tunnel_mac(&pod_cidrs).ok_or(NetworkError::NoPodCidr)?;
         let exempt = if shares_range { pod_cidrs.as_slice() } else { &[] };
         if let Some(found) = settings.cluster_cidrs.iter().find_map(|range| host.overlap(range, exempt)) {
@@ -212,7 +279,8 @@ impl Topology {
         let mut taken: BTreeSet<IpNet> = pod_cidrs.iter().copied().collect();
         for peer in self.peers.iter().filter(|peer| peer.name != node) {
             // Agents that share a machine share its routes to their Pods.
-            let is_here = peer.address.is_loopback() || host.interface_with(peer.address).is_some();
+            let is_here = peer.address.is_loopback()
+                || (host.interface_with(peer.address).is_some() && self.may_share_machine(own, peer));
             let ranges = self.ranges_of(peer);
             let reachable = !is_here && peer.address.is_ipv4() == address.is_ipv4();
             let Some(mac) = tunnel_mac(&ranges).filter(|_| reachable) else { continue };
@@ -220,19 +288,20 @@ impl Topology {
             for range in ranges.into_iter().filter(|range| taken.insert(*range)) {
                 let direct =
                     settings.backend == Backend::Direct && on_link && range.addr().is_ipv4() == address.is_ipv4();
-                routes.push(PeerRoute { range, node: peer.address, tunnel: (!direct).then_some(mac) });
+                routes.push(PeerRoute { range, node: peer.address, tunnel: (!direct).then_some(mac), slot: None });
             }
         }
 
         let tunnel_mtu = uplink.mtu.saturating_sub(if address.is_ipv4() { OVERHEAD.0 } else { OVERHEAD.1 });
         let max = if settings.backend == Backend::Direct { uplink.mtu } else { tunnel_mtu };
-        let min = if pod_cidrs.iter().all(|range| range.addr().is_ipv4()) { MIN_MTU.0 } else { MIN_MTU.1 };
+        let min = min_mtu(&pod_cidrs);
         let pod_mtu = settings.mtu.unwrap_or(max);
         if !(min..=max).contains(&pod_mtu) {
             return Err(NetworkError::Mtu { mtu: pod_mtu, min, max });
         }
         let tunnel = Tunnel { port: settings.vxlan_port, mac, mtu: tunnel_mtu.min(pod_mtu) };
         let tunnel = routes.iter().any(|route| route.tunnel.is_some()).then_some(tunnel);
-        Ok(Plan { cluster_cidrs: settings.cluster_cidrs.clone(), pod_cidrs, address, uplink, pod_mtu, tunnel, routes })
+        let cluster_cidrs = settings.cluster_cidrs.clone();
+        Ok(Plan { cluster_cidrs, pod_cidrs, address, uplink, pod_mtu, tunnel, routes, wireguard: None })
     }
 }

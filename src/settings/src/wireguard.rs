@@ -9,7 +9,7 @@ use crate::pod_networks::PodNetworksConfig;
 
 const PORT: &str = "wireguard.port";
 const KEY_ROTATION: &str = "wireguard.keyRotationSeconds";
-/// A new key must reach all nodes within half a period.
+/// A new key must reach all nodes within a third of a period.
 const MIN_ROTATION_SECONDS: u64 = 20;
 
 /// An option that is not set has the default of [`WireGuard`].

@@ -16,12 +16,17 @@ pub fn of(
     verdict: &Verdict,
     problems: &[Problem],
 ) -> NodeCondition {
+    let is_encrypted = settings.encryption().is_some();
     let hint = match settings.backend {
-        Backend::Direct => "the network must carry Pod addresses between nodes, and firewalls must allow",
+        Backend::Direct if !is_encrypted => {
+            "the network must carry Pod addresses between nodes, and firewalls must allow"
+        }
         _ => "firewalls between nodes must allow",
     };
     let silent = |peers: &[String]| {
-        format!("no answer from {} over the Pod network: {hint} UDP port {}", peers.join(", "), settings.vxlan_port)
+        let (peers, ports) = (peers.join(", "), settings.udp_ports());
+        let nat = if is_encrypted { "externalAddress or dialOut" } else { "wireguard.enabled" };
+        format!("no answer from {peers} over the Pod network: {hint} UDP port {ports}; nodes behind NAT need {nat}")
     };
     let (unavailable, reason, mut message) = match (synced, verdict, mode) {
         (Err(error @ NetworkError::NotConfigured), ..) => (true, "NetworkStarting", error.to_string()),

@@ -3,6 +3,7 @@
 
 mod bridge;
 mod condition;
+mod encryption;
 mod failover;
 mod local_pods;
 mod sandboxes;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_network::dead_peers::{DeadPeers, PeerMonitor};
 use barque_network::firewall::VERIFY_PERIOD;
@@ -255,6 +257,7 @@ impl Network {
         let mut services = self.assigned_services.clone();
         let mut dead = self.dead_peers();
         let mut verify_at = Instant::now();
+        let mut encryption = None;
         loop {
             let verify = verify_at <= Instant::now();
             let synced = self.sync(verify).await;
@@ -262,6 +265,7 @@ impl Network {
                 verify_at = Instant::now() + VERIFY_PERIOD;
             }
             self.report(member, &synced);
+            self.report_encryption(member, &mut encryption);
             self.synced_at.send_replace(synced.is_ok().then(|| self.engine.world.now()));
             self.save_local_pods();
             tokio::select! {
@@ -299,6 +303,16 @@ impl Network {
         });
     }
 
+    fn report_encryption(&self, member: &Member, reported: &mut Option<NodeCondition>) {
+        let Some(node) = self.node() else { return };
+        let now = encryption::condition(node.effective().0.settings.wireguard, node.encryption().as_ref());
+        if let Some(now) = now.filter(|now| reported.as_ref() != Some(now)) {
+            tracing::info!(reason = now.reason, detail = now.message, "the encryption of Pod traffic changed");
+            report_at_once(member, now.clone());
+            *reported = Some(now);
+        }
+    }
+
     async fn probe(&self, mut prober: Prober) {
         let mut synced = self.synced_at.subscribe();
         loop {
@@ -321,6 +335,16 @@ impl Network {
     fn publish(&self, prober: &Prober) {
         self.verdict.send_if_modified(|held| std::mem::replace(held, prober.verdict().clone()) != *held);
     }
+}
+
+/// Sets a condition that other machines act on, and sends it without waiting for the next heartbeat.
+fn report_at_once(member: &Member, condition: NodeCondition) {
+    member.edit_status(|status| {
+        let conditions = status.conditions.get_or_insert_default();
+        conditions.retain(|it| it.type_ != condition.type_);
+        conditions.insert(0, condition);
+    });
+    member.urgent.notify_one();
 }
 
 fn engine_error(error: bollard::errors::Error) -> NetworkError {

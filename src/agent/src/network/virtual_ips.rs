@@ -8,7 +8,7 @@ use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_network::balancer::Holder;
 use barque_network::vip::{Announcer, Assigned, CLAIM_PERIOD, STEP_PERIOD};
 
-use super::Network;
+use super::{Network, report_at_once};
 use crate::member::Member;
 use crate::services::Services;
 
@@ -36,7 +36,7 @@ impl Network {
             announcer.step(&assigned).await;
             let condition = announcer.subnets().map(|it| it.condition(assigned.keys().copied()));
             if let Some(condition) = condition.filter(|it| reported.as_ref() != Some(it)) {
-                report(member, condition.clone());
+                report_at_once(member, condition.clone());
                 reported = Some(condition);
             }
             tokio::time::sleep(STEP_PERIOD).await;
@@ -45,15 +45,6 @@ impl Network {
             }
         }
     }
-}
-
-fn report(member: &Member, condition: NodeCondition) {
-    member.edit_status(|status| {
-        let conditions = status.conditions.get_or_insert_default();
-        conditions.retain(|it| it.type_ != condition.type_);
-        conditions.insert(0, condition);
-    });
-    member.urgent.notify_one();
 }
 
 fn assigned_to(node: &str, services: &Services) -> Assigned {

@@ -128,11 +128,13 @@ impl Observed {
 
         // A working agent on this machine has put its Pods' gateway on the loopback device.
         let is_elsewhere = |range: &IpNet| range.addr().is_ipv4() && !addresses.contains(&gateway(range));
+        let own = topology.peer(node);
         let twin = topology.peers.iter().find(|peer| {
             peer.name != node
                 && peer.state == PeerState::Up
                 && !peer.address.is_loopback()
                 && host.interface_with(peer.address).is_some()
+                && topology.may_share_machine(own, peer)
                 && topology.ranges_of(peer).iter().any(is_elsewhere)
         });
         problems.extend(twin.map(|peer| Problem::SharedAddress { node: peer.name.clone(), address: peer.address }));

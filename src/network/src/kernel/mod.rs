@@ -1,4 +1,4 @@
-//! The interfaces to the kernel: netlink, sysctls, `nft` and `iptables`.
+//! The interfaces to the kernel: netlink, sysctls, `nft`, `iptables` and `wg`.
 
 pub mod conntrack;
 pub mod iptables;
@@ -9,3 +9,4 @@ pub mod program;
 pub mod routes;
 pub mod sysctl;
 pub mod veth;
+pub mod wireguard;

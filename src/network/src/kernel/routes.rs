@@ -1,4 +1,4 @@
-//! Reconciles the tunnel device and the routes to other nodes with a [`Plan`]. Only
+//! Reconciles the VXLAN device and the routes to other nodes with a [`Plan`]. Only
 //! what differs is written, so a restart disturbs no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub async fn remove_addresses(netlink: &Netlink, tag: Tag, only: Option<IpAddr>)
     Ok(())
 }
 
-/// Applies a plan; without one, removes the cluster's tunnel and routes.
+/// Applies a plan; without one, removes the cluster's devices and routes.
 pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Result<(), NetworkError> {
     if plan.is_none_or(|plan| plan.tunnel.is_none()) {
         netlink.delete_link(&tag.tunnel()).await?;
@@ -62,6 +62,12 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
             Some(tunnel) => Some(ensure_tunnel(netlink, tag, plan, tunnel).await?),
             None => None,
         };
+        let mut slots = Vec::new();
+        if let Some(mesh) = plan.devices() {
+            for name in &mesh.devices {
+                slots.push(netlink.link(name).await?.map(|link| link.header.index));
+            }
+        }
         let metric = tag.number();
         // Unused Pod addresses must not follow the default route.
         wanted.extend(
@@ -73,11 +79,15 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
             // With this source, replies to the node take the Pod network too. For
             // IPv6 the kernel picks the tunnel's address by itself.
             let source = plan.pod_cidrs.iter().map(gateway).find(|own| own.is_ipv4() && route.range.addr().is_ipv4());
-            let interface = if route.tunnel.is_some() { tunnel } else { Some(plan.uplink.index) };
-            wanted.insert(
-                route.range,
-                Route { to: route.range, interface, gateway: Some(next_hop(route)), source, metric },
-            );
+            let (interface, gateway) = match route.slot {
+                Some(slot) => (slots.get(slot).copied().flatten(), None),
+                None if route.tunnel.is_some() => (tunnel, Some(next_hop(route))),
+                None => (Some(plan.uplink.index), Some(next_hop(route))),
+            };
+            // Without its device, an encrypted range is unreachable like the rest of the cluster's.
+            if interface.is_some() {
+                wanted.insert(route.range, Route { to: route.range, interface, gateway, source, metric });
+            }
         }
     }
     let found: BTreeSet<Route> =
@@ -89,6 +99,11 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
     }
     for route in found.iter().filter(|route| !wanted.contains_key(&route.to)) {
         result = result.and(netlink.delete_route(route).await);
+    }
+    if plan.and_then(Plan::devices).is_none() {
+        for name in tag.wireguard() {
+            result = result.and(netlink.delete_link(&name).await);
+        }
     }
     result
 }
@@ -172,21 +187,10 @@ async fn ensure_tunnel(netlink: &Netlink, tag: Tag, plan: &Plan, tunnel: &Tunnel
         let created = netlink.handle.link().add(wanted).execute().await;
         created.map_err(|error| explain(failed(format!("create {name}"))(error), tunnel.port))?;
     }
-    let index = netlink.index(&name).await?;
-    sysctl::forward_from(&name)?;
-    let is_up = |link: LinkMessage| {
-        link.header.flags.contains(LinkFlags::Up) && link.attributes.contains(&LinkAttribute::Mtu(tunnel.mtu))
-    };
-    if !found.is_some_and(is_up) {
-        let raised =
-            netlink.handle.link().set(LinkUnspec::new_with_index(index).mtu(tunnel.mtu).up().build()).execute().await;
-        raised.map_err(|error| explain(failed(format!("bring {name} up"))(error), tunnel.port))?;
-    }
-    for own in plan.pod_cidrs.iter().map(gateway) {
-        if own.is_ipv6() {
-            sysctl::set(&format!("ipv6/conf/{name}/disable_ipv6"), 0)?;
-        }
-        netlink.add_address(index, own, |_| ()).await?;
+    let index = bring_up(netlink, &name, tunnel.mtu, plan).await.map_err(|error| explain(error, tunnel.port))?;
+    if plan.wireguard.is_some() {
+        // A peer still sends here for a moment after its route has moved to WireGuard.
+        sysctl::loosen_reverse_path(&name)?;
     }
     for family in [AddressFamily::Bridge, AddressFamily::Inet, AddressFamily::Inet6] {
         let entries = plan.routes.iter().filter_map(|route| {
@@ -196,6 +200,26 @@ async fn ensure_tunnel(netlink: &Netlink, tag: Tag, plan: &Plan, tunnel: &Tunnel
             Some((address, route.tunnel.filter(|_| applies)?))
         });
         neighbours(netlink, index, family, entries.collect()).await?;
+    }
+    Ok(index)
+}
+
+/// Gives a tunnel device its MTU and the node's addresses in the Pod network. Returns its index.
+pub(super) async fn bring_up(netlink: &Netlink, name: &str, mtu: u32, plan: &Plan) -> Result<u32, NetworkError> {
+    let index = netlink.index(name).await?;
+    sysctl::forward_from(name)?;
+    let is_up = |link: LinkMessage| {
+        link.header.flags.contains(LinkFlags::Up) && link.attributes.contains(&LinkAttribute::Mtu(mtu))
+    };
+    if !netlink.link(name).await?.is_some_and(is_up) {
+        let raised = netlink.handle.link().set(LinkUnspec::new_with_index(index).mtu(mtu).up().build()).execute().await;
+        raised.map_err(failed(format!("bring {name} up")))?;
+    }
+    for own in plan.pod_cidrs.iter().map(gateway) {
+        if own.is_ipv6() {
+            sysctl::set(&format!("ipv6/conf/{name}/disable_ipv6"), 0)?;
+        }
+        netlink.add_address(index, own, |_| ()).await?;
     }
     Ok(index)
 }

@@ -55,6 +55,11 @@ pub fn forward_from(interface: &str) -> Result<(), NetworkError> {
     set(&format!("ipv4/conf/{interface}/forwarding"), 1)
 }
 
+/// Lets an interface receive from sources that are routed through another one.
+pub fn loosen_reverse_path(interface: &str) -> Result<(), NetworkError> {
+    set(&format!("ipv4/conf/{interface}/rp_filter"), 2)
+}
+
 /// Raises a conntrack timeout to that of half-closed connections, unless it is higher.
 pub fn keep_half_closed(name: &str) -> Result<(), NetworkError> {
     set(name, get(name).unwrap_or(0).max(CLOSE_WAIT_SECONDS))

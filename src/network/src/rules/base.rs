@@ -9,7 +9,7 @@ use super::nat::Frontend;
 use super::{ACCEPT, Family, Fragment, MASQUERADE, Site, identifier};
 use crate::probe::PROBE_PORT;
 use crate::records::Protocol;
-use crate::topology::{POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
+use crate::topology::{Mesh, POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
 
 /// What the base rules depend on, and may change while the agent runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,6 +45,7 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
     rejections(&mut out, base);
     filters(&mut out, site, base);
     source_nat(&mut out, site, base);
+    clamp_mss(&mut out, base);
     out
 }
 
@@ -59,6 +60,10 @@ fn both(rule: impl Fn(Family) -> String) -> [String; 2] {
 impl Base {
     pub(super) fn pod_ranges(&self) -> impl Iterator<Item = (Family, &IpNet)> {
         self.plan.iter().flat_map(|plan| &plan.cluster_cidrs).map(|range| (Family::of(range.addr()), range))
+    }
+
+    fn mesh(&self) -> Option<&Mesh> {
+        self.plan.as_ref()?.wireguard.as_ref()
     }
 
     /// The tunnel's family, local address and port.
@@ -78,6 +83,17 @@ fn source_checks(out: &mut Fragment, base: &Base) {
         rules.push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} notrack accept"));
         let outgoing = format!("udp dport {port} {ip} daddr @nodes/{ip} notrack");
         out.chain("raw-output", &[hook("filter", "output", -300), outgoing]);
+    }
+    if let Some(plan) = &base.plan
+        && let Some(mesh) = &plan.wireguard
+    {
+        // WireGuard has checked the source, and a peer may send on either device.
+        rules.extend(mesh.devices.iter().map(|device| format!("iifname \"{}\" accept", identifier(device))));
+        for route in plan.routes.iter().filter(|route| mesh.accepted.contains(&route.range)) {
+            let (ip, range) = (Family::of(route.range.addr()), route.range);
+            let old = if route.tunnel.is_some() { format!("{TUNNEL_PREFIX}*") } else { identifier(&plan.uplink.name) };
+            rules.push(format!("{ip} saddr {range} iifname \"{old}\" accept"));
+        }
     }
     rules.extend(base.pod_ranges().map(|(ip, range)| format!("{ip} saddr {range} iif != lo {reverse_path}")));
     out.chain("raw-prerouting", &rules);
@@ -136,10 +152,13 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     }
 
     let mut ours: Vec<String> = base.pod_ranges().map(|(ip, range)| format!("{ip} saddr {range}")).collect();
+    let is_encrypted = base.plan.as_ref().is_some_and(Plan::is_encrypted);
     for (ip, range) in base.pod_ranges() {
         // Hosts outside the cluster reach Pods only through Services and host ports.
         let on_bridge = site.bridge.iter().map(|bridge| format!("iifname \"{}\"", identifier(bridge)));
-        let sources = on_bridge.chain(["ct state established,related".to_owned(), format!("{ip} saddr @nodes/{ip}")]);
+        // With encryption, a node's own address as the source means clear text.
+        let nodes = (!is_encrypted).then(|| format!("{ip} saddr @nodes/{ip}"));
+        let sources = on_bridge.chain(["ct state established,related".to_owned()]).chain(nodes);
         ours.extend(sources.map(|source| format!("{ip} daddr {range} {source}")));
     }
     ours.extend(both(|ip| format!("{ip} saddr @pods/{ip}")));
@@ -170,6 +189,10 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
             .push(format!("udp dport {port} {ip} daddr {own} {ip} saddr @nodes/{ip} ct state untracked {pass} accept"));
         input.push(format!("udp dport {port} counter drop"));
     }
+    if let Some([first, second]) = base.mesh().map(|mesh| mesh.ports) {
+        // Peers behind NAT come from any address. They stay tracked, for the firewall of a node that dials out.
+        input.push(format!("udp dport {{ {first}, {second} }} iifname != \"{POD_PREFIX}*\" {pass} accept"));
+    }
     // Like the tunnel, DNS, the API and probes pass a default-deny policy of the host's iptables.
     // It sees other nodes' Pods as those nodes, but this node's by their own addresses.
     let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
@@ -182,9 +205,34 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     out.chain("filter-input", &[&input[..], &strays, &egress].concat());
 }
 
-fn source_nat(out: &mut Fragment, site: &Site, base: &Base) {
+/// Pods from before the switch to WireGuard keep an MTU that it cannot carry.
+fn clamp_mss(out: &mut Fragment, base: &Base) {
+    if base.mesh().is_some() {
+        let clamp = "tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu";
+        let [sent, received] = ["oifname", "iifname"].map(|side| format!("{side} \"{TUNNEL_PREFIX}*\" {clamp}"));
+        out.chain("clamp-mss", &[hook("filter", "forward", -30), sent, received]);
+    }
+}
+
+/// The statement that gives a connection the node's address as its source.
+fn masquerade(out: &mut Fragment, base: &Base) -> String {
     // Random ports avoid collisions between connections that start together.
-    let masquerade = "masquerade fully-random";
+    let plain = "masquerade fully-random".to_owned();
+    let Some(plan) = &base.plan else { return plain };
+    // The kernel ends a masqueraded connection when its route moves to another device, as
+    // routes do when encryption begins and when keys rotate. All tunnels have the same address.
+    let mut rules = Vec::new();
+    for (ip, range) in base.pod_ranges() {
+        let own = plan.pod_cidrs.iter().map(gateway).find(|own| range.contains(own));
+        let tunnelled = format!("{ip} daddr {range} oifname \"{TUNNEL_PREFIX}*\"");
+        rules.extend(own.map(|own| format!("{tunnelled} snat {ip} to {own} fully-random")));
+    }
+    rules.push(plain);
+    format!("goto {}", out.chain("translate-source", &rules))
+}
+
+fn source_nat(out: &mut Fragment, site: &Site, base: &Base) {
+    let masquerade = masquerade(out, base);
     let translated = format!("ct mark and {ACCEPT:#x} != 0");
     let mut rules = vec![
         hook("nat", "postrouting", 100),
