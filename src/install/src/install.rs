@@ -97,7 +97,10 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
             master: new_master.then(|| request.place.clone()),
             node: new_node.then(|| doctor::NodeTarget::new(request.agent_data_dir.clone(), request.logs_listen)),
         };
-        let report = doctor::before_install(&target).await;
+        let mut report = doctor::before_install(&target).await;
+        if new_node && request.networks.wireguard.is_enabled() {
+            doctor::require_wireguard(&mut report).await;
+        }
         print!("{report}");
         report.into_preflight_result()?;
     }

@@ -81,23 +81,35 @@ pub(super) async fn nftables() -> Finding {
     }
 }
 
+/// Whether the kernel has a type of link; `None` if that cannot be checked.
+pub(super) async fn has_driver(driver: &str, options: &str) -> Option<bool> {
+    // Built-in drivers are listed nowhere reliably, so create the device in a namespace that ends at once.
+    let command = format!("--net ip link add probe type {driver} {options}");
+    let created = run("unshare", &command.split_whitespace().collect::<Vec<_>>()).await;
+    match created {
+        Ok(_) => Some(true),
+        Err(ProgramError::Failed(_, said))
+            if said.contains("Unknown device type") || said.contains("not supported") =>
+        {
+            Some(false)
+        }
+        Err(_) => None,
+    }
+}
+
 pub(super) async fn kernel() -> Finding {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let linux = format!("Linux {}", release.trim());
-    // Built-in drivers are listed nowhere reliably, so create the devices in a namespace that ends at once.
     for (driver, options) in [("veth", ""), ("vxlan", "id 1 dstport 8472")] {
-        let command = format!("--net ip link add probe type {driver} {options}");
-        match run("unshare", &command.split_whitespace().collect::<Vec<_>>()).await {
-            Ok(_) => {}
-            Err(ProgramError::Failed(_, said))
-                if said.contains("Unknown device type") || said.contains("not supported") =>
-            {
+        match has_driver(driver, options).await {
+            Some(true) => {}
+            Some(false) => {
                 let remedy = format!(
                     "install the kernel's extra modules and run `modprobe {driver}`; after a kernel upgrade, reboot"
                 );
                 return Finding::fail("kernel", format!("{linux} has no {driver} driver"), remedy);
             }
-            Err(_) => {
+            None => {
                 return Finding::warn(
                     "kernel",
                     format!("{linux}; drivers not checked"),

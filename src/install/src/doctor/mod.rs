@@ -6,6 +6,7 @@ mod machine;
 mod peers;
 mod report;
 mod watchdog;
+mod wireguard;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -115,6 +116,11 @@ pub(crate) async fn before_install(target: &Target) -> Report {
     Report { findings }
 }
 
+/// Adds the check of a node that must encrypt the Pod network.
+pub(crate) async fn require_wireguard(report: &mut Report) {
+    report.findings.push(wireguard::check(true).await);
+}
+
 /// The checks of `init`, `join` and `join-node`, which write into `dir`. Problems go to standard error.
 ///
 /// These commands start nothing, so a script may fix most problems afterwards. Only a wrong address and
@@ -166,6 +172,9 @@ pub async fn examine(
     if let Some(node) = target.node.as_ref().filter(|node| node.docker_socket.is_some()) {
         let fencing = installed.node.as_ref().map(|options| options.fencing.clone()).unwrap_or_default();
         report.findings.push(watchdog::check(&fencing, &node.data_dir));
+        let is_encrypted =
+            barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());
+        report.findings.push(wireguard::check(is_encrypted).await);
     }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)

@@ -126,10 +126,7 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
         Some(abridged(results.iter().flatten().filter(|it| it.1 == wanted).map(|it| it.0.name.clone())))
             .filter(|it| !it.is_empty())
     };
-    let ports = match topology.settings.wireguard.filter(|it| it.enabled) {
-        Some(wireguard) => format!("{} and {}", wireguard.port, wireguard.port.saturating_add(1)),
-        None => topology.settings.vxlan_port.to_string(),
-    };
+    let ports = topology.settings.udp_ports();
     let open = if topology.peers.iter().any(|peer| peer.dial_out) {
         format!("allow UDP {ports} from all nodes to those that do not dial out")
     } else {
