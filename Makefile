@@ -24,7 +24,8 @@ BENCH   = $(OUT)/barque-bench
 SUDO   := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
 # libclang: bindings of RocksDB. iproute2, iptables, nftables: networking on nodes. busybox-static: the image that tests run.
-PACKAGES := build-essential cmake libclang-dev iproute2 iptables nftables busybox-static
+# wireguard-tools, wireguard-go: Pod encryption, also without the kernel module. The first recommends a kernel, which `need` leaves out.
+PACKAGES := build-essential cmake libclang-dev iproute2 iptables nftables busybox-static wireguard-tools wireguard-go
 
 .DEFAULT_GOAL := help
 export BARQUE_CLIENTS ?= $(HOME)/.cache/barque/clients
@@ -278,7 +279,7 @@ bench-etcd: packages ## Measure against bare etcd and probes, in one run (ARGS="
 	$(call compile,--bin barque --bin barque-bench)
 	BARQUE_BIN=$(BARQUE) $(BENCH) all $(ARGS)
 
-bench-network: packages ## Measure the Pod network against a hand-made VXLAN link, and endpoint changes, as root
+bench-network: packages ## Measure the Pod network against hand-made VXLAN and WireGuard links, and endpoint changes, as root
 	@$(call need,iperf3)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)

@@ -12,6 +12,7 @@ mod pods;
 mod policy;
 mod readdress;
 mod services;
+mod wireguard;
 
 use std::net::IpAddr;
 
