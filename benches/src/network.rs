@@ -1,5 +1,5 @@
-//! The Pod network on test hosts: throughput beside a hand-made VXLAN link, and the
-//! time from an endpoint's change to its effect on packets.
+//! The Pod network on test hosts: throughput beside hand-made VXLAN and WireGuard
+//! links, and the time from an endpoint's change to its effect on packets.
 
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::measure::median;
 use crate::report::Report;
 
+const NO_HOSTS: &str = "test hosts cannot run here";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 /// Endpoint changes measured at each size, and the rest between two.
 const CHANGES: usize = 21;
@@ -33,19 +34,13 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), String> {
-    let hosts =
-        Hosts::launch(Plan::new(&[MasterAndNode, Node, Spare, Spare])).await.ok_or("test hosts cannot run here")?;
+    encrypted(arguments.rounds, report).await?;
+    let hosts = Hosts::launch(Plan::new(&[MasterAndNode, Node, Spare, Spare])).await.ok_or(NO_HOSTS)?;
     let client = hosts.client("h1");
     let pods = [pod(&hosts, &client, "h1").await, pod(&hosts, &client, "h2").await];
     let containers = [by_hand(&hosts, 3, 4).await, by_hand(&hosts, 4, 3).await];
     let bare = [3, 4].map(|number| (hosts.network(&format!("h{number}")), IpAddr::from([10, 200, 0, number])));
-    let mut rates: [Vec<f64>; 3] = Default::default();
-    for _ in 0..arguments.rounds {
-        for (rates, [from, to]) in rates.iter_mut().zip([&pods, &containers, &bare]) {
-            rates.push(iperf(&from.0, &to.0, to.1).await);
-        }
-    }
-    let [ours, containers, bare] = rates.map(median);
+    let [ours, containers, bare] = throughputs([&pods, &containers, &bare], arguments.rounds).await;
     report.line(&format!(
         "Pod to Pod {ours:.2} Gbit/s: {:.2} x hand-made VXLAN between containers, {:.2} x between hosts",
         ours / containers,
@@ -78,6 +73,48 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         report.add("network-endpoint-change", json!({"services": existing, "medianMs": median, "maxMs": max}));
     }
     Ok(())
+}
+
+/// Pods of an encrypted cluster, beside a WireGuard link between the same two hosts.
+async fn encrypted(rounds: usize, report: &mut Report) -> Result<(), String> {
+    let plan = Plan { init_arguments: vec!["--wireguard"], ..Plan::new(&[MasterAndNode, Node]) };
+    let hosts = Hosts::launch(plan).await.ok_or(NO_HOSTS)?;
+    let client = hosts.client("h1");
+    let pods = [pod(&hosts, &client, "h1").await, pod(&hosts, &client, "h2").await];
+    let create = "umask 077; wg genkey >/run/wg0.key; wg pubkey </run/wg0.key
+        ip link add wg0 type wireguard || wireguard-go wg0 >&2";
+    let keys = [hosts.sh("h1", create).await.ok(), hosts.sh("h2", create).await.ok()];
+    for (own, other) in [(1, 2), (2, 1)] {
+        let (key, remote) = (keys[other - 1].trim(), hosts.ipv4(&format!("h{other}")));
+        let script = format!(
+            "wg set wg0 listen-port 51820 private-key /run/wg0.key
+            wg set wg0 peer {key} endpoint {remote}:51820 allowed-ips 10.200.0.{other}/32
+            ip address add 10.200.0.{own}/24 dev wg0
+            ip link set wg0 up"
+        );
+        hosts.sh(&format!("h{own}"), &script).await.ok();
+    }
+    let in_kernel = hosts.sh("h1", "ip link show type wireguard").await.ok().contains("wg0");
+    let implementation = if in_kernel { "kernel" } else { "wireguard-go" };
+    let bare = [1, 2].map(|number| (hosts.network(&format!("h{number}")), IpAddr::from([10, 200, 0, number])));
+    let [ours, bare] = throughputs([&pods, &bare], rounds).await;
+    report.line(&format!(
+        "Pod to Pod, encrypted {ours:.2} Gbit/s: {:.2} x hand-made WireGuard between the same hosts ({implementation})",
+        ours / bare
+    ));
+    report.add("network-encrypted-throughput", json!({"pods": ours, "hosts": bare, "implementation": implementation}));
+    Ok(())
+}
+
+/// The median Gbit/s of each path. They take turns, so that drift affects all alike.
+async fn throughputs<const N: usize>(paths: [&[(NetworkNamespace, IpAddr); 2]; N], rounds: usize) -> [f64; N] {
+    let mut rates: [Vec<f64>; N] = std::array::from_fn(|_| Vec::new());
+    for _ in 0..rounds {
+        for (rates, [from, to]) in rates.iter_mut().zip(paths) {
+            rates.push(iperf(&from.0, &to.0, to.1).await);
+        }
+    }
+    rates.map(median)
 }
 
 async fn pod(hosts: &Hosts, client: &Client, node: &str) -> (NetworkNamespace, IpAddr) {
