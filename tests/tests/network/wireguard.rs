@@ -7,13 +7,12 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
 use barque_tests::hosts::Role::{MasterAndNode, Node};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
-use barque_tests::process;
 use barque_tests::wait::{DEADLINE, eventually};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::echo::{BULK_PORT, Echo};
-use super::{dual_stack, pod, service, until};
+use super::{dual_stack, has_wireguard, pod, service, until};
 
 const LASTING_PORT: u16 = 7000;
 const STATE: &str = "var/lib/barque-agent/network/wireguard.json";
@@ -80,8 +79,7 @@ fn is_open([client, server]: &[TcpStream; 2]) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_cluster_switches_to_wireguard_and_never_falls_back() {
-    let has_tools = process::on_path("wg") && process::on_path("wireguard-go");
-    if !barque_prerequisites::check(has_tools, "wireguard-tools and wireguard-go (make deps)") {
+    if !has_wireguard() {
         return;
     }
     let start = Instant::now();
