@@ -194,6 +194,13 @@ groups:
         annotations:
           summary: "A duty of {{ $labels.instance }} leaves an object alone because of a bug"
           action: "Report it, with the log around `work on this object panics`, which names the object."
+      - alert: BarquePublishPending
+        expr: barque_publish_pending{job="barque"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot publish addresses by {{ $labels.method }}: clients may be sent to a dead machine"
+          action: "`kubectl get events -A | grep Publish` and the leader's log say why."
   - name: barque-settings
     rules:
       - alert: BarqueSettingsDiffer

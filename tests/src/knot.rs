@@ -80,6 +80,15 @@ impl Knot {
         values.sort();
         values
     }
+
+    /// Changes the zone, with lines for `knsupdate` such as `del NAME TYPE`.
+    pub async fn update(&self, lines: &str) {
+        let mut command = self.host.command(unpacked("usr/bin/knsupdate"));
+        command.arg("-k").arg(self.key_file()).env("LD_LIBRARY_PATH", libraries());
+        let script = format!("server {} {PORT}\nzone example.test.\n{lines}\nsend\n", self.address.ip());
+        let output = process::run(command.into(), script.as_bytes(), DEADLINE).await.unwrap();
+        assert!(output.status.success(), "{script}{}", String::from_utf8_lossy(&output.stderr));
+    }
 }
 
 impl Drop for Knot {

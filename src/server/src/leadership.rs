@@ -20,7 +20,7 @@ use crate::readiness::{OUTAGE_AFTER, Readiness};
 
 /// What the Events are about: a name under which leadership is known, like
 /// those of Kubernetes' own components.
-const LEASE: &str = "barque-leader";
+pub const LEASE: &str = "barque-leader";
 
 /// The name of a member, or its id if it is none any more.
 fn name_of(status: &Status, id: MasterId) -> String {

@@ -27,6 +27,8 @@ mod nodes;
 mod otlp;
 mod outside;
 pub mod policy_files;
+mod program;
+mod publish;
 mod readiness;
 mod records;
 mod reload;

@@ -11,14 +11,16 @@ use std::time::Duration;
 use barque_api::Object;
 use barque_api::object::texts;
 use barque_api::world::World;
-use barque_config::ServerConfig;
-use barque_pki::{Subject, inspect};
-use barque_process::files;
+use barque_config::{ConfigError, ServerConfig};
+use barque_pki::{Authority, CertificatePaths, Subject, inspect};
+use barque_process::{errors, files};
 use barque_raft::{MemberRole, RaftStore, feature_level, is_removed};
 use barque_store::{Draft, Key, MasterId, Op, RequestId, Snapshot, Store, StoreError, Txn};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
+
+use crate::error::ServerError;
 
 /// One record for each master, named by its id. Not served by the API.
 pub(crate) const RESOURCE: &str = "masternames.barque";
@@ -47,6 +49,27 @@ fn host(address: &str) -> String {
 
 fn own_names(config: &ServerConfig) -> Option<Vec<String>> {
     Some(inspect::first(&files::read_text(&config.tls.certificate).ok()?)?.names)
+}
+
+/// Reissues the master's certificate if `vip` or `publish.apiName` was added to its configuration later.
+pub fn ensure_in_certificate(config: &ServerConfig, world: &World) -> Result<(), ServerError> {
+    let wanted = [("vip", config.vip.map(|vip| vip.to_string())), ("publish.apiName", config.publish.api_name.clone())];
+    for (option, name) in wanted {
+        let Some(name) = name.filter(|_| config.role() != MemberRole::Witness) else { continue };
+        let held = inspect::first(&files::read_text(&config.tls.certificate)?);
+        let Some(mut subject) = held.as_ref().and_then(Subject::again) else { continue };
+        if subject.alternative_names.iter().any(|known| canonical(known) == canonical(&name)) {
+            continue;
+        }
+        let failed =
+            |why: &str| ConfigError::Option { option, problem: format!("cannot add {name} to tls.certificate: {why}") };
+        let key = config.authority_key().ok_or_else(|| failed("this master does not have the CA's key"))?;
+        subject.alternative_names.push(name.clone());
+        let paths = CertificatePaths { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
+        let issued = Authority::open(&config.tls.ca, &key).and_then(|ca| ca.ensure(&paths, &subject, world.now()));
+        issued.map_err(|error| failed(&errors::chain(&error)))?;
+    }
+    Ok(())
 }
 
 impl MasterNames {

@@ -42,6 +42,7 @@ pub fn register(
     barque_runtime::metrics::register(&mut registry);
     barque_scheduler::metrics::register(&mut registry);
     crate::acme::metrics::register(&mut registry);
+    crate::publish::metrics::register(&mut registry);
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("barque_build", "What runs here", build);
     registry.register("barque_backup_failures", "Scheduled backups that failed", backup::FAILURES.clone());

@@ -43,7 +43,7 @@ use crate::threads::Threads;
 use crate::tokens::PodTokenIssuer;
 use crate::upgrades::{self, UpgradePaths};
 use crate::usage::UsageMetrics;
-use crate::vip::{self, VirtualIp};
+use crate::vip::VirtualIp;
 use crate::volumes::VolumePaths;
 use crate::{access, announce, cluster_port, duties, master_names, metrics, otlp, reload, sessions, witness};
 
@@ -120,7 +120,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     shutdown::on_signal(&token).map_err(ServerError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
 
-    vip::ensure_in_certificate(&config, &World::system())?;
+    master_names::ensure_in_certificate(&config, &World::system())?;
     crate::policy_files::check_pem(&config)?;
     let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
@@ -207,6 +207,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
+    all.push(Arc::new(crate::publish::Publisher::new(&config, store.clone(), machines.clone())));
     all.push(duties::load_balancers(&config, store.clone(), machines));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));

@@ -19,11 +19,8 @@ use std::time::Duration;
 use barque_api::Object;
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
-use barque_config::{ConfigError, ServerConfig};
 use barque_network::vip::{Announcer, Assigned, RESIGNING, STEP_PERIOD};
-use barque_pki::{Authority, CertificatePaths, Subject, inspect};
-use barque_process::{errors, files};
-use barque_raft::{MemberRole, RaftStore};
+use barque_raft::RaftStore;
 use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Snapshot, Store, Txn};
 use serde_json::{Value, json};
 use socket2::{SockRef, Socket};
@@ -35,7 +32,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use self::contact::Contact;
-use crate::error::ServerError;
 use crate::threads::Threads;
 
 /// One record for each address. Not served by the API.
@@ -72,25 +68,6 @@ fn is_link_down(snapshot: &Snapshot, address: IpAddr) -> bool {
     snapshot
         .find(RESOURCE, "", &address.to_string())
         .is_some_and(|it| it.object().get(&["linkDown"]).and_then(Value::as_bool) == Some(true))
-}
-
-/// Reissues the master's certificate if `vip` was added to its configuration later.
-pub fn ensure_in_certificate(config: &ServerConfig, world: &World) -> Result<(), ServerError> {
-    let Some(vip) = config.vip.filter(|_| config.role() != MemberRole::Witness) else { return Ok(()) };
-    let held = inspect::first(&files::read_text(&config.tls.certificate)?);
-    let Some(mut subject) = held.as_ref().and_then(Subject::again) else { return Ok(()) };
-    if subject.alternative_names.iter().any(|name| name.parse() == Ok(vip)) {
-        return Ok(());
-    }
-    let failed = |why: &str| ConfigError::Option {
-        option: "vip",
-        problem: format!("cannot add {vip} to tls.certificate: {why}"),
-    };
-    let key = config.authority_key().ok_or_else(|| failed("this master does not have the CA's key"))?;
-    subject.alternative_names.push(vip.to_string());
-    let paths = CertificatePaths { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
-    let issued = Authority::open(&config.tls.ca, &key).and_then(|ca| ca.ensure(&paths, &subject, world.now()));
-    Ok(issued.map_err(|error| failed(&errors::chain(&error)))?)
 }
 
 /// This master's part in holding the address.

@@ -5,6 +5,7 @@ mod address;
 mod backups;
 mod distance;
 mod ingress_failover;
+mod publish;
 mod restore;
 mod settings;
 mod upgrade;

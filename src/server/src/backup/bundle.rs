@@ -25,6 +25,7 @@ const LEFT_OUT: &[&str] = &[
     "/cluster",
     "/members",
     "/fencing",
+    "/addressHook",
     "/upgrades",
     "/tls",
     "/frontProxy",

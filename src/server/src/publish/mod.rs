@@ -1,0 +1,252 @@
+//! The duty `publish`: keeps DNS names and the operator's floating IPs on live machines.
+//!
+//! It is level-triggered. `targets` reads what is wanted, `plan` makes jobs of it, and a `queue`
+//! for each method runs them, so that a slow hook cannot delay DNS. A new leader runs every job
+//! again: nothing depends on what its predecessor finished.
+
+mod dns;
+mod hook;
+mod job;
+mod masters;
+pub mod metrics;
+mod plan;
+mod queue;
+mod targets;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use barque_config::{DnsUpdateConfig, ServerConfig};
+use barque_process::errors::chain;
+use barque_raft::RaftStore;
+use barque_runtime::{Duty, DutyContext, EventNote, EventType, Liveness, record_event};
+use barque_store::Snapshot;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tracing::{info, warn};
+
+use self::job::{Action, INGRESSES, Method, Problem, PublishError, SERVICES};
+use self::masters::Masters;
+use self::metrics::Pending;
+use self::plan::{Means, Plan};
+use self::queue::{Attempt, Queue};
+use self::targets::{Api, Health, NODES};
+use crate::program::Program;
+use crate::vip;
+
+const NAME: &str = "publish";
+const PERIOD: Duration = Duration::from_millis(250);
+/// Without DNS and a hook, there are only annotations to warn about.
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
+/// Repairs what others have changed in DNS.
+const DNS_CHECK_PERIOD: Duration = Duration::from_mins(5);
+/// A shorter problem is not reported: a new Service has no address for a moment.
+const PROBLEM_DELAY: Duration = Duration::from_secs(3);
+/// Further events are dropped; the log has them all.
+const MAX_WAITING_EVENTS: usize = 1_024;
+
+/// The duty, with this master's settings.
+pub struct Publisher {
+    store: RaftStore,
+    liveness: Arc<dyn Liveness>,
+    api: Option<Api>,
+    dns: Option<DnsUpdateConfig>,
+    hook: Option<Program>,
+    hook_timeout: Duration,
+}
+
+#[async_trait]
+impl Duty for Publisher {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    async fn run(&self, context: DutyContext) {
+        let (sender, mut receiver) = mpsc::channel(MAX_WAITING_EVENTS);
+        let record_events = async {
+            while let Some(note) = receiver.recv().await {
+                record_event(&context, NAME, note).await;
+            }
+        };
+        tokio::join!(self.reconcile(&context, sender), record_events);
+    }
+}
+
+impl Publisher {
+    /// Of a replica.
+    pub fn new(config: &ServerConfig, store: RaftStore, liveness: Arc<dyn Liveness>) -> Self {
+        let hook_timeout = config.address_hook.timeout();
+        let hook = Program::new(&config.address_hook.command, hook_timeout);
+        let name = config.publish.api_name.clone();
+        let api = (name.is_some() || hook.is_some()).then_some(Api { name, vip: config.vip });
+        Self { store, liveness, api, dns: config.publish.dns.clone(), hook, hook_timeout }
+    }
+
+    async fn reconcile(&self, context: &DutyContext, events: mpsc::Sender<EventNote>) {
+        let began = Instant::now();
+        let mut tick = interval(if self.dns.is_some() || self.hook.is_some() { PERIOD } else { IDLE_PERIOD });
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut names, mut hooks) = (Worker::new(Method::Dns), Worker::new(Method::Hook));
+        let (mut masters, mut problems, mut planned_for) = (Masters::default(), Problems::default(), None);
+        let mut running = FuturesUnordered::new();
+        while !context.token.is_revoked() {
+            for worker in [&mut names, &mut hooks] {
+                for attempt in worker.queue.start(Instant::now()) {
+                    running.push(self.attempt(context, worker.method, attempt));
+                }
+                worker.pending.set(worker.queue.pending());
+            }
+            let finished = tokio::select! {
+                _ = tick.tick() => None,
+                Some(finished) = running.next() => Some(finished),
+            };
+            let now = Instant::now();
+            if let Some(Finished { method, attempt, outcome }) = finished {
+                let worker = if method == Method::Dns { &mut names } else { &mut hooks };
+                if let Some(note) = worker.finish(&attempt, outcome, self.repeat_at(method, &attempt, began)) {
+                    let _ = events.try_send(note);
+                }
+                continue;
+            }
+            let snapshot = context.store.view().snapshot();
+            let health = self.health(&snapshot, &mut masters, now);
+            let read = [SERVICES, INGRESSES, NODES, vip::RESOURCE, Method::Dns.resource(), Method::Hook.resource()];
+            let inputs = (read.map(|resource| snapshot.changed(resource)), health);
+            if planned_for.as_ref() != Some(&inputs) {
+                let (plan, found) = self.plan(&snapshot, &inputs.1);
+                names.queue.set(plan.dns, now);
+                hooks.queue.set(plan.hook, now);
+                problems.set(found, now);
+                planned_for = Some(inputs);
+            }
+            for Problem { subject, reason, message } in problems.take_due(now) {
+                warn!(kind = subject.kind.as_str(), object = %subject.object, problem = %message, "cannot publish");
+                let _ = events.try_send(subject.note(EventType::Warning, reason, message));
+            }
+        }
+    }
+
+    fn health(&self, snapshot: &Snapshot, masters: &mut Masters, now: Instant) -> Health {
+        let nodes = snapshot.list(NODES, None).map(|record| &*record.key().object.name);
+        let down = nodes.filter(|name| self.liveness.is_down(name)).map(str::to_owned).collect();
+        Health { masters: masters.live(self.store.status().members, now), down }
+    }
+
+    fn plan(&self, snapshot: &Snapshot, health: &Health) -> (Plan, Vec<Problem>) {
+        let mut problems = Vec::new();
+        let targets = targets::read(snapshot, self.api.as_ref(), health, &mut problems);
+        let (names, hooks) = (Method::Dns.recorded(snapshot), Method::Hook.recorded(snapshot));
+        let means = Means { dns: self.dns.as_ref(), has_hook: self.hook.is_some(), names, hooks };
+        (plan::plan(&targets, &means, &mut problems), problems)
+    }
+
+    async fn attempt(&self, context: &DutyContext, method: Method, attempt: Attempt) -> Finished {
+        let outcome = self.apply(context, method, &attempt).await;
+        Finished { method, attempt, outcome }
+    }
+
+    async fn apply(&self, context: &DutyContext, method: Method, attempt: &Attempt) -> Result<bool, PublishError> {
+        if attempt.job.action == Action::Set {
+            job::record(context, method, &attempt.key, &attempt.job.publication).await?;
+        }
+        let changed = match (method, &self.dns, &self.hook) {
+            (Method::Dns, Some(config), _) => dns::apply(context, config, self.store.cluster_id(), attempt).await?,
+            (Method::Hook, _, Some(program)) => {
+                hook::apply(context, program, &attempt.job).await?;
+                !attempt.is_repeat
+            }
+            _ => unreachable!("only the methods that are configured get jobs"),
+        };
+        if attempt.job.action == Action::Remove {
+            job::forget(context, method, &attempt.key).await?;
+        }
+        Ok(changed)
+    }
+
+    /// When a job that has succeeded runs again.
+    fn repeat_at(&self, method: Method, attempt: &Attempt, term_began: Instant) -> Option<Instant> {
+        match (attempt.job.action, method) {
+            (Action::Remove, _) => None,
+            (Action::Set, Method::Dns) => Some(attempt.started + DNS_CHECK_PERIOD),
+            // A former leader's call may have reached the cloud after ours, but has timed out by then.
+            (Action::Set, Method::Hook) => Some(term_began + self.hook_timeout).filter(|at| attempt.started < *at),
+        }
+    }
+}
+
+struct Finished {
+    method: Method,
+    attempt: Attempt,
+    /// Whether anything changed.
+    outcome: Result<bool, PublishError>,
+}
+
+/// One method's queue, and the reporting of its attempts.
+struct Worker {
+    method: Method,
+    queue: Queue,
+    pending: Pending,
+}
+
+impl Worker {
+    fn new(method: Method) -> Self {
+        Self { method, queue: Queue::default(), pending: Pending(method) }
+    }
+
+    /// Ends an attempt, and returns its event.
+    fn finish(
+        &mut self,
+        attempt: &Attempt,
+        outcome: Result<bool, PublishError>,
+        repeat_at: Option<Instant>,
+    ) -> Option<EventNote> {
+        let (method, key, publication) = (self.method.as_str(), attempt.key.as_str(), &attempt.job.publication);
+        let machine = publication.machine.as_ref().map_or("", |machine| machine.name.as_str());
+        let change = match (self.method, attempt.job.action) {
+            (Method::Dns, Action::Set) => format!("DNS update of {key} to {}", publication.address_list()),
+            (Method::Dns, Action::Remove) => format!("DNS removal of {key}"),
+            (Method::Hook, Action::Set) => format!("Address hook for the machine {machine}"),
+            (Method::Hook, Action::Remove) => "Address hook for the removal".to_owned(),
+        };
+        match outcome {
+            Ok(changed) => {
+                self.queue.succeed(attempt, repeat_at);
+                (changed || attempt.is_retry).then(|| {
+                    info!(method, key, %change, "published");
+                    publication.subject.note(EventType::Normal, "Published", format!("{change} succeeded"))
+                })
+            }
+            Err(error) => {
+                let cause = chain(&error);
+                warn!(method, key, error = %cause, "publishing failed; retrying");
+                metrics::count_failure(self.method);
+                let is_news = self.queue.fail(attempt, &cause, Instant::now());
+                is_news.then(|| {
+                    publication.subject.note(EventType::Warning, error.reason(), format!("{change} failed: {cause}"))
+                })
+            }
+        }
+    }
+}
+
+/// The current problems, each with the time to report it; `None` once that is done.
+#[derive(Default)]
+struct Problems(BTreeMap<Problem, Option<Instant>>);
+
+impl Problems {
+    fn set(&mut self, problems: Vec<Problem>, now: Instant) {
+        let before = std::mem::take(&mut self.0);
+        for problem in problems {
+            let due = before.get(&problem).copied().unwrap_or(Some(now + PROBLEM_DELAY));
+            self.0.insert(problem, due);
+        }
+    }
+
+    fn take_due(&mut self, now: Instant) -> Vec<Problem> {
+        self.0.iter_mut().filter_map(|(problem, due)| due.take_if(|due| *due <= now).map(|_| problem.clone())).collect()
+    }
+}
