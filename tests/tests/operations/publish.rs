@@ -19,12 +19,12 @@ echo "$@" >> calls
 const OBJECTS: &str = r#"
 apiVersion: v1
 kind: Service
-metadata: {name: db, annotations: {barque.io/publish: "db.example.test,mail.example.test"}}
+metadata: {name: db, annotations: {barque.dev/publish: "db.example.test,mail.example.test"}}
 spec: {type: LoadBalancer, selector: {app: db}, ports: [{port: 5432}]}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {name: web, annotations: {barque.io/publish: "true"}}
+metadata: {name: web, annotations: {barque.dev/publish: "true"}}
 spec:
   defaultBackend: {service: {name: db, port: {number: 5432}}}
   rules: [{host: "*.web.example.test"}]

@@ -14,7 +14,7 @@ use super::job::{INGRESSES, Kind, Machine, Problem, SERVICES, Subject};
 use crate::vip;
 
 /// On a Service or an Ingress: names with commas, or `true` for the hosts of an Ingress's rules.
-pub const ANNOTATION: &str = "barque.io/publish";
+pub const ANNOTATION: &str = "barque.dev/publish";
 /// Storage name of Nodes.
 pub const NODES: &str = "nodes";
 const MAX_NAMES: usize = 16;
