@@ -94,7 +94,7 @@ impl Knot {
 impl Drop for Knot {
     fn drop(&mut self) {
         if self.host.runs(self.pid) {
-            process::signal(self.pid, Signal::SIGKILL);
+            let _ = process::signal(self.pid, Signal::SIGKILL);
         }
         if std::thread::panicking() {
             eprintln!("----- Knot\n{}", std::fs::read_to_string(self.directory.join("log")).unwrap_or_default());

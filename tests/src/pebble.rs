@@ -91,7 +91,7 @@ impl Pebble {
 impl Drop for Pebble {
     fn drop(&mut self) {
         if self.host.runs(self.pid) {
-            process::signal(self.pid, Signal::SIGKILL);
+            let _ = process::signal(self.pid, Signal::SIGKILL);
         }
         if std::thread::panicking() {
             eprintln!("----- Pebble\n{}", self.log());
