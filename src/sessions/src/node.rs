@@ -170,9 +170,11 @@ pub fn status(stored: &Map<String, Value>, agent: &Map<String, Value>, now: Time
             continue;
         }
         let same_status = before.filter(|before| before.get("status") == condition.get("status"));
+        // An agent never learns that it was declared unknown, so its time is that of an earlier transition.
+        let was_unknown = before.is_some_and(|before| before["status"] == "Unknown");
         let since = same_status
             .and_then(|before| before.get("lastTransitionTime"))
-            .or_else(|| condition.get("lastTransitionTime"))
+            .or_else(|| condition.get("lastTransitionTime").filter(|_| !was_unknown))
             .filter(|v| !v.is_null())
             .cloned();
         condition["lastTransitionTime"] = since.unwrap_or_else(|| json!(format_time(now)));
@@ -271,6 +273,18 @@ mod tests {
         assert_eq!(merged["conditions"][1]["type"], "NetworkUnavailable");
         let said = json!({"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": "t6"}]});
         assert_eq!(status(&merged, said.as_object().unwrap(), now), merged);
+    }
+
+    #[test]
+    fn a_return_from_unknown_is_dated_by_the_leader() {
+        let with = |status: &str, since: &str| {
+            let ready = json!({"type": "Ready", "status": status, "lastTransitionTime": since});
+            Map::from_iter([("conditions".to_owned(), json!([ready]))])
+        };
+        for (stored, expected) in [("Unknown", "1970-01-01T00:00:00Z"), ("False", "agent"), ("True", "stored")] {
+            let merged = status(&with(stored, "stored"), &with("True", "agent"), Timestamp::UNIX_EPOCH);
+            assert_eq!(merged["conditions"][0]["lastTransitionTime"], expected, "{stored}");
+        }
     }
 
     #[test]
