@@ -120,6 +120,12 @@ impl MasterNames {
     }
 }
 
+/// The IP addresses in a master's certificate, as it has published them.
+pub(crate) fn addresses(snapshot: &Snapshot, id: MasterId) -> Vec<IpAddr> {
+    let names = snapshot.find(RESOURCE, "", &id.to_string()).map(|record| texts(record.object().get(&["names"])));
+    names.into_iter().flatten().filter_map(|name| name.parse().ok()).collect()
+}
+
 /// Records a master's names, unless the store has them already.
 pub async fn publish(store: &RaftStore, world: &World, id: MasterId, names: &[String]) -> Result<(), StoreError> {
     let key = Key::new(RESOURCE, "", id.to_string());

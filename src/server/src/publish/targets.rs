@@ -11,7 +11,7 @@ use barque_store::{MasterId, Record, Snapshot};
 use serde_json::Value;
 
 use super::job::{INGRESSES, Kind, Machine, Problem, SERVICES, Subject};
-use crate::vip;
+use crate::{master_names, vip};
 
 /// On a Service or an Ingress: names with commas, or `true` for the hosts of an Ingress's rules.
 pub const ANNOTATION: &str = "barque.dev/publish";
@@ -136,7 +136,10 @@ fn api_target(snapshot: &Snapshot, api: &Api, health: &Health, nodes: &Nodes, pr
     for master in health.masters.iter().filter(|master| api.vip.is_none() || holder == Some(master.id)) {
         let name = master.name.clone();
         if let Some(own) = master.address {
-            machines.insert(Machine { name, address: nodes.external.get(&own).copied().unwrap_or(own) });
+            // Any node can report the master's internal address, so only the certificate says whose the external one is.
+            let mut certified = master_names::addresses(snapshot, master.id).into_iter();
+            let external = certified.find(|address| nodes.external.contains(&(own, *address)));
+            machines.insert(Machine { name, address: external.unwrap_or(own) });
         } else {
             problems.push(Problem::failed(&subject, format!("Master {name} is left out: it advertises no IP address")));
         }
@@ -154,8 +157,8 @@ struct Nodes {
     serving: BTreeMap<IpAddr, Vec<Machine>>,
     /// The addresses of nodes that are down.
     down: BTreeSet<IpAddr>,
-    /// External addresses by internal ones.
-    external: BTreeMap<IpAddr, IpAddr>,
+    /// The internal and the external address of each node that has both.
+    external: BTreeSet<(IpAddr, IpAddr)>,
 }
 
 impl Nodes {
@@ -217,7 +220,11 @@ mod tests {
         for (resource, name, mut value) in nodes.into_iter().chain(objects) {
             value["metadata"]["name"] = json!(name);
             value["metadata"]["uid"] = json!(name);
-            let key = Key::new(resource, if resource == NODES { "" } else { "default" }, name);
+            let key = Key::new(
+                resource,
+                if [NODES, master_names::RESOURCE].contains(&resource) { "" } else { "default" },
+                name,
+            );
             snapshot.stage(&Op::Put(key, Draft::encode(&Object::from_value(value).unwrap())));
         }
         snapshot
@@ -266,7 +273,17 @@ mod tests {
         };
         let masters = vec![master(1, Some("10.0.0.1")), master(2, Some("10.0.0.7")), master(3, None)];
         let (api, mut problems) = (Api { name: None, vip: None }, Vec::new());
-        let targets = read(&snapshot(Vec::new()), Some(&api), &Health { masters, ..Health::default() }, &mut problems);
+        let claim = |internal: &str| {
+            let addresses = json!([{"type": "InternalIP", "address": internal},
+                                   {"type": "ExternalIP", "address": "198.51.100.9"}]);
+            json!({"apiVersion": "v1", "kind": "Node", "status": {"addresses": addresses}})
+        };
+        let snapshot = snapshot(vec![
+            (master_names::RESOURCE, "1", json!({"names": ["m1", "10.0.0.1", "203.0.113.1"]})),
+            (NODES, "stranger1", claim("10.0.0.1")),
+            (NODES, "stranger2", claim("10.0.0.7")),
+        ]);
+        let targets = read(&snapshot, Some(&api), &Health { masters, ..Health::default() }, &mut problems);
         assert_eq!(targets[0].addresses, BTreeSet::from([ip("10.0.0.7"), ip("203.0.113.1")]));
         assert!(problems[0].message.contains("m3"));
     }
