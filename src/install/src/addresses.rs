@@ -92,7 +92,8 @@ impl Reach {
         let address = installed.address().unwrap_or_else(|| barque_agent::node::own_address(&[]).to_string());
         let given = self.external.filter(|external| !detect::is_same_host(&address, &external.to_string()));
         if let Some(node) = &installed.node {
-            if given.is_some() && given != node.external_address {
+            let wanted = if node.external_address.is_some() { self.external } else { given };
+            if wanted.is_some() && wanted != node.external_address {
                 return Err(Error::ReachDiffers { flag: "--external-address", option: "externalAddress" });
             }
             if self.dial_out && !node.dial_out {
@@ -170,6 +171,6 @@ mod tests {
         let repeat = |given: &str, dial_out| Reach { external: ip(given), dial_out }.or_installed(&installed).ok();
         let kept = Some(Reach { external: ip(PUBLIC), dial_out: false });
         assert_eq!([repeat("", false), repeat(PUBLIC, false)], [kept; 2]);
-        assert_eq!([repeat(OTHER, false), repeat("", true)], [None; 2]);
+        assert_eq!([repeat(OTHER, false), repeat(PRIVATE, false), repeat("", true)], [None; 3]);
     }
 }

@@ -82,7 +82,8 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         add_name(&mut identity, external);
         if spec.reach.external.is_none() {
             eprintln!(
-                "note: {external} is this machine's external address; externalAddress in {NODE_CONFIG} changes it"
+                "note: {external} is this machine's external address, at which LoadBalancer Services and Ingresses \
+                 will respond; to prevent that, remove externalAddress from {NODE_CONFIG}"
             );
         }
     }
