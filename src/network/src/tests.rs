@@ -226,7 +226,7 @@ async fn a_proxy_is_kept_from_dead_endpoints_only_while_there_are_any() {
     }
     let mut pods = Fragment::default();
     for (value, address) in [("true", "10.244.0.7"), ("false", "10.244.0.8")] {
-        let labels = BTreeMap::from([("barque.io/avoid-dead-nodes".to_owned(), value.to_owned())]);
+        let labels = BTreeMap::from([("barque.dev/avoid-dead-nodes".to_owned(), value.to_owned())]);
         proxies::enroll(&mut pods, &labels, address.parse().unwrap());
     }
     let mut ruleset = Ruleset::default();

@@ -13,7 +13,7 @@ pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 /// The label of objects that the controller may change and delete.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "barque");
 /// Nodes reset the connections from Pods with this label to endpoints on dead nodes.
-const AVOID_DEAD_NODES: &str = "barque.io/avoid-dead-nodes";
+const AVOID_DEAD_NODES: &str = "barque.dev/avoid-dead-nodes";
 
 pub const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 pub const ROLES: &str = "clusterroles.rbac.authorization.k8s.io";

@@ -95,7 +95,7 @@ fn only_new_clusters_get_the_timeouts_and_the_label() {
         let mut cluster = cluster_with(IngressFeatures { defaults, acme: false });
         add_node(&mut cluster, "a1", "a", None);
         let template = template(&cluster).to_string();
-        for part in ["readtimeout=0", "idleconntimeout=2s", "barque.io/avoid-dead-nodes"] {
+        for part in ["readtimeout=0", "idleconntimeout=2s", "barque.dev/avoid-dead-nodes"] {
             assert_eq!(template.contains(part), expected, "{part} in {template}");
         }
     }

@@ -11,7 +11,7 @@ use super::base::hook;
 use super::{Family, Fragment, Owner};
 use crate::policy::Labels;
 
-const LABEL: &str = "barque.io/avoid-dead-nodes";
+const LABEL: &str = "barque.dev/avoid-dead-nodes";
 
 /// The owner of the fragment [`avoided`]. No sandbox's id has a space.
 pub fn owner() -> Owner {
