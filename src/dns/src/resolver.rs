@@ -30,7 +30,7 @@ impl Resolver {
         let mut response = Message::response(header.metadata.id, header.metadata.op_code);
         response.metadata = Metadata::response_from_request(&header.metadata);
         response.metadata.recursion_available = true;
-        let Some(request) = Message::from_vec(bytes).ok().filter(|request| request.queries.len() == 1) else {
+        let Some(request) = wire::decode(bytes).ok().filter(|request| request.queries.len() == 1) else {
             response.metadata.response_code = ResponseCode::FormErr;
             return response.to_vec().ok();
         };

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
+use hickory_proto::rr::rdata::NULL;
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -248,6 +249,32 @@ async fn only_the_matching_response_is_used_and_cached() {
     }
     assert_eq!(lookup.await.unwrap(), "192.0.2.3");
     assert_eq!(addresses(server, "A.Test.").await, "192.0.2.3");
+}
+
+#[tokio::test]
+async fn dnssec_records_pass_unchanged() {
+    let upstream = Peer::new(1).await;
+    let server = start("cluster.local", &[upstream.address()]);
+    let lookup = tokio::spawn(async move { exchange(server, &request("a.test.", RecordType::ANY)).await });
+    let (forwarded, from) = upstream.receive().await;
+    let mut response = forwarded.into_response();
+    let cases: [(RecordType, &[u8]); 8] = [
+        (RecordType::RRSIG, b"\0\x01\xfa\x02\0\0\0\x1e\0\0\0\x02\0\0\0\x01\0\x07\x04TeSt\0signature"),
+        (RecordType::NSEC, b"\x01B\x04TeSt\0\0\x01\x40"),
+        (RecordType::DS, b"\0\x07\xfa\xfadigest"),
+        // hickory would reject these: an unknown hash algorithm, unknown flags, another protocol.
+        (RecordType::NSEC3, b"\x02\0\0\0\0\x04hash\0\x01\x40"),
+        (RecordType::NSEC3, b"\x01\x02\0\0\0\x04hash\0\x01\x40"),
+        (RecordType::NSEC3PARAM, b"\x01\x80\0\0\0"),
+        (RecordType::DNSKEY, b"\x01\0\x04\x0dkey"),
+        (RecordType::KEY, b"\x10\0\x03\x0dkey"),
+    ];
+    for (code, data) in cases {
+        let data = RData::Unknown { code, rdata: NULL::with(data.to_vec()) };
+        response.add_answer(Record::from_rdata(Name::from_ascii("a.test.").unwrap(), 30, data));
+    }
+    upstream.send(&response, from).await;
+    assert_eq!(lookup.await.unwrap().answers, response.answers);
 }
 
 #[tokio::test]

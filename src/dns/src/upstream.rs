@@ -186,7 +186,7 @@ fn response_to(request: &Message, bytes: &[u8]) -> Option<Message> {
     if metadata.id != request.metadata.id || metadata.message_type != MessageType::Response {
         return None;
     }
-    let Ok(response) = Message::from_vec(bytes) else {
+    let Ok(response) = wire::decode(bytes) else {
         // Some servers truncate in the middle of a record.
         return metadata.truncation.then(|| {
             let mut empty = Message::response(metadata.id, metadata.op_code);

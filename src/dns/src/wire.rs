@@ -1,11 +1,12 @@
-//! Messages as bytes: size limits, truncation, and framing on TCP.
+//! Messages as bytes: decoding, size limits, truncation, and framing on TCP.
 
 use std::io;
 
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Message, emit_message_parts};
-use hickory_proto::rr::{RData, Record};
-use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
+use hickory_proto::op::{Header, Message, Query, emit_message_parts};
+use hickory_proto::rr::rdata::NULL;
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, BinEncodable, BinEncoder, DecodeError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -19,6 +20,58 @@ const QUESTION_POINTER: u16 = 0xC00C;
 pub enum Transport {
     Udp,
     Tcp,
+}
+
+/// As [`Message::from_vec`], but the data of DNSSEC records stays as it is. The masters need hickory's DNSSEC
+/// feature for TSIG, and with it hickory rejects a whole message for one unknown hash algorithm or flag.
+pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
+    let mut decoder = BinDecoder::new(bytes);
+    let Header { metadata, counts } = Header::read(&mut decoder)?;
+    let mut message = Message::response(metadata.id, metadata.op_code);
+    message.metadata = metadata;
+    for _ in 0..counts.queries {
+        message.queries.push(Query::read(&mut decoder)?);
+    }
+    for (records, count, is_additional) in [
+        (&mut message.answers, counts.answers, false),
+        (&mut message.authorities, counts.authorities, false),
+        (&mut message.additionals, counts.additionals, true),
+    ] {
+        for _ in 0..count {
+            if let Some(record) = read_dnssec(&mut decoder)? {
+                records.push(record);
+                continue;
+            }
+            let (read, edns, _) = Message::read_records(&mut decoder, 1, is_additional, metadata.op_code)?;
+            records.extend(read);
+            if let Some(edns) = edns {
+                message.metadata.merge_response_code(edns.rcode_high());
+                if message.edns.replace(edns).is_some() {
+                    return Err(DecodeError::DuplicateEdns);
+                }
+            }
+        }
+    }
+    Ok(message)
+}
+
+/// Takes the next record if it is one of DNSSEC, whose data has no compression pointers (RFC 4034).
+fn read_dnssec(decoder: &mut BinDecoder<'_>) -> Result<Option<Record>, DecodeError> {
+    let mut ahead = BinDecoder::clone(decoder, decoder.index() as u16);
+    let (name, code) = (Name::read(&mut ahead)?, RecordType::read(&mut ahead)?);
+    if !code.is_dnssec() || code == RecordType::TSIG {
+        return Ok(None);
+    }
+    let (class, ttl) = (DNSClass::read(&mut ahead)?, ahead.read_u32()?.unverified());
+    let length = ahead.read_u16()?.unverified();
+    if length == 0 {
+        return Ok(None);
+    }
+    let rdata = NULL::with(ahead.read_vec(length.into())?.unverified());
+    let mut record = Record::from_rdata(name, ttl, RData::Unknown { code, rdata });
+    record.dns_class = class;
+    *decoder = ahead;
+    Ok(Some(record))
 }
 
 /// Encodes a response in at most `limit` bytes. Additional records are dropped
