@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use barque_api::StatusError;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
-use barque_config::{AcmeConfig, DnsUpdateConfig, ServerConfig};
+use barque_config::{AcmeConfig, PublishConfig, ServerConfig};
 use barque_process::errors::chain;
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, record_event};
 use barque_store::{Op, Revision, Snapshot};
@@ -33,12 +33,12 @@ const REMINDER: Duration = Duration::from_hours(1);
 
 /// The controller. It also runs without `acme.server`, to tell annotated Ingresses so.
 pub fn duty(config: &ServerConfig) -> Arc<dyn Duty> {
-    Arc::new(Acme { config: config.acme.clone(), dns: config.publish.dns.clone() })
+    Arc::new(Acme { config: config.acme.clone(), publish: config.publish.clone() })
 }
 
 struct Acme {
     config: AcmeConfig,
-    dns: Option<DnsUpdateConfig>,
+    publish: PublishConfig,
 }
 
 /// What was read from one snapshot.
@@ -51,6 +51,16 @@ struct Observed {
     copy_failures: Vec<EventNote>,
 }
 
+impl Observed {
+    /// Secrets change often in a large cluster, and cannot matter while no Ingress is annotated.
+    fn is_current(&self, snapshot: &Snapshot) -> bool {
+        let is_unused = self.requests.wanted.is_empty() && self.requests.invalid.is_empty() && self.states.is_empty();
+        let compared = if is_unused { 1 } else { self.stamps.len() };
+        self.stamps[..compared] == stamps(snapshot)[..compared] && self.at.elapsed() < RESYNC
+    }
+}
+
+/// That of Ingresses comes first.
 fn stamps(snapshot: &Snapshot) -> [Revision; 4] {
     [INGRESSES, "secrets", "namespaces", challenges::RESOURCE].map(|resource| snapshot.changed(resource))
 }
@@ -62,7 +72,7 @@ impl Duty for Acme {
     }
 
     async fn run(&self, context: DutyContext) {
-        let issuer = Arc::new(Issuer::new(context.clone(), self.config.clone(), self.dns.clone()));
+        let issuer = Arc::new(Issuer::new(context.clone(), self.config.clone(), self.publish.dns.clone()));
         let mut running: Vec<(Wanted, AbortOnDropHandle<()>)> = Vec::new();
         let mut expirations = Expirations::default();
         let mut reminders = Reminders::default();
@@ -72,7 +82,7 @@ impl Duty for Acme {
             running.retain(|(_, task)| !task.is_finished());
             let snapshot = context.store.view().snapshot();
             let observed = match last.take() {
-                Some(observed) if observed.stamps == stamps(&snapshot) && observed.at.elapsed() < RESYNC => observed,
+                Some(observed) if observed.is_current(&snapshot) => observed,
                 _ => {
                     let mut observed = self.observe(&issuer, &snapshot);
                     expirations.show(&observed.requests.served);
@@ -101,7 +111,8 @@ impl Acme {
             Ok(_) => Err(format!("{domain} is outside publish.dns.zone")),
             Err(error) => Err(chain(error)),
         };
-        let requests = Requests::read(snapshot, self.config.directory_url(), &check_dns);
+        let api_name = self.publish.api_name.as_deref();
+        let requests = Requests::read(snapshot, self.config.directory_url(), api_name, &check_dns);
         let states = State::all(snapshot);
         Observed { stamps: stamps(snapshot), at: Instant::now(), requests, states, copy_failures: Vec::new() }
     }

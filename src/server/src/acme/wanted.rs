@@ -93,6 +93,8 @@ pub enum Invalid {
     NotAName(String),
     #[error("the wildcard {0} needs the annotation {ANNOTATION}=dns-01")]
     Wildcard(String),
+    #[error("{0} covers publish.apiName, for which only Ingresses in kube-system get a certificate; use another host")]
+    ApiName(String),
     #[error("no CA is configured; run `barque cluster config set acme.server=letsencrypt`")]
     NoServer,
     #[error("dns-01 cannot be used: {0}")]
@@ -119,7 +121,7 @@ pub struct Requests {
 
 impl Requests {
     /// `server` is the URL of the CA's directory, if there is one.
-    pub fn read(snapshot: &Snapshot, server: Option<&str>, check_dns: CheckDns<'_>) -> Self {
+    pub fn read(snapshot: &Snapshot, server: Option<&str>, api_name: Option<&str>, check_dns: CheckDns<'_>) -> Self {
         let mut annotated: Vec<_> = snapshot
             .list(INGRESSES, None)
             .filter(|record| std::str::from_utf8(record.bytes()).is_ok_and(|json| json.contains(ANNOTATION)))
@@ -142,7 +144,7 @@ impl Requests {
             for entry in entries {
                 let secret = entry["secretName"].as_str().unwrap_or_default();
                 let request = Request { ingress: &ingress, object, namespace_uid: namespace.uid(), secret, entry };
-                if let Err(problem) = requests.add(&request, snapshot, server, check_dns) {
+                if let Err(problem) = requests.add(&request, snapshot, server, api_name, check_dns) {
                     requests.invalid.push((ingress.clone(), problem));
                 }
             }
@@ -155,6 +157,7 @@ impl Requests {
         request: &Request<'_>,
         snapshot: &Snapshot,
         server: Option<&str>,
+        api_name: Option<&str>,
         check_dns: CheckDns<'_>,
     ) -> Result<(), Invalid> {
         let (namespace, secret) = (request.object.namespace(), request.secret);
@@ -169,6 +172,10 @@ impl Requests {
             }
         }
         let (method, hosts) = request.parse()?;
+        let reserved = api_name.filter(|_| namespace != secrets::SYSTEM);
+        if let Some(host) = hosts.iter().find(|host| reserved.is_some_and(|name| covers(host, name))) {
+            return Err(Invalid::ApiName(host.clone()));
+        }
         let claim = self.claims.entry(ObjectName::new(namespace, secret));
         let (claimed, ingress) = claim.or_insert_with(|| (hosts.clone(), request.object.name().to_owned()));
         if *claimed != hosts {
@@ -198,6 +205,11 @@ impl Requests {
 /// The domain that is validated for a host: a wildcard's parent, or the host itself.
 pub fn domain(host: &str) -> &str {
     host.strip_prefix("*.").unwrap_or(host)
+}
+
+/// Whether a certificate for a host is valid for a name.
+fn covers(host: &str, name: &str) -> bool {
+    host == name || name.split_once('.').is_some_and(|(_, parent)| host.strip_prefix("*.") == Some(parent))
 }
 
 /// One entry of `spec.tls`.
@@ -269,7 +281,9 @@ mod tests {
     }
 
     fn read(snapshot: &Snapshot, server: Option<&str>) -> Requests {
-        Requests::read(snapshot, server, &|domain| if domain == "a.test" { Ok(()) } else { Err(domain.to_owned()) })
+        Requests::read(snapshot, server, None, &|domain| {
+            if domain == "a.test" { Ok(()) } else { Err(domain.to_owned()) }
+        })
     }
 
     fn problems(snapshot: &Snapshot, server: Option<&str>) -> Vec<Invalid> {
@@ -312,6 +326,21 @@ mod tests {
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         check("http-01", &many, "s", Invalid::TooManyHosts("s".to_owned()));
         assert_eq!(problems(&cluster(&[("a", "http-01", &["a.test"], "s")]), None), [Invalid::NoServer]);
+    }
+
+    #[test]
+    fn only_the_system_namespace_gets_a_certificate_for_the_api() {
+        for (namespace, host, expected) in [
+            ("a", "api.a.test", 0),
+            ("a", "*.a.test", 0),
+            ("a", "a.test", 1),
+            ("a", "*.apps.a.test", 1),
+            ("kube-system", "*.a.test", 1),
+        ] {
+            let snapshot = cluster(&[(namespace, "dns-01", &[host], "s")]);
+            let requests = Requests::read(&snapshot, SERVER, Some("api.a.test"), &|_| Ok(()));
+            assert_eq!(requests.wanted.len(), expected, "{host} in {namespace}");
+        }
     }
 
     #[test]
