@@ -12,8 +12,9 @@ use super::tree;
 use crate::server::ServerConfig;
 
 /// The sections that should be the same on all masters.
-pub const COMPARED: [&str; 16] = [
+pub const COMPARED: [&str; 17] = [
     "acme",
+    "addressHook",
     "admission",
     "audit",
     "auth",
@@ -39,6 +40,10 @@ pub fn digests(config: &ServerConfig) -> BTreeMap<String, String> {
     let backups = json!(BackupConfig { directory: PathBuf::new(), ..config.backups() });
     if let (Some(own), Some(defaults)) = (backups.as_object(), json!(BackupConfig::default()).as_object()) {
         sections.insert("backup".to_owned(), Value::Object(tree::without_defaults(own, defaults)));
+    }
+    // The command may differ between zones, but a leader without any would move no floating IP.
+    if let Some(hook) = sections.get_mut("addressHook") {
+        *hook = json!(true);
     }
     for option in file_options() {
         let Some(path) = tree::get(&sections, option).and_then(Value::as_str).map(Path::new) else { continue };

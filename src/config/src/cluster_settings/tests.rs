@@ -79,6 +79,14 @@ fn digests_ignore_where_files_are() {
 }
 
 #[test]
+fn digests_tell_only_whether_there_is_an_address_hook() {
+    let dir = tempfile::tempdir().unwrap();
+    let of = |more: &str| digests(&effective(file(dir.path(), more)).0);
+    assert_eq!(of("addressHook: {command: [a]}"), of("addressHook: {command: [b]}"));
+    assert_ne!(of("addressHook: {command: [a]}"), of("zone: a"));
+}
+
+#[test]
 fn a_file_splits_into_the_clusters_options_and_the_machines() {
     let mut document =
         json!({"id": 1, "auth": {"anonymous": false, "tokenFile": "t"}, "audit": {"policyFile": "p", "logFile": "l"}});

@@ -31,7 +31,14 @@ pub async fn apply(
         return Ok(false);
     }
     let owner = owner_name(name);
-    let (values, mut found) = tokio::try_join!(client.txt(&owner), client.addresses(name))?;
+    let (values, mut found) = match tokio::try_join!(client.txt(&owner), client.addresses(name)) {
+        // If the server does serve the zone, the name is delegated, and its removal could never succeed.
+        Err(DnsError::NotAuthoritative(_)) if job.action == Action::Remove => {
+            client.txt(&config.zone).await?;
+            return Ok(false);
+        }
+        read => read?,
+    };
     found.sort_unstable();
     let wanted: Vec<(IpAddr, u32)> = job.publication.addresses.iter().map(|it| (*it, config.ttl_seconds)).collect();
     let is_current = job.action == Action::Set && found == wanted && owner_of(&values) == Some(cluster_id);

@@ -11,6 +11,7 @@ mod masters;
 pub mod metrics;
 mod plan;
 mod queue;
+pub mod status;
 mod targets;
 
 use std::collections::BTreeMap;
@@ -25,11 +26,11 @@ use barque_runtime::{Duty, DutyContext, EventNote, EventType, Liveness, record_e
 use barque_store::Snapshot;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use self::job::{Action, INGRESSES, Method, Problem, PublishError, SERVICES};
+use self::job::{Action, INGRESSES, Kind, Method, Problem, PublishError, SERVICES};
 use self::masters::Masters;
 use self::metrics::Pending;
 use self::plan::{Means, Plan};
@@ -72,7 +73,8 @@ impl Duty for Publisher {
                 record_event(&context, NAME, note).await;
             }
         };
-        tokio::join!(self.reconcile(&context, sender), record_events);
+        let (failures, lines) = watch::channel(Vec::new());
+        tokio::join!(self.reconcile(&context, sender, failures), record_events, status::record(&context, lines));
     }
 }
 
@@ -86,9 +88,15 @@ impl Publisher {
         Self { store, liveness, api, dns: config.publish.dns.clone(), hook, hook_timeout }
     }
 
-    async fn reconcile(&self, context: &DutyContext, events: mpsc::Sender<EventNote>) {
+    async fn reconcile(
+        &self,
+        context: &DutyContext,
+        events: mpsc::Sender<EventNote>,
+        failures: watch::Sender<Vec<String>>,
+    ) {
         let began = Instant::now();
-        let mut tick = interval(if self.dns.is_some() || self.hook.is_some() { PERIOD } else { IDLE_PERIOD });
+        let is_configured = self.dns.is_some() || self.hook.is_some();
+        let mut tick = interval(if is_configured { PERIOD } else { IDLE_PERIOD });
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut names, mut hooks) = (Worker::new(Method::Dns), Worker::new(Method::Hook));
         let (mut masters, mut problems, mut planned_for) = (Masters::default(), Problems::default(), None);
@@ -113,9 +121,11 @@ impl Publisher {
                 continue;
             }
             let snapshot = context.store.view().snapshot();
-            let health = self.health(&snapshot, &mut masters, now);
-            let read = [SERVICES, INGRESSES, NODES, vip::RESOURCE, Method::Dns.resource(), Method::Hook.resource()];
-            let inputs = (read.map(|resource| snapshot.changed(resource)), health);
+            // Nodes change all the time in a large cluster, and matter only if something can be published.
+            let machines = is_configured.then(|| (snapshot.changed(NODES), self.health(&snapshot, &mut masters, now)));
+            let (nodes, health) = machines.unwrap_or_default();
+            let read = [SERVICES, INGRESSES, vip::RESOURCE, Method::Dns.resource(), Method::Hook.resource()];
+            let inputs = (read.map(|resource| snapshot.changed(resource)), health, nodes);
             if planned_for.as_ref() != Some(&inputs) {
                 let (plan, found) = self.plan(&snapshot, &inputs.1);
                 names.queue.set(plan.dns, now);
@@ -127,6 +137,8 @@ impl Publisher {
                 warn!(kind = subject.kind.as_str(), object = %subject.object, problem = %message, "cannot publish");
                 let _ = events.try_send(subject.note(EventType::Warning, reason, message));
             }
+            let lines = [&names, &hooks].map(|worker| status::line(worker.method, worker.queue.failures()));
+            failures.send_replace(lines.into_iter().flatten().chain(problems.api_lines()).collect());
         }
     }
 
@@ -244,6 +256,12 @@ impl Problems {
             let due = before.get(&problem).copied().unwrap_or(Some(now + PROBLEM_DELAY));
             self.0.insert(problem, due);
         }
+    }
+
+    /// Those of the API that have been reported. The others are for their objects' owners.
+    fn api_lines(&self) -> Vec<String> {
+        let reported = self.0.iter().filter(|(problem, due)| problem.subject.kind == Kind::Api && due.is_none());
+        reported.map(|(problem, _)| format!("publishing the API: {}", problem.message)).collect()
     }
 
     fn take_due(&mut self, now: Instant) -> Vec<Problem> {

@@ -41,7 +41,8 @@ pub fn plan(targets: &[Target], means: &Means<'_>, problems: &mut Vec<Problem>) 
         let (subject, key) = (&target.subject, target.subject.key());
         let mut fail = |message: String| problems.push(Problem::failed(subject, message));
         let recorded = means.hooks.get(&key);
-        if !means.has_hook && recorded.is_some() {
+        // Not for the API, whose record outlasts a hook that was removed on purpose.
+        if !means.has_hook && recorded.is_some() && subject.kind != Kind::Api {
             fail("The leader has no addressHook, but an earlier one had; set it on every master".to_owned());
         } else if !means.has_hook && means.dns.is_none() && subject.kind != Kind::Api {
             fail("Neither publish.dns nor addressHook is set on the leader".to_owned());

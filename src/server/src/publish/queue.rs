@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_model::backoff::Backoff;
 use tokio::time::Instant;
 
-use super::job::{Job, Kind};
+use super::job::{Job, Kind, Subject};
 
 const MAX_RUNNING: usize = 8;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -99,6 +99,12 @@ impl Queue {
         self.slots.get_mut(&attempt.key).filter(|slot| slot.job == attempt.job)
     }
 
+    /// The subject and the cause of each job whose last attempt failed.
+    pub fn failures(&self) -> Vec<(&Subject, &str)> {
+        let failed = self.slots.values().filter(|slot| slot.failures > 0);
+        failed.map(|slot| (&slot.job.publication.subject, slot.last_error.as_str())).collect()
+    }
+
     /// How many jobs have yet to succeed.
     pub fn pending(&self) -> usize {
         self.slots.values().filter(|slot| !slot.is_done).count()
@@ -107,7 +113,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use super::super::job::{Action, Publication, Subject};
+    use super::super::job::{Action, Publication};
     use super::*;
 
     fn jobs(count: usize, action: Action) -> BTreeMap<String, Job> {
@@ -128,6 +134,7 @@ mod tests {
         }
         let attempt = queue.start(now).pop().unwrap();
         assert!(queue.fail(&attempt, "another cause", now));
+        assert_eq!(queue.failures(), [(&Subject::api(), "another cause")]);
         queue.set(jobs(1, Action::Remove), now);
         assert_eq!(queue.start(now).len(), 1);
     }
