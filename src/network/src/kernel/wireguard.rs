@@ -12,7 +12,7 @@ use crate::records::{InvalidKey, PublicKey};
 use crate::topology::Plan;
 
 async fn wg(arguments: &[&str], input: &str) -> Result<String, NetworkError> {
-    let output = program::run(Command::new("wg").args(arguments), input).await;
+    let output = program::run_secret(Command::new("wg").args(arguments), input).await;
     output.map_err(|error| if error.is(Errno::ENOENT) { NetworkError::NoWg } else { error })
 }
 
