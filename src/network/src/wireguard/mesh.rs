@@ -174,12 +174,17 @@ impl<'a> View<'a> {
                 hops.entry(hop.name.as_str()).or_insert_with(|| (hop, BTreeSet::new())).1.extend(ranges);
             }
         }
-        let mut entries = BTreeMap::new();
+        let mut entries: BTreeMap<PublicKey, Entry> = BTreeMap::new();
         for (hop, ranges) in hops.into_values() {
-            // A machine that was cloned with its keys must not get another node's traffic.
-            if let Some(key) = hop.keys.as_ref().map(|keys| &keys[slot]).filter(|key| *key != own) {
-                entries.entry(key.clone()).or_insert(Entry { ranges, endpoint: self.endpoint(slot, hop, silences) });
+            let Some(key) = hop.keys.as_ref().map(|keys| &keys[slot]).filter(|key| *key != own) else { continue };
+            let mut entry = Entry { ranges, endpoint: self.endpoint(slot, hop, silences) };
+            // A node that publishes another's key gives away its own traffic, and takes none. Only the
+            // key's owner can shake hands, and WireGuard learns its address from that.
+            if let Some(Entry { ranges: earlier, .. }) = entries.remove(key) {
+                entry.ranges.extend(earlier);
+                entry.endpoint = None;
             }
+            entries.insert(key.clone(), entry);
         }
         entries
     }

@@ -211,13 +211,14 @@ fn two_nodes_that_dial_out_meet_at_a_third() {
 }
 
 #[test]
-fn a_copied_key_gets_no_range() {
+fn a_copied_key_does_not_cut_its_owner_off() {
     let mut node = Node::new();
-    node.topology.peers[2].keys = Some([public("b0"), public("b1")]);
+    node.step(0);
+    node.topology.peers[1].keys = Some([public("c0"), public("c1")]);
     node.topology.peers[3].keys = Some([public("a0"), public("a1")]);
     node.step(0);
     assert_eq!(node.devices[0].peers.len(), 1);
-    assert_eq!(node.entry("b0").unwrap(), "192.0.2.2:8473 {10.244.2.0/24}");
+    assert_eq!(node.entry("c0").unwrap(), "192.0.2.3:8473 {10.244.2.0/24, 10.244.3.0/24}");
 }
 
 #[test]
