@@ -12,7 +12,8 @@ pub fn condition(settings: Option<WireGuard>, status: Option<&EncryptionStatus>)
     let settings = settings?;
     let (reason, message) = if settings.enabled {
         let status = status?;
-        let reason = if status.keys.is_some() && status.clear.is_empty() { ENCRYPTED } else { SWITCHING };
+        let is_done = status.keys.is_some() && status.clear.is_empty() && !status.is_unsaved;
+        let reason = if is_done { ENCRYPTED } else { SWITCHING };
         (reason, encryption_message(status.keys.as_ref(), &detail(settings, status)))
     } else {
         ("Disabled", encryption_message(None, "wireguard.enabled is false"))
@@ -71,6 +72,7 @@ mod tests {
         assert!(text(on, &status).starts_with(&expected));
 
         status.clear.clear();
+        assert!(text(on, &EncryptionStatus { is_unsaved: true, ..status.clone() }).starts_with("True Switching"));
         status.blocked[1].push("n1".into());
         let found = text(on, &status);
         assert!(found.starts_with("False Encrypted") && found.contains("n1 on UDP 8474"), "{found}");

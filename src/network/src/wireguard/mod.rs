@@ -37,6 +37,8 @@ pub struct EncryptionStatus {
     pub keys: Option<[PublicKey; 2]>,
     /// The peers with which traffic is still sent or accepted in clear text.
     pub clear: Vec<String>,
+    /// Whether the state on disk is out of date, so that a restart could bring clear text back.
+    pub is_unsaved: bool,
     /// For each of the two ports: the peers that have long responded only on the other.
     pub blocked: [Vec<String>; 2],
     /// What failed in the last reconciliation.
@@ -119,7 +121,7 @@ impl Encryption {
                 pending.updates.push((slot, self.devices[slot].update(&keys[slot], settings.ports()[slot], &peers)));
             }
         }
-        pending.note(self.file.store(&state));
+        pending.status.is_unsaved = pending.note(self.file.store(&state)).is_none();
         pending.status.keys = state.keys.as_ref().map(Key::publics);
         pending.status.clear = state.clear.keys().cloned().collect();
         self.state = Some(state);
