@@ -16,7 +16,7 @@ use crate::kernel::nft;
 use crate::records::Backend;
 use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, proxies, services};
 use crate::services::{Offer, Services};
-use crate::topology::{Host, Interface, Mesh, Plan, Tag, Topology};
+use crate::topology::{Host, Interface, Mesh, PeerRoute, Plan, Tag, Topology};
 
 fn net(text: &str) -> IpNet {
     text.parse().unwrap()
@@ -218,6 +218,23 @@ fn only_the_api_service_opens_the_hosts_firewall_to_pods() {
     assert_eq!(["default", "other"].map(opened), [true, false]);
 }
 
+#[test]
+fn clear_text_is_dropped_only_for_peers_that_have_switched() {
+    let mut plan = plan(|_, _| ()).unwrap();
+    plan.routes[0].slot = Some(0);
+    let table = |accepted: Vec<IpNet>| {
+        let mesh = Mesh { devices: Tag::of("c").wireguard(), ports: [8473, 8474], mtu: 1420, accepted };
+        let base = base::Base { plan: Some(Plan { wireguard: Some(mesh), ..plan.clone() }), ..base::Base::default() };
+        let mut ruleset = Ruleset::default();
+        ruleset.put(Owner::Base, base::fragment(&site(), &base));
+        ruleset.update("t")
+    };
+    let rule = "oifname != \"bqv*\" ip daddr { 10.244.2.0/24 } counter drop";
+    assert!(table(Vec::new()).contains(rule));
+    assert!(!table(vec![plan.routes[0].range]).contains(rule), "its route may not have moved yet");
+    assert!(table(Vec::new()).contains("ip daddr 192.0.2.1 udp dport { 8473, 8474 } accept"));
+}
+
 #[tokio::test]
 async fn a_proxy_is_kept_from_dead_endpoints_only_while_there_are_any() {
     let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
@@ -257,6 +274,7 @@ async fn random_updates_leave_the_kernel_with_the_table_of_a_fresh_start() {
         // In the middle of the switch to WireGuard, every kind of rule is there.
         let mut plan = plan(|it, _| it.settings.backend = Backend::Direct).unwrap();
         let accepted = plan.routes.iter().map(|route| route.range).collect();
+        plan.routes.push(PeerRoute { range: net("10.244.9.0/24"), slot: Some(0), ..plan.routes[0].clone() });
         plan.wireguard = Some(Mesh { devices: Tag::of("c").wireguard(), ports: [8473, 8474], mtu: 1420, accepted });
         let base = base::Base { plan: Some(plan), rejected: vec![net("10.96.0.0/16")], masquerade_bridge: true };
         let external = json!({"interfaces": ["eth0", "wg*"], "sources": ["192.0.2.0/24", "fd00::1"]});

@@ -41,11 +41,12 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
         out.member(&format!("nodes/{}", Family::of(route.node)), route.node.to_string());
     }
     source_checks(&mut out, base);
-    destination_nat(&mut out, site);
+    destination_nat(&mut out, site, base);
     rejections(&mut out, base);
     filters(&mut out, site, base);
     source_nat(&mut out, site, base);
     clamp_mss(&mut out, base);
+    drop_clear_text(&mut out, base);
     out
 }
 
@@ -99,7 +100,7 @@ fn source_checks(out: &mut Fragment, base: &Base) {
     out.chain("raw-prerouting", &rules);
 }
 
-fn destination_nat(out: &mut Fragment, site: &Site) {
+fn destination_nat(out: &mut Fragment, site: &Site, base: &Base) {
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         let frontend = Frontend { family: Family::V4, address: Some(site.dns.0.into()), protocol, port: 53 };
         if let Some(chain) = out.balance(frontend, "cluster", &[site.dns.1.into()], None) {
@@ -110,6 +111,13 @@ fn destination_nat(out: &mut Fragment, site: &Site) {
     let by_port = both(|ip| format!("{} meta l4proto . th dport vmap @ports/{ip}", to_node(ip)));
     out.chain("services", &[by_address, by_port].concat());
     let mut rules = vec![hook("nat", "prerouting", -100)];
+    if let Some(plan) = &base.plan
+        && let Some(mesh) = &plan.wireguard
+    {
+        // Unlike VXLAN, WireGuard is tracked, so a host port or a Service could take its packets.
+        let (ip, own, [first, second]) = (Family::of(plan.address), plan.address, mesh.ports);
+        rules.push(format!("{ip} daddr {own} udp dport {{ {first}, {second} }} accept"));
+    }
     rules.extend(both(|ip| format!("{ip} daddr != {} goto services", ip.loopback())));
     out.chain("nat-prerouting", &rules);
     out.chain("nat-output", &[hook("nat", "output", -100), "goto services".to_owned()]);
@@ -212,6 +220,22 @@ fn clamp_mss(out: &mut Fragment, base: &Base) {
         let [sent, received] = ["oifname", "iifname"].map(|side| format!("{side} \"{TUNNEL_PREFIX}*\" {clamp}"));
         out.chain("clamp-mss", &[hook("filter", "forward", -30), sent, received]);
     }
+}
+
+/// Packets for a peer that has switched must not follow another route: before the
+/// routes are written at boot, after a program has deleted them, or by policy routing.
+fn drop_clear_text(out: &mut Fragment, base: &Base) {
+    let (Some(plan), Some(mesh)) = (&base.plan, base.mesh()) else { return };
+    let switched = plan.routes.iter().filter(|route| route.slot.is_some() && !mesh.accepted.contains(&route.range));
+    let mut rules = vec![hook("filter", "postrouting", -10)];
+    for ip in Family::BOTH {
+        let of_family = switched.clone().filter(|route| Family::of(route.range.addr()) == ip);
+        let ranges = of_family.map(|route| route.range.to_string()).collect::<Vec<_>>().join(", ");
+        if !ranges.is_empty() {
+            rules.push(format!("oifname != \"{TUNNEL_PREFIX}*\" {ip} daddr {{ {ranges} }} counter drop"));
+        }
+    }
+    out.chain("drop-clear-text", &rules);
 }
 
 /// The statement that gives a connection the node's address as its source.
