@@ -68,6 +68,10 @@ pub fn create(agent: &Object, now: Timestamp) -> Object {
     node.set(&["kind"], json!("Node"));
     node.set(&["metadata"], json!({"name": agent.name(), "labels": labels, "annotations": annotations}));
     node.set(&["spec"], agent.get(&["spec"]).cloned().unwrap_or_else(|| json!({})));
+    // With a range of its choice, a node would get the traffic of another's Pods.
+    for field in ["podCIDR", "podCIDRs"] {
+        node.remove(&["spec", field]);
+    }
     node.set(&["status"], Value::Object(status(&Map::new(), &status_of(agent), now)));
     node
 }
@@ -229,6 +233,13 @@ mod tests {
         let ready = &node.get(&["status", "conditions"]).unwrap()[0];
         assert_eq!((&ready["type"], &ready["status"]), (&json!("Ready"), &json!("True")));
         assert_eq!(ready["lastTransitionTime"], "1970-01-01T00:00:00Z");
+    }
+
+    #[test]
+    fn an_agent_does_not_choose_its_pod_range() {
+        let mut agent = agent(json!({}));
+        agent.set(&["spec"], json!({"podCIDR": "10.244.1.0/25", "podCIDRs": ["10.244.1.0/25"], "providerID": "p"}));
+        assert_eq!(stored(&agent).get(&["spec"]), Some(&json!({"providerID": "p"})));
     }
 
     #[test]
