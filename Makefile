@@ -143,7 +143,7 @@ test-docker-current: ## Run the node and agent tests on Debian sid's Docker with
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 
 test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
-	@$(call need,e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 xz-utils)
+	@$(call need,e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
 	$(SUDO) sh tests/tools/postgresql-image.sh
 	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)

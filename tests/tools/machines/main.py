@@ -10,6 +10,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import encryption
 import iscsi
 import lab
 import nfs_class
@@ -24,7 +25,14 @@ from cluster import Cluster
 # It gets a Cluster or, in the scenario `storage`, a Storage.
 Step = Callable[[Any], None]
 
-STORAGE_CHECKS: list[Step] = [nfs_class.nfs_class, iscsi.iscsi, quota.quota, watchdog.watchdog, postgresql.postgresql]
+STORAGE_CHECKS: list[Step] = [
+    nfs_class.nfs_class,
+    iscsi.iscsi,
+    quota.quota,
+    watchdog.watchdog,
+    postgresql.postgresql,
+    encryption.encryption,
+]
 
 # The machines' numbers, the CPUs of each, the steps that end the scenario if they fail, and the steps that do not.
 SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {
