@@ -53,7 +53,7 @@ spec:
         paths:
           - {path: /, pathType: Prefix, backend: {service: {name: sites, port: {name: shop}}}}
           - {path: /api, pathType: Prefix, backend: {service: {name: headless, port: {number: 8002}}}}
-          - {path: /socket, pathType: Exact, backend: {service: {name: sites, port: {name: socket}}}}
+          - {path: /websocket, pathType: Exact, backend: {service: {name: sites, port: {name: socket}}}}
     - host: "*.api.test"
       http:
         paths:

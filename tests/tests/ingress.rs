@@ -52,7 +52,7 @@ async fn serves(hosts: &Hosts, node: &str, url: &str, expected: &str) {
 /// Connects to the endpoint of `ingress.yaml`. The key, like the frame below, is the example of RFC 6455.
 pub(crate) async fn open_websocket(address: Ipv4Addr) -> Result<BufReader<TcpStream>, Box<dyn Error>> {
     let mut stream = BufReader::new(TcpStream::connect((address, 80)).await?);
-    let upgrade = "GET /socket HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+    let upgrade = "GET /websocket HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     stream.write_all(upgrade.as_bytes()).await?;
     let mut head = String::new();
