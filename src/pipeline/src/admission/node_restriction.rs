@@ -297,6 +297,12 @@ fn itself(request: &AdmissionRequest<'_>, node: &str, new: &Object) -> Result<()
         return Err(format!("node {node:?} is not allowed to modify node {name:?}"));
     }
     let spec = new.at("spec");
+    // Kubernetes allows this, but a node would get the traffic of another's Pods.
+    let has_range =
+        |node: &Object| !node.text(&["spec", "podCIDR"]).is_empty() || !node.at("spec").list("podCIDRs").is_empty();
+    if request.operation != Operation::Delete && has_range(new) && !request.old.is_some_and(has_range) {
+        return Err(format!("node {node:?} is not allowed to set podCIDR"));
+    }
     match (request.operation, request.old) {
         (Operation::Create, _) => {
             if spec.given("configSource").is_some() {

@@ -481,6 +481,7 @@ fn nodes_are_refused_what_is_not_their_own() {
     };
     let owned = json!({"metadata": {"name": "n1", "ownerReferences": [{"name": "x"}]}});
     let node = || json!({"metadata": {"name": "n1"}});
+    let ranged = || json!({"metadata": {"name": "n1"}, "spec": {"podCIDRs": ["10.244.1.0/25"]}});
     let deleted = |pod: Value| Ask { operation: Operation::Delete, old: Some(pod.clone()), ..create("pods", pod) };
     let unbound = json!({"metadata": {"name": "robot", "namespace": "a"}, "spec": {}});
     let certificate = |signer: &str, name: &str| {
@@ -491,6 +492,9 @@ fn nodes_are_refused_what_is_not_their_own() {
         ("system:node:n1", create("nodes", node()), 200, ""),
         ("system:node:n2", create("nodes", node()), 403, "node \"n2\" is not allowed to modify node \"n1\""),
         ("system:node:", create("nodes", node()), 403, "could not determine node from user \"system:node:\""),
+        ("system:node:n1", create("nodes", ranged()), 403, "is not allowed to set podCIDR"),
+        ("system:node:n1", update("nodes", node(), ranged()), 403, "is not allowed to set podCIDR"),
+        ("system:node:n1", update("nodes", ranged(), ranged()), 200, ""),
         // In the group, but no node: others decide what it may.
         ("robot", create("nodes", node()), 200, ""),
         ("system:node:n1", update("nodes", node(), owned), 403, "node \"n1\" is not allowed to modify ownerReferences"),
