@@ -3,13 +3,17 @@
 //!
 //! The conversion reads an untyped tree that records which keys were used, and
 //! every other key becomes a [`Warning`]. So no key is dropped in silence, not even
-//! one of a later version of the specification.
+//! one of a later version of the specification. A key whose loss would widen access
+//! or strand data is an error instead, unless the user waives it.
 //!
 //! Rules: <https://github.com/compose-spec/compose-spec>.
 
+mod build;
 mod container;
 mod dotenv;
+mod ingress;
 mod interpolate;
+mod layout;
 mod load;
 mod network;
 mod node;
@@ -19,12 +23,13 @@ mod storage;
 mod tests;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use serde_json::Value;
 
+pub use build::Build;
 pub use load::is_compose;
 
 /// Variables by name.
@@ -63,6 +68,41 @@ pub struct Input {
     pub env_files: Vec<PathBuf>,
     /// The active profiles.
     pub profiles: Vec<String>,
+}
+
+/// What a conversion needs to know beyond the project's files.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// Keys that may be dropped although that is unsafe: a whole path, or its end, such as `network_mode`.
+    pub waived: Vec<String>,
+    /// The registry for the images of services with `build`.
+    pub registry: Option<String>,
+    /// The images that were built, by Compose service.
+    pub images: BTreeMap<String, String>,
+    /// What the cluster already holds of the project.
+    pub existing: Existing,
+}
+
+/// The claims and Pods in a project's namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Existing {
+    /// Each claim, with its selected node if it has one.
+    pub claims: BTreeMap<String, Option<String>>,
+    /// The nodes of the project's Pods, by their label `app.kubernetes.io/name`.
+    pub nodes: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// The result of [`convert_with`].
+#[derive(Debug)]
+pub struct Conversion {
+    /// The objects and warnings.
+    pub converted: Converted,
+    /// The project's name, as a DNS label.
+    pub project: String,
+    /// If a service asks for a rollback on failure: the seconds for which the release must stay healthy.
+    pub rollback: Option<u64>,
+    /// The images to build before the objects can run.
+    pub builds: Vec<Build>,
 }
 
 /// The result of [`convert`].
@@ -107,18 +147,28 @@ impl Error {
     }
 }
 
-/// Converts a project.
+/// Converts a project with the default [`Options`].
 ///
 /// # Errors
 /// When a file is missing or malformed, or a service could not run at all.
 pub fn convert(input: &Input, files: &dyn Files) -> Result<Converted, Error> {
-    let log = node::Log::default();
+    Ok(convert_with(input, files, &Options::default())?.converted)
+}
+
+/// Converts a project.
+///
+/// # Errors
+/// When a file is missing or malformed, a service could not run at all, or a key that is not waived cannot be
+/// dropped safely.
+pub fn convert_with(input: &Input, files: &dyn Files, options: &Options) -> Result<Conversion, Error> {
+    let log = node::Log::new(&options.waived);
     let (document, variables) = load::load(input, files, &log)?;
     let root = node::Node::root(&document, &log);
-    let mut project = project::Project::new(root.clone(), input, &variables, files)?;
+    let mut project = project::Project::new(root.clone(), input, &variables, files, options)?;
+    let layout = layout::Layout::of(&project)?;
     for (name, service) in root.get("services").entries()? {
         if project.is_active(&service)? {
-            workload::convert(&mut project, name, &service)?;
+            workload::convert(&mut project, &layout, name, &service)?;
         } else {
             service.skip("none of its profiles is active; see --profile");
         }
@@ -126,5 +176,7 @@ pub fn convert(input: &Input, files: &dyn Files) -> Result<Converted, Error> {
     root.get("version").ignore();
     root.get("networks").skip(network::ONE_NETWORK);
     root.report_unused();
-    Ok(Converted { namespace: project.namespace, objects: project.objects, warnings: log.warnings() })
+    log.check_refusals()?;
+    let converted = Converted { namespace: project.namespace, objects: project.objects, warnings: log.warnings() };
+    Ok(Conversion { converted, project: project.name, rollback: project.rollback, builds: project.builds })
 }

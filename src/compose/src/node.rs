@@ -1,8 +1,9 @@
 //! A Compose document that knows the path of each value and which keys were used.
 //! All scalars are text, as they are after interpolation.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -16,9 +17,29 @@ pub struct Log {
     /// Keys that are accounted for with everything below them.
     closed: RefCell<BTreeSet<String>>,
     warnings: RefCell<BTreeSet<Warning>>,
+    waived: Vec<String>,
+    /// Why each of these keys cannot be dropped.
+    refusals: RefCell<BTreeMap<String, String>>,
 }
 
 impl Log {
+    pub fn new(waived: &[String]) -> Self {
+        Self { waived: waived.to_vec(), ..Self::default() }
+    }
+
+    /// One error for all refused keys, so that the user meets them at once.
+    pub fn check_refusals(&self) -> Result<(), Error> {
+        let mut refusals = self.refusals.take().into_iter().map(|(key, why)| {
+            let quoted = shlex::try_quote(&key).map_or_else(|_| key.clone(), Cow::into_owned);
+            Error::new(&key, format!("{why}; to apply without it, pass --waive {quoted}"))
+        });
+        let Some(mut first) = refusals.next() else { return Ok(()) };
+        for other in refusals {
+            first.message.push_str(&format!("\n{other}"));
+        }
+        Err(first)
+    }
+
     pub fn warn(&self, key: &str, message: impl Display) {
         self.warnings.borrow_mut().insert(Warning { key: key.to_owned(), message: message.to_string() });
     }
@@ -162,6 +183,26 @@ impl<'a> Node<'a> {
             self.warn(format!("not carried over: {why}"));
             self.ignore();
         }
+    }
+
+    /// Like [`Self::skip`] for a key whose loss widens access or strands data: unless it is waived, the
+    /// conversion goes on and fails at its end.
+    pub fn refuse(&self, why: impl Display) {
+        if self.is_waived() {
+            self.skip(why);
+        } else if self.is_set() {
+            self.log.refusals.borrow_mut().entry(self.path.clone()).or_insert_with(|| why.to_string());
+            self.ignore();
+        }
+    }
+
+    /// Whether a waiver names this key, set or not, by its whole path or its last keys. That of a list covers its items.
+    pub fn is_waived(&self) -> bool {
+        let list = self.path.strip_suffix(']').and_then(|path| path.rsplit_once('[')).map(|(list, _)| list);
+        list.into_iter().chain([self.path.as_str()]).any(|path| {
+            let mut starts = self.log.waived.iter().filter_map(|waiver| path.strip_suffix(waiver.as_str()));
+            starts.any(|start| start.is_empty() || start.ends_with('.'))
+        })
     }
 
     /// Accounts for a key that needs no counterpart.

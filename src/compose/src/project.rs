@@ -10,10 +10,11 @@ use sha2::{Digest, Sha256};
 
 use crate::load::PROJECT_NAME;
 use crate::node::Node;
-use crate::{Error, Files, Input, Variables};
+use crate::{Build, Error, Files, Input, Options, Variables};
 
-const NAME_LABEL: &str = "app.kubernetes.io/name";
-const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
+pub const NAME_LABEL: &str = "app.kubernetes.io/name";
+pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
+const MEANINGFUL_WHEN_EMPTY: [&str; 2] = ["emptyDir", "namespaceSelector"];
 
 pub struct Project<'a> {
     pub root: Node<'a>,
@@ -21,7 +22,11 @@ pub struct Project<'a> {
     pub files: &'a dyn Files,
     pub namespace: String,
     pub objects: Vec<Value>,
-    name: String,
+    pub name: String,
+    pub options: &'a Options,
+    pub builds: Vec<Build>,
+    /// The seconds for which a release must stay healthy, if a service asks for a rollback.
+    pub rollback: Option<u64>,
     profiles: Vec<&'a str>,
     /// The Compose name behind each kind and name.
     origins: BTreeMap<(String, String), String>,
@@ -46,7 +51,7 @@ fn prune(value: &mut Value) {
             match value {
                 Value::Null => false,
                 Value::Array(items) => !items.is_empty(),
-                Value::Object(map) => !map.is_empty() || key == "emptyDir",
+                Value::Object(map) => !map.is_empty() || MEANINGFUL_WHEN_EMPTY.contains(&key.as_str()),
                 _ => true,
             }
         }),
@@ -66,6 +71,7 @@ impl<'a> Project<'a> {
         input: &'a Input,
         variables: &'a Variables,
         files: &'a dyn Files,
+        options: &'a Options,
     ) -> Result<Self, Error> {
         root.get("name").text()?;
         let given = variables.get(PROJECT_NAME).map_or("", String::as_str);
@@ -84,12 +90,35 @@ impl<'a> Project<'a> {
             Some(namespace) => (namespace.clone(), Vec::new()),
             None => (name.clone(), vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})]),
         };
-        Ok(Self { root, variables, files, namespace, objects, name, profiles, origins: BTreeMap::new() })
+        Ok(Self {
+            root,
+            variables,
+            files,
+            namespace,
+            objects,
+            name,
+            options,
+            builds: Vec::new(),
+            rollback: None,
+            profiles,
+            origins: BTreeMap::new(),
+        })
     }
 
     pub fn is_active(&self, service: &Node<'_>) -> Result<bool, Error> {
         let profiles = service.get("profiles").texts()?;
         Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
+    }
+
+    /// The services whose profiles are active.
+    pub fn services(&self) -> Result<Vec<(&'a str, Node<'a>)>, Error> {
+        let mut active = Vec::new();
+        for (name, service) in self.root.get("services").entries()? {
+            if self.is_active(&service)? {
+                active.push((name, service));
+            }
+        }
+        Ok(active)
     }
 
     /// The labels of a service's Pods.
