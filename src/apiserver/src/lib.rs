@@ -19,7 +19,7 @@ use barque_pipeline::gather;
 pub use aggregate::{Authentication, Keeper};
 pub use auth::{Authenticator, Authorizer, User};
 pub use barque_api::patch::PatchType as PatchKind;
-pub use barque_pipeline::{admission, audit, outbound, pipeline};
+pub use barque_pipeline::{admission, audit, outbound, pipeline, records};
 pub use http::{
     Api, ApiBuilder, ExecRequest, FromContainer, FromPort, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer,
     OwnPaths, OwnRequest, PortRequest, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders, encode_protobuf,

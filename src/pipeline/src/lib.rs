@@ -18,6 +18,7 @@ pub mod gather;
 pub mod options;
 pub mod outbound;
 pub mod pipeline;
+pub mod records;
 mod request;
 mod shape;
 

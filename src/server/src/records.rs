@@ -2,28 +2,14 @@
 
 use std::time::Duration;
 
-use barque_api::Object;
 use barque_api::world::World;
 use barque_raft::RaftStore;
 use barque_runtime::DutyContext;
-use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Store, StoreError, Txn, TxnOutcome};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use barque_store::{Op, Precondition, RequestId, Store, StoreError, Txn, TxnOutcome};
+
+pub use barque_apiserver::records::{put, read};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The operation that stores a value.
-pub fn put(key: Key, value: &impl Serialize) -> Op {
-    let name = &*key.object.name;
-    let object = json!({"metadata": {"name": name, "uid": format!("{}-{name}", key.resource)}, "value": value});
-    Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))
-}
-
-/// The value that [`put`] stored; `None` if it has another shape.
-pub fn read<T: DeserializeOwned>(record: &Record) -> Option<T> {
-    T::deserialize(record.object().get(&["value"])?).ok()
-}
 
 /// Commits a transaction; false if a precondition failed.
 pub async fn commit(

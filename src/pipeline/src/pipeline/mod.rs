@@ -29,6 +29,7 @@ mod pod_status;
 mod pods;
 mod quorum;
 mod read;
+pub mod releases;
 mod requester;
 mod scale;
 mod services;

@@ -1,0 +1,12 @@
+//! Releases: atomic applies that are recorded, so that they can be watched and undone.
+//!
+//! A revision is written in the apply's own transaction, so no crash leaves a change unrecorded.
+//! The records are internal, because they hold Secrets and the identity under which the leader
+//! rolls back, which nobody may forge.
+
+mod access;
+pub mod health;
+mod record;
+
+pub use health::{Health, WORKLOADS, health, previous_template, stuck_pods};
+pub use record::{Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, list};

@@ -1,0 +1,195 @@
+//! What the store holds for each revision of a release: a small record that the leader updates,
+//! and the objects before and after, which are written once.
+
+use std::collections::BTreeMap;
+
+use barque_store::{Key, Snapshot};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admission::NAMESPACES;
+use crate::auth::User;
+use crate::records;
+
+/// The internal resource of [`Release`] records.
+pub const RELEASES: &str = "releases.barque";
+/// The internal resource that holds a list of [`Changed`] under the name of its [`Release`].
+pub const CONTENTS: &str = "releasecontents.barque";
+
+/// One revision of a release.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Release {
+    /// Where it is recorded. Its objects may be elsewhere.
+    pub namespace: String,
+    /// A namespace that is created again does not inherit the history.
+    pub namespace_uid: String,
+    /// A DNS label.
+    pub name: String,
+    /// The field manager of the apply.
+    pub field_manager: String,
+    /// Why it is in its phase.
+    pub message: String,
+    /// Counts from 1.
+    pub revision: u64,
+    /// Unix time in seconds.
+    pub created: i64,
+    /// An automatic rollback has this user's rights.
+    pub user: Applier,
+    /// How it is watched.
+    pub policy: Policy,
+    /// Where it stands.
+    pub phase: Phase,
+    /// For a rollback, the newest revision that it undid.
+    pub undoes: Option<u64>,
+    /// False if its contents were too large to record.
+    pub restorable: bool,
+    /// How many objects it created, changed or deleted.
+    pub changed: usize,
+    /// The objects that belong to the release.
+    pub objects: Vec<Member>,
+    /// Objects that a rollback or pruning left alone, each with the reason.
+    pub kept: Vec<String>,
+}
+
+/// Who applied a revision: a stored [`User`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Applier {
+    /// See [`User::name`].
+    pub name: String,
+    /// See [`User::uid`].
+    pub uid: String,
+    /// See [`User::groups`].
+    pub groups: Vec<String>,
+    /// See [`User::extra`].
+    pub extra: BTreeMap<String, Vec<String>>,
+}
+
+impl From<&User> for Applier {
+    fn from(user: &User) -> Self {
+        let User { name, uid, groups, extra } = user.clone();
+        Self { name, uid, groups, extra }
+    }
+}
+
+impl From<&Applier> for User {
+    fn from(applier: &Applier) -> Self {
+        let Applier { name, uid, groups, extra } = applier.clone();
+        Self { name, uid, groups, extra }
+    }
+}
+
+/// How the leader watches a revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Policy {
+    /// Undo it if it fails. Such a revision is called *armed*.
+    pub rollback: bool,
+    /// How long its workloads may take to become healthy.
+    pub timeout_seconds: u64,
+    /// How long they must stay healthy.
+    pub stable_seconds: u64,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self { rollback: false, timeout_seconds: 300, stable_seconds: 15 }
+    }
+}
+
+/// Where a revision stands. All but the first are final, except that any revision can be rolled back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Phase {
+    /// The leader is watching it.
+    #[default]
+    Progressing,
+    /// Its workloads became healthy and stayed so.
+    Healthy,
+    /// They did not, and it is still in place.
+    Failed,
+    /// A later revision undid it.
+    RolledBack,
+    /// The next revision came before it was decided.
+    Superseded,
+}
+
+/// An object of a release.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    /// The storage name of its resource, such as `deployments.apps`.
+    pub storage: String,
+    /// Empty if it is cluster-scoped.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Another object of the same name is not a member.
+    pub uid: String,
+    /// As kubectl names it: `deployment.apps/web`.
+    pub display: String,
+    /// False if only an earlier revision applied it, so that pruning would delete it.
+    pub applied: bool,
+}
+
+impl Member {
+    /// Where the object is stored.
+    pub fn key(&self) -> Key {
+        Key::new(self.storage.as_str(), self.namespace.as_str(), self.name.as_str())
+    }
+}
+
+/// An object that a revision created, changed or deleted, without its status and bookkeeping.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Changed {
+    /// Which object.
+    pub member: Member,
+    /// `None` if it was created.
+    pub before: Option<Value>,
+    /// `None` if it was deleted.
+    pub after: Option<Value>,
+    /// Its `managedFields` before.
+    pub fields: Option<Value>,
+}
+
+impl Release {
+    /// Where it is stored.
+    pub fn key(&self) -> Key {
+        self.key_in(RELEASES)
+    }
+
+    /// Where its contents are stored.
+    pub fn contents_key(&self) -> Key {
+        self.key_in(CONTENTS)
+    }
+
+    /// Padded, so that the store lists revisions in order.
+    fn key_in(&self, resource: &str) -> Key {
+        Key::new(resource, self.namespace.as_str(), format!("{}.{:010}", self.name, self.revision))
+    }
+
+    /// Whether its namespace still exists.
+    pub fn is_current(&self, snapshot: &Snapshot) -> bool {
+        snapshot.find(NAMESPACES, "", &self.namespace).is_some_and(|namespace| namespace.uid() == self.namespace_uid)
+    }
+
+    /// What it changed; `None` if that is not recorded.
+    pub fn contents(&self, snapshot: &Snapshot) -> Option<Vec<Changed>> {
+        if self.changed == 0 {
+            return Some(Vec::new());
+        }
+        records::read_once(snapshot.get(&self.contents_key()).filter(|_| self.restorable)?)
+    }
+}
+
+/// The revisions of one release or of all in a namespace, ascending by name and revision.
+pub fn list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Release> {
+    let prefix = name.map(|name| format!("{name}.")).unwrap_or_default();
+    snapshot
+        .list(RELEASES, Some(namespace))
+        .filter(|record| record.key().object.name.starts_with(&prefix))
+        .filter_map(|record| records::read_once::<Release>(record))
+        .filter(|release| release.is_current(snapshot))
+        .collect()
+}
