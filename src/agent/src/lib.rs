@@ -17,6 +17,7 @@ mod endpoints;
 pub mod error;
 mod fencing;
 mod frozen;
+mod hugepages;
 mod incoming;
 mod logs;
 pub mod member;

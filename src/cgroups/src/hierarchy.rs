@@ -169,6 +169,11 @@ impl Group {
         self.path.rsplit('/').next().unwrap_or_default()
     }
 
+    /// The cgroup of the whole machine.
+    pub(crate) fn top(&self) -> Self {
+        self.hierarchy.group("/")
+    }
+
     pub(crate) fn child(&self, name: &str) -> Self {
         self.hierarchy.group(&format!("{}/{name}", self.path))
     }
@@ -201,7 +206,7 @@ impl Group {
             let is_flat = self.number("memory.use_hierarchy") == Some(0);
             return if is_flat { self.write("memory.use_hierarchy", "1") } else { Ok(()) };
         }
-        let mut ancestor = self.hierarchy.group("/");
+        let mut ancestor = self.top();
         if let Some(controller) = ancestor.missing_from("cgroup.controllers") {
             return Err(Error::Controller(controller));
         }

@@ -6,6 +6,7 @@
 
 mod drop_ins;
 mod hierarchy;
+mod hugetlb;
 mod layout;
 mod resources;
 mod systemd;

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::layout::is_name;
 use crate::systemd::{QUOTA_STEP, Systemd};
-use crate::{Driver, Error, Group, Hierarchy, Qos, Resources, Version, drop_ins};
+use crate::{Driver, Error, Group, Hierarchy, Qos, Resources, Version, drop_ins, hugetlb};
 
 const ROOT_PREFIX: &str = "kubepods_";
 const POD_PREFIX: &str = "pod";
@@ -269,15 +269,33 @@ impl PodCgroup {
 
     /// Makes the OOM killer end all processes of a Docker container together. v1 cannot do that.
     pub fn group_oom_kills(&self, container_id: &str) -> Result<(), Error> {
-        let container = match self.tree.driver {
-            Driver::Cgroupfs => self.group.child(container_id),
-            Driver::Systemd => self.group.child(&format!("docker-{container_id}.scope")),
-        };
+        let container = self.container(container_id);
         if container.version() == Version::V1 {
             return Ok(());
         }
         // It may have exited already.
         container.write("memory.oom.group", "1").or_else(|error| if container.exists() { Err(error) } else { Ok(()) })
+    }
+
+    /// Limits the huge pages of the Pod, or of one of its Docker containers, to bytes by page size.
+    /// Returns false if the machine lacks the controller.
+    pub fn limit_huge_pages(&self, container_id: Option<&str>, limits: &BTreeMap<u64, u64>) -> Result<bool, Error> {
+        if !hugetlb::enable(&self.group)? {
+            return Ok(false);
+        }
+        let group = container_id.map_or_else(|| self.group.clone(), |id| self.container(id));
+        match hugetlb::limit(&group, limits) {
+            Err(error) if group.exists() => Err(error),
+            // A container may have exited already.
+            _ => Ok(true),
+        }
+    }
+
+    fn container(&self, id: &str) -> Group {
+        match self.tree.driver {
+            Driver::Cgroupfs => self.group.child(id),
+            Driver::Systemd => self.group.child(&format!("docker-{id}.scope")),
+        }
     }
 }
 

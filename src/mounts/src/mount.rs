@@ -38,6 +38,16 @@ pub fn mount_tmpfs(path: &Path, options: &str) -> io::Result<()> {
     }
 }
 
+/// Mounts a hugetlbfs with options such as `pagesize=2M`, unless the path is a mount point
+/// already. Creates the directory. The mount itself takes no pages.
+pub fn mount_hugetlbfs(path: &Path, options: &str) -> io::Result<()> {
+    if is_mount_point(path)? {
+        return Ok(());
+    }
+    std::fs::create_dir_all(path)?;
+    Ok(mount(Some("hugetlbfs"), path, Some("hugetlbfs"), MsFlags::empty(), Some(options))?)
+}
+
 pub(crate) fn bind(source: &Path, target: &Path) -> io::Result<()> {
     Ok(mount(Some(source), target, NONE, MsFlags::MS_BIND, NONE)?)
 }

@@ -4,6 +4,7 @@ mod cgroups;
 mod checkpoint;
 mod csi;
 mod failover;
+mod hugepages;
 mod images;
 mod lifecycle;
 mod monitoring;

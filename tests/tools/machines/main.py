@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import encryption
+import hugepages
 import iscsi
 import lab
 import nfs_class
@@ -29,6 +30,7 @@ STORAGE_CHECKS: list[Step] = [
     nfs_class.nfs_class,
     iscsi.iscsi,
     quota.quota,
+    hugepages.hugepages,
     watchdog.watchdog,
     postgresql.postgresql,
     encryption.encryption,

@@ -144,6 +144,7 @@ impl Worker {
             return Ok(());
         }
         self.group_oom_kills(&id);
+        self.limit_container_huge_pages(desired, container, &id);
         // It has run, even if it is pruned before the next look.
         let now = self.now();
         self.seen.containers.retain(|record| record.name != name || record.restarts != restarts);

@@ -118,7 +118,8 @@ pub(crate) fn fs_group(desired: &Desired, read_only: bool) -> Option<FsGroup> {
 
 /// Whether a volume counts as the Pod's ephemeral storage.
 pub fn is_on_disk(volume: &Volume) -> bool {
-    volume.config_map.is_some() || (volume.empty_dir.is_some() && !empty_dir::is_in_memory(volume))
+    volume.config_map.is_some()
+        || volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref().unwrap_or_default().is_empty())
 }
 
 /// Makes and refreshes all volumes of a Pod, without mounting anything.

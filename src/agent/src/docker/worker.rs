@@ -9,6 +9,7 @@ mod gating;
 mod lifecycle;
 mod mounting;
 mod observing;
+mod paging;
 mod persisting;
 mod probing;
 mod pulling;

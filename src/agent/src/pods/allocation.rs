@@ -17,7 +17,7 @@ use barque_api::typed::to_value;
 use super::decide::already_terminal;
 use super::model::{Desired, Verdict, Waiting};
 use super::qos;
-use crate::quantity;
+use crate::{hugepages, quantity};
 
 /// Condition of a Pod that does not have the resources it asks for.
 pub const RESIZE_PENDING: &str = "PodResizePending";
@@ -148,10 +148,27 @@ impl Allocations {
             ("ephemeral-storage", asked.storage, used.storage, room.storage),
         ];
         let lacks = |(_, asked, used, room): &(&str, i64, i64, i64)| *asked > 0 && asked.saturating_add(*used) > *room;
-        rows.into_iter().find(lacks).map(|(name, asked, used, room)| Verdict {
-            reason: format!("OutOf{name}"),
-            message: format!("Pod was rejected: {}", shortage(name, asked, used, room)),
+        let lacking = rows.into_iter().find(lacks).map(|(name, asked, used, room)| out_of(name, asked, used, room));
+        lacking.or_else(|| self.no_huge_pages(desired, node))
+    }
+
+    fn no_huge_pages(&self, desired: &Desired, node: &Node) -> Option<Verdict> {
+        let allocatable = node.status.as_ref()?.allocatable.as_ref()?;
+        hugepages::requested(desired.spec()).into_iter().find_map(|(size, asked)| {
+            let name = hugepages::resource_name(size);
+            let room = allocatable.get(&name).and_then(|amount| quantity::units(&amount.0)).unwrap_or(0);
+            let others = self.0.values().filter(|other| !other.has_ended && other.given.refused.is_none());
+            let taken = others.filter_map(|other| hugepages::requested(other.given.spec()).get(&size).copied());
+            let (asked, used) = (asked.cast_signed(), taken.map(u64::cast_signed).fold(0, i64::saturating_add));
+            (asked.saturating_add(used) > room).then(|| out_of(&name, asked, used, room))
         })
+    }
+}
+
+fn out_of(name: &str, asked: i64, used: i64, room: i64) -> Verdict {
+    Verdict {
+        reason: format!("OutOf{name}"),
+        message: format!("Pod was rejected: {}", shortage(name, asked, used, room)),
     }
 }
 

@@ -256,7 +256,12 @@ pub fn resource_field(
     let limits = resources.and_then(|r| r.limits.as_ref()).and_then(|m| m.get(resource));
     let requests = resources.and_then(|r| r.requests.as_ref()).and_then(|m| m.get(resource));
     let of_pod = || desired.spec().resources.as_ref()?.limits.as_ref()?.get(resource);
-    let of_node = || runtime.allocatable.iter().find(|(name, _)| name == resource).map(|(_, amount)| amount.as_str());
+    // A container without a limit gets no huge pages.
+    let is_shared = !resource.starts_with(crate::hugepages::PREFIX);
+    let of_node = || {
+        let found = runtime.allocatable.iter().find(|(name, _)| is_shared && name == resource);
+        found.map(|(_, amount)| amount.as_str())
+    };
     let amount = match side {
         "limits" => limits.or_else(of_pod).map(|q| q.0.as_str()).or_else(of_node),
         "requests" => requests.or(limits).map(|q| q.0.as_str()),

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::validation::Fields as _;
 
-/// Paths, with the unsupported value if only one is. A trailing `*` in a key or
-/// value matches any rest. A test compares them with `docs/unsupported-fields.md`.
+/// Paths, with the unsupported value if only one is. A test compares them
+/// with `docs/unsupported-fields.md`.
 const PATTERNS: &[&str] = &[
     "spec.hostUsers: false",
     "spec.securityContext.supplementalGroupsPolicy: Strict",
@@ -17,9 +17,6 @@ const PATTERNS: &[&str] = &[
     "spec.containers[*].securityContext.windowsOptions.hostProcess: true",
     "spec.resourceClaims",
     "spec.containers[*].resources.claims",
-    "spec.resources.*.hugepages-*",
-    "spec.containers[*].resources.*.hugepages-*",
-    "spec.volumes[*].emptyDir.medium: HugePages*",
     "spec.volumes[*].projected.sources[*].clusterTrustBundle",
     "spec.volumes[*].projected.sources[*].podCertificate",
     "spec.volumes[*].gitRepo",
@@ -90,24 +87,17 @@ fn find(value: &Value, pattern: &str) -> Vec<String> {
         let mut visit = |key: &str| found.extend(find(value.at(key), rest).iter().map(|path| format!(".{key}{path}")));
         if key == "containers" {
             CONTAINER_LISTS.into_iter().for_each(visit);
-        } else if key.ends_with('*') {
-            let keys = value.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-            keys.filter(|name| matches(key, name)).for_each(visit);
         } else {
             visit(key);
         }
     } else if let Some(wanted) = pattern.strip_prefix(": ") {
         let text = value.as_str().or(value.as_bool().map(|flag| if flag { "true" } else { "false" }));
-        found.extend(text.filter(|text| matches(wanted, text)).map(|text| format!(": {text}")));
-    } else if !value.as_array().is_some_and(Vec::is_empty) && value.as_str() != Some("0") {
-        // An empty list or a zero quantity asks for nothing.
+        found.extend(text.filter(|text| *text == wanted).map(|text| format!(": {text}")));
+    } else if !value.as_array().is_some_and(Vec::is_empty) {
+        // An empty list asks for nothing.
         found.push(String::new());
     }
     found
-}
-
-fn matches(pattern: &str, text: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start))
 }
 
 #[cfg(test)]
@@ -125,7 +115,7 @@ mod tests {
         let spec = json!({
             "hostUsers": true, "resourceClaims": [], "resources": {"limits": {"memory": "1Gi"}},
             "securityContext": {"windowsOptions": {"runAsUserName": "a"}, "seccompProfile": {"type": "Localhost"}},
-            "containers": [{"name": "c", "resources": {"limits": {"example.com/seat": "1", "hugepages-2Mi": "0"}}}],
+            "containers": [{"name": "c", "resources": {"limits": {"example.com/seat": "1", "hugepages-2Mi": "2Mi"}}}],
             "volumes": [{"name": "a", "csi": {"driver": "d"}}, {"name": "b", "emptyDir": {"medium": "Memory"}}]
         });
         assert_eq!(unsupported(spec), Vec::<String>::new());
@@ -136,17 +126,12 @@ mod tests {
         let spec = json!({
             "hostUsers": false,
             "containers": [{"name": "c"}],
-            "initContainers": [{"name": "i", "resources": {"limits": {"hugepages-2Mi": "2Mi"}}}],
+            "initContainers": [{"name": "i", "resources": {"claims": [{"name": "gpu"}]}}],
             "volumes": [{"name": "a", "emptyDir": {"medium": "HugePages-2Mi"}}, {"name": "b", "fc": {}}]
         });
         assert_eq!(
             unsupported(spec),
-            [
-                "spec.hostUsers: false",
-                "spec.initContainers[0].resources.limits.hugepages-2Mi",
-                "spec.volumes[0].emptyDir.medium: HugePages-2Mi",
-                "spec.volumes[1].fc",
-            ]
+            ["spec.hostUsers: false", "spec.initContainers[0].resources.claims", "spec.volumes[1].fc",]
         );
     }
 

@@ -313,3 +313,44 @@ fn closing_unlocks_an_inherited_descriptor() {
     tree.close().unwrap();
     open_directory(tree.root()).unwrap().try_lock().unwrap();
 }
+
+#[test]
+fn v2_limits_huge_pages_if_it_has_the_controller() {
+    let machine = Machine::new(Version::V2);
+    let pod = start(&machine.open(Driver::Cgroupfs, "/").unwrap(), Qos::Guaranteed, "a");
+    let limits = BTreeMap::from([(64 << 10, 0), (2 << 20, 4 << 20), (1 << 30, 0)]);
+    assert!(!pod.limit_huge_pages(None, &limits).unwrap());
+    machine.write("cgroup.controllers", "cpu hugetlb memory pids\n");
+    machine.write("kubepods_00000001/poda/running/hugetlb.2MB.rsvd.max", "max");
+    for container in [None, Some("running"), Some("exited")] {
+        assert!(pod.limit_huge_pages(container, &limits).unwrap());
+    }
+    for (file, value) in [
+        ("../../cgroup.subtree_control", "+hugetlb"),
+        ("../cgroup.subtree_control", "+hugetlb"),
+        ("cgroup.subtree_control", "+hugetlb"),
+        ("hugetlb.64KB.max", "0"),
+        ("hugetlb.2MB.max", "4194304"),
+        ("hugetlb.1GB.max", "0"),
+        ("running/hugetlb.2MB.max", "4194304"),
+        ("running/hugetlb.2MB.rsvd.max", "4194304"),
+    ] {
+        assert_eq!(machine.read(&format!("kubepods_00000001/poda/{file}")), value, "{file}");
+    }
+}
+
+#[test]
+fn v1_limits_huge_pages_if_the_controller_is_mounted() {
+    let mut machine = Machine::new(Version::V1);
+    let limit = |machine: &Machine| {
+        let pod = start(&machine.open(Driver::Cgroupfs, "/").unwrap(), Qos::Guaranteed, "a");
+        pod.limit_huge_pages(None, &BTreeMap::from([(2 << 20, 4 << 20)])).unwrap()
+    };
+    assert!(!limit(&machine));
+    let base = machine.dir.path().display().to_string();
+    let mounts = ["cpu", "memory", "pids", "hugetlb"]
+        .map(|name| format!("2 1 0:2 / {base}/{name} rw - cgroup cgroup rw,{name}\n"));
+    machine.hierarchy = Hierarchy::parse(&mounts.concat(), machine.dir.path()).unwrap();
+    assert!(limit(&machine));
+    assert_eq!(machine.read("hugetlb/kubepods_00000001/poda/hugetlb.2MB.limit_in_bytes"), "4194304");
+}

@@ -1,4 +1,4 @@
-//! `emptyDir` volumes, on disk and in memory.
+//! `emptyDir` volumes, on disk, in memory and in huge pages.
 //!
 //! Rules: `pkg/volume/emptydir`.
 
@@ -11,6 +11,7 @@ use barque_api::typed::to_value;
 
 use super::{SetUp, fs_group, group, has_started, make_directory};
 use crate::docker::create::limit;
+use crate::hugepages;
 use crate::pods::model::Desired;
 use crate::quantity;
 
@@ -29,6 +30,7 @@ pub(super) fn set_up(pod: &SetUp<'_>, path: &Path, name: &str, source: &EmptyDir
             let allocatable = allocatable.and_then(|(_, amount)| quantity::units(amount));
             barque_mounts::mount_tmpfs(path, &memory_options(pod.desired, source, allocatable))?;
         }
+        medium if medium.starts_with(hugepages::MEDIUM) => mount_huge_pages(pod, path, medium, source)?,
         _ if path.exists() => {}
         "" => {
             // Renamed last, so that a crash leaves no directory with the wrong mode.
@@ -45,6 +47,21 @@ pub(super) fn set_up(pod: &SetUp<'_>, path: &Path, name: &str, source: &EmptyDir
     let propagates =
         mounts.any(|mount| mount.name == name && mount.mount_propagation.as_ref().is_some_and(|mode| mode != "None"));
     if propagates && pod.can_mount { barque_mounts::make_shared(path) } else { Ok(()) }
+}
+
+/// The size is the lesser of `sizeLimit` and the Pod's huge pages, which holds without cgroups too.
+fn mount_huge_pages(pod: &SetUp<'_>, path: &Path, medium: &str, source: &EmptyDirVolumeSource) -> io::Result<()> {
+    let (page_size, requested) = hugepages::of_medium(pod.desired.spec(), medium).map_err(io::Error::other)?;
+    if !pod.can_mount {
+        return Err(io::Error::other(format!("medium {medium} needs an agent that can mount: run it as root")));
+    }
+    let own = source.size_limit.as_ref().and_then(|limit| quantity::units(&limit.0)).filter(|bytes| *bytes > 0);
+    let size = own.map_or(requested, |own| requested.min(own.unsigned_abs()));
+    let options = format!("pagesize={page_size},size={size},mode=1777");
+    let Some(group) = group(pod.desired) else { return barque_mounts::mount_hugetlbfs(path, &options) };
+    barque_mounts::mount_hugetlbfs(path, &format!("{options},gid={group}"))?;
+    // hugetlbfs drops the set-group-ID bit from its `mode` option.
+    make_directory(path, 0o3777)
 }
 
 /// Mount options. The size is the least of `sizeLimit`, the Pod's memory limit and

@@ -41,6 +41,7 @@ impl Worker {
             .await
             .map_err(|error| format!("cannot create the Pod's cgroup: {error}"))?;
         (self.resources.widened, self.resources.applied) = (Some(wanted), Some(wanted));
+        self.limit_pod_huge_pages(desired);
         Ok(())
     }
 
