@@ -131,7 +131,7 @@ mod tests {
         });
         assert_eq!(
             unsupported(spec),
-            ["spec.hostUsers: false", "spec.initContainers[0].resources.claims", "spec.volumes[1].fc",]
+            ["spec.hostUsers: false", "spec.initContainers[0].resources.claims", "spec.volumes[1].fc"]
         );
     }
 
