@@ -32,11 +32,12 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("dns", &["model"]),
     ("images", &["input", "process"]),
     ("csi", &["api", "model", "mounts", "process"]),
+    ("devices", &["api", "process"]),
     (
         "agent",
         &[
-            "api", "cgroups", "csi", "dns", "eviction", "faults", "images", "input", "kubelet", "model", "mounts",
-            "network", "node", "process", "proto", "settings", "tls", "upgrade", "watchdog",
+            "api", "cgroups", "csi", "devices", "dns", "eviction", "faults", "images", "input", "kubelet", "model",
+            "mounts", "network", "node", "process", "proto", "settings", "tls", "upgrade", "watchdog",
         ],
     ),
     ("network", &["input", "model"]),
@@ -90,8 +91,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     (
         "install",
         &[
-            "admin", "agent", "api", "backup", "config", "mounts", "network", "pki", "process", "raft", "server",
-            "store", "watchdog",
+            "admin", "agent", "api", "backup", "config", "devices", "mounts", "network", "pki", "process", "raft",
+            "server", "store", "watchdog",
         ],
     ),
     (

@@ -188,6 +188,7 @@ async fn run_docker(
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.encrypt_with(state.key());
     runtime.start_csi(options, &mut object)?;
+    runtime.start_devices(options)?;
     runtime.enforce_lease(Arc::clone(&keeper.fencing));
     let network = runtime.network(options, address);
     masters.follow_peers(network.dead_peers());
@@ -196,6 +197,7 @@ async fn run_docker(
     let pressure = Manager::new(&runtime, options, &info, &mut object).await;
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
     runtime.report_fencing(&keeper, options, Arc::clone(&member));
+    runtime.report_devices(Arc::clone(&member));
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
     network.start(Arc::clone(&member)).await;

@@ -3,6 +3,7 @@
 mod cgroups;
 mod checkpoint;
 mod csi;
+mod devices;
 mod failover;
 mod hugepages;
 mod images;

@@ -1,7 +1,7 @@
 //! Connects the CSI volume manager to the Docker runtime and its Pod workers.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
@@ -30,13 +30,18 @@ pub(super) const STATE_DIR: &str = "csi";
 /// Asks the attach/detach controller to serve this node.
 const CONTROLLER_MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 
+/// [`Options::kubelet_dir`] or its default, as an absolute path.
+pub(super) fn kubelet_dir(options: &Options) -> Result<PathBuf, AgentError> {
+    let root = options.kubelet_dir.as_deref().unwrap_or(Path::new(KUBELET_DIR));
+    std::path::absolute(root).map_err(AgentError::file("find kubeletDir", root))
+}
+
 impl DockerRuntime {
     /// Enables CSI volumes. Call it before the first Pod arrives.
     pub(crate) fn start_csi(self: &Arc<Self>, options: &Options, node: &mut Node) -> Result<(), AgentError> {
-        let root = options.kubelet_dir.as_deref().unwrap_or(Path::new(KUBELET_DIR));
         let settings = Settings {
             node: options.node_name.clone(),
-            root: std::path::absolute(root).map_err(AgentError::file("find kubeletDir", root))?,
+            root: kubelet_dir(options)?,
             state_dir: options.data_dir.join(STATE_DIR),
             boot_id: line_of("/proc/sys/kernel/random/boot_id"),
         };

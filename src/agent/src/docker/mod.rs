@@ -8,6 +8,7 @@ mod claims;
 mod containerd;
 pub mod create;
 mod csi;
+mod devices;
 mod dial;
 mod dockerd;
 pub mod engine;
@@ -137,6 +138,7 @@ impl DockerRuntime {
             services: watch::Sender::default(),
             network: OnceLock::new(),
             csi: OnceLock::new(),
+            devices: OnceLock::new(),
             fencing: OnceLock::new(),
         };
         let runtime = Arc::new(Self {

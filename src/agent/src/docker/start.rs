@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use super::create::{self, Parts, Source};
 use super::engine::{Engine, message};
 use super::worker::Worker;
-use super::{hosts, resolv, volumes};
+use super::{devices, hosts, resolv, volumes};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
 use crate::services::variables;
@@ -39,6 +39,14 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
             return Ok(());
         }
+        let grants = match self.shared.allocate_devices(desired, kind, container).await {
+            Ok(grants) => grants,
+            Err(error) => {
+                self.start_failed(desired, &path, name, "CreateContainerError", error.text());
+                return Ok(());
+            }
+        };
+        facts.services.extend(devices::variables(&grants));
         let mut volumes = sources(&engine, desired, container).await?;
         volumes.extend(self.shared.csi_sources(desired));
         let support = self.mount_support().await?;
@@ -122,6 +130,7 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
             return Ok(());
         }
+        devices::apply(&grants, body.host_config.get_or_insert_default());
         let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {

@@ -35,7 +35,7 @@ use crate::pods::files::files;
 use crate::pods::model::{Desired, claim};
 
 /// In the data directory: a directory for each Pod, by uid.
-const PODS: &str = "pods";
+pub(super) const PODS: &str = "pods";
 /// In the data directory: a short-lived mount, see [`Support`].
 const PROBE: &str = "mount-probe";
 /// In a Pod's directory: its own volumes, by name.
@@ -189,13 +189,15 @@ impl SetUp<'_> {
     }
 }
 
-/// Frees the volumes of a Pod that has ended. What its status needs stays.
+/// Frees the volumes and devices of a Pod that has ended. What its status needs stays.
 pub(crate) fn release(data_dir: &Path, uid: &str) -> io::Result<()> {
     let pod = pod_dir(data_dir, uid);
     let volumes = fs::read_dir(pod.join(VOLUMES)).into_iter().flatten().flatten().map(|entry| entry.path());
     // All are tried: a file that cannot be deleted must not keep a Secret on the node.
     let mut result = kubelet_dir::unpublish(&pod);
-    for path in [pod.join(MOUNTED), pod.join(SUB_PATHS)].into_iter().chain(volumes) {
+    for path in
+        [pod.join(barque_devices::RECORD_FILE), pod.join(MOUNTED), pod.join(SUB_PATHS)].into_iter().chain(volumes)
+    {
         result = result.and(barque_mounts::unmount_and_remove(&path));
     }
     result

@@ -95,6 +95,8 @@ pub struct Shared {
     pub network: OnceLock<Arc<Network>>,
     /// Mounts CSI volumes.
     pub csi: OnceLock<Arc<barque_csi::Manager>>,
+    /// Allocates the devices of plugins.
+    pub(super) devices: OnceLock<Arc<barque_devices::Manager>>,
     /// The node's fencing lease; without one, all Pods run as if they had not opted in.
     pub(super) fencing: OnceLock<Arc<crate::fencing::Fencing>>,
 }

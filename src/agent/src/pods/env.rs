@@ -23,7 +23,7 @@ pub struct Runtime {
     pub allocatable: Vec<(String, String)>,
     /// Tokens for the API by audience and life in seconds.
     pub tokens: BTreeMap<(String, i64), String>,
-    /// Variables that tell of Services; the container's own come before them.
+    /// Variables of Services and device plugins; the container's own come before them.
     pub services: Vec<(String, String)>,
     /// Files with variables, by volume and path.
     pub files: BTreeMap<(String, String), String>,

@@ -37,3 +37,4 @@ pub(crate) mod workloads;
 pub use ambiguous::forgive_known;
 pub use report::Fields;
 pub(crate) use report::{Path, Report};
+pub use rules::is_extended as is_extended_resource;

@@ -230,7 +230,7 @@ pub(crate) fn is_native(name: &str) -> bool {
 }
 
 /// Resources in a domain of their own.
-pub(crate) fn is_extended(name: &str) -> bool {
+pub fn is_extended(name: &str) -> bool {
     !is_native(name) && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 

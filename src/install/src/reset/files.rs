@@ -41,6 +41,7 @@ pub const NODE_STATE: &[&str] = &[
     "local-address",
     "agent",
     "csi",
+    "device-resources.json",
     "dns",
     "dns-log.json",
     "image-archives.json",
@@ -64,6 +65,7 @@ pub const KUBELET_DIR: &str = "/var/lib/kubelet";
 pub const LOG_DIR: &str = "/var/log";
 /// What the agent creates in `kubeletDir`, children first.
 const KUBELET_SUBDIRS: &[&str] = &[
+    "device-plugins",
     "plugins/kubernetes.io/csi/volumeDevices/publish",
     "plugins/kubernetes.io/csi/volumeDevices/staging",
     "plugins/kubernetes.io/csi/volumeDevices",
@@ -99,7 +101,10 @@ fn fits(name: &str, pattern: &str) -> bool {
 
 /// Removes the directories that the agent creates where CSI drivers and log shippers look, if they are
 /// empty. If `kubelet_dir` has other entries, a kubelet may use them all, and they stay.
+/// The sockets in `device-plugins` go first.
 pub fn remove_empty_node_dirs(kubelet_dir: &Path, log_dir: &Path) {
+    // Fails if a kubelet or another agent serves them.
+    let _ = barque_devices::remove_sockets(kubelet_dir);
     let mut directories: Vec<PathBuf> = KUBELET_SUBDIRS.iter().map(|name| kubelet_dir.join(name)).collect();
     if !entries(kubelet_dir).iter().all(|path| directories.contains(path)) {
         return;
@@ -163,6 +168,8 @@ mod tests {
         for name in ["kubelet/pki", "kubelet/plugins/kubernetes.io", "kubelet/pods", "log/containers", "log/pods/x"] {
             std::fs::create_dir_all(dir.path().join(name)).unwrap();
         }
+        std::fs::create_dir(kubelet.join("device-plugins")).unwrap();
+        drop(std::os::unix::net::UnixListener::bind(kubelet.join("device-plugins/plugin.sock")).unwrap());
         remove_empty_node_dirs(&kubelet, &log);
         assert!(kubelet.join("pods").exists() && log.join("containers").exists());
         std::fs::remove_dir(kubelet.join("pki")).unwrap();
