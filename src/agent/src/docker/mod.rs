@@ -21,6 +21,7 @@ pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
+pub(crate) mod named_user;
 mod nfs_volumes;
 pub(crate) mod node_local;
 mod node_volumes;

@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use super::create::{self, Parts, Source};
 use super::engine::{Engine, message};
 use super::worker::Worker;
-use super::{devices, hosts, resolv, volumes};
+use super::{devices, hosts, named_user, resolv, volumes};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
 use crate::services::variables;
@@ -34,7 +34,9 @@ impl Worker {
         facts.pod_ips.clone_from(&sandbox.ips);
         let links = desired.spec().enable_service_links != Some(false);
         facts.services = variables(&self.shared.services.borrow(), desired.namespace(), links);
-        if let Err(problem) = create::security::Context::of(desired.spec(), container).check_user(&present.user) {
+        let named_user = named_user::of(desired, container);
+        let image_user = named_user.unwrap_or(present.user.as_str());
+        if let Err(problem) = create::security::Context::of(desired.spec(), container).check_user(image_user) {
             let problem = format!("{problem} (pod: \"{}\", container: {name})", desired.full_name());
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
             return Ok(());
@@ -58,6 +60,10 @@ impl Worker {
                 return Ok(());
             }
         };
+        if let Err(error) = volumes::populate(&engine, desired, container, &present.id, &volumes, &environment).await {
+            self.start_failed(desired, &path, name, "CreateContainerError", error.0);
+            return Ok(());
+        }
         let termination_log = engine.termination_log(desired.uid(), name, restarts);
         let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
         if let Err(error) = prepare_log(&termination_log, fallback).await {
@@ -93,7 +99,7 @@ impl Worker {
             termination_log: &termination_log,
             hosts: hosts.as_deref(),
             image_id: &image_id,
-            image_user: &present.user,
+            image_user,
         };
         let site = self.shared.site.read().clone();
         let mut body = match create::container(&site, desired, container, &parts) {
@@ -105,6 +111,7 @@ impl Worker {
         };
         // The tag may move to another image than the one that was checked.
         body.image = Some(present.id.clone());
+        body.user = body.user.take().or_else(|| named_user.map(str::to_owned));
         let inspected = engine.docker.inspect_container(&sandbox.id, None).await?;
         let (sandbox_config, label) = (inspected.host_config, inspected.process_label.unwrap_or_default());
         if let Err(problem) = self.confine(desired, container, &path, &label, &mut body).await {

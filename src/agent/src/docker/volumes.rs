@@ -8,6 +8,7 @@ mod empty_dir;
 mod kubelet_dir;
 pub(crate) mod nfs;
 mod ownership;
+mod populate;
 mod projection;
 mod support;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub(crate) use self::adapt::{adapt, target};
 pub use self::container::sub_path;
 pub(crate) use self::container::{files_named_by, resolve, sub_path_key, sub_path_of};
 pub(crate) use self::kubelet_dir::{nfs_target, publish as publish_in_kubelet_dir};
+pub(crate) use self::populate::populate;
 pub use self::projection::replace;
 pub(crate) use self::support::Support;
 use super::claims;
