@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::dotenv::EnvFile;
 use crate::node::Node;
 use crate::project::{Project, object_name, secret};
-use crate::{Error, Variables};
+use crate::{Error, Variables, build};
 
 /// Docker's default interval and timeout of a health check.
 const HEALTH_SECONDS: u64 = 30;
@@ -20,14 +20,12 @@ pub fn convert(
     service: &Node<'_>,
     inputs: &mut Vec<Value>,
 ) -> Result<Value, Error> {
-    let image = service.get("image").text()?.filter(|image| !image.is_empty());
-    let image = image.ok_or_else(|| service.error("no image: build and push one, and name it under `image`"))?;
-    service.get("build").skip("build and push the image first");
+    let image = build::image(project, name, service)?;
     let pull = service.get("pull_policy");
     let pull = match pull.text()? {
         Some("always") => "Always",
         Some("never") => "Never",
-        None | Some("missing" | "if_not_present") => "IfNotPresent",
+        None | Some("missing" | "if_not_present" | "build") => "IfNotPresent",
         Some(_) => {
             pull.skip("the image is pulled if it is missing");
             "IfNotPresent"
@@ -152,6 +150,27 @@ fn resources(service: &Node<'_>) -> Result<Value, Error> {
     Ok(json!({"limits": {"cpu": cpu_limit, "memory": memory_limit}, "requests": {"cpu": cpu, "memory": memory}}))
 }
 
+fn numeric_id(id: &str) -> Option<u32> {
+    if id == "root" { Some(0) } else { id.parse().ok() }
+}
+
+/// The service's `user[:group]` if a part of it is a name, which only the node can look up in the image.
+pub fn named_user(service: &Node<'_>) -> Result<Option<String>, Error> {
+    let user = service.get("user");
+    let text = user.text()?.unwrap_or_default();
+    let mut has_name = false;
+    for part in text.splitn(2, ':').filter(|part| !part.is_empty() && numeric_id(part).is_none()) {
+        let is_name = !part.starts_with('-')
+            && !part.bytes().all(|byte| byte.is_ascii_digit())
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-.@$".contains(c));
+        if !is_name {
+            return Err(user.error(format!("expected USER[:GROUP], each a name or an id, found {text:?}")));
+        }
+        has_name = true;
+    }
+    Ok(has_name.then(|| text.to_owned()))
+}
+
 fn security(service: &Node<'_>) -> Result<Value, Error> {
     let capabilities = |key: &str| {
         let names = service.get(key).texts()?.into_iter().map(str::to_ascii_uppercase);
@@ -164,22 +183,23 @@ fn security(service: &Node<'_>) -> Result<Value, Error> {
         // Docker's default, but not that of Kubernetes.
         "seccompProfile": {"type": "RuntimeDefault"},
     });
-    let user = service.get("user");
-    for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(user.text()?.unwrap_or_default().splitn(2, ':')) {
-        context[field] = match (id, id.parse::<u32>()) {
-            ("", _) => Value::Null,
-            ("root", _) => json!(0),
-            (_, Ok(number)) => json!(number),
-            // Leaving it out could run the container as root.
-            _ => return Err(user.error(format!("Kubernetes needs a numeric id instead of {id:?}"))),
-        };
+    if named_user(service)?.is_none() {
+        let ids = service.get("user").text()?.unwrap_or_default().splitn(2, ':');
+        for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(ids) {
+            context[field] = json!(numeric_id(id));
+        }
     }
     for option in service.get("security_opt").items() {
         match option.required()?.replace('=', ":").as_str() {
             "no-new-privileges" | "no-new-privileges:true" => context["allowPrivilegeEscalation"] = json!(false),
             "seccomp:unconfined" => context["seccompProfile"] = json!({"type": "Unconfined"}),
             "apparmor:unconfined" => context["appArmorProfile"] = json!({"type": "Unconfined"}),
-            _ => option.skip("set it in the securityContext of a manifest"),
+            "no-new-privileges:false" | "seccomp:builtin" | "apparmor:docker-default" => {}
+            // Without these the container is more confined, not less.
+            "label:disable" | "systempaths:unconfined" | "writable-cgroups:true" => {
+                option.skip("set it in the securityContext of a manifest");
+            }
+            _ => option.refuse("the container would be less confined; set it in the securityContext of a manifest"),
         }
     }
     Ok(context)

@@ -11,25 +11,30 @@
 mod build;
 mod container;
 mod dotenv;
+mod existing;
 mod ingress;
 mod interpolate;
 mod layout;
 mod load;
+mod mounts;
 mod network;
 mod node;
+mod pins;
 mod project;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use serde_json::Value;
 
 pub use build::Build;
+pub use existing::{Existing, holds_data};
+pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
 
 /// Variables by name.
@@ -81,15 +86,6 @@ pub struct Options {
     pub images: BTreeMap<String, String>,
     /// What the cluster already holds of the project.
     pub existing: Existing,
-}
-
-/// The claims and Pods in a project's namespace.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Existing {
-    /// Each claim, with its selected node if it has one.
-    pub claims: BTreeMap<String, Option<String>>,
-    /// The nodes of the project's Pods, by their label `app.kubernetes.io/name`.
-    pub nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The result of [`convert_with`].

@@ -1,16 +1,20 @@
 //! Volumes, bind mounts, tmpfs, secrets and configs. The project's own files are
 //! not on the nodes, so they are copied into Secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
+use crate::layout::{Layout, has_files, per_node_path};
+use crate::mounts::{self, Mount, Source, identity, name_for, name_in_project};
 use crate::node::{Node, quantity};
-use crate::project::{Project, checksum, object_name, secret};
-use crate::{Error, File, Files};
+use crate::project::{Project, object_name, secret};
+use crate::{Error, File, Files, pins};
 
+/// Annotation of a Pod: a JSON list of the mount paths whose empty volumes the agent fills from the image.
+const POPULATE: &str = "barque.dev/populate";
 /// Compose volumes have no size; `x-size` sets another.
 const DEFAULT_CLAIM_SIZE: &str = "1Gi";
 /// What a Secret or ConfigMap holds.
@@ -25,15 +29,39 @@ const EXECUTABLE: u32 = 0o555;
 pub struct Storage {
     /// Volume source and mount by target. A later mount replaces an earlier one.
     by_target: BTreeMap<String, (Value, Value)>,
+    /// Keys of `by_target` that get the image's files.
+    populated: BTreeSet<String>,
+    /// Claims that only keep the Pod on its node.
+    anchors: Vec<String>,
     /// Objects whose change must restart the Pods.
     pub inputs: Vec<Value>,
 }
 
 impl Storage {
-    pub fn convert(project: &mut Project<'_>, service: &Node<'_>) -> Result<Self, Error> {
+    /// `is_single`: the service is a Deployment of at most one replica.
+    pub fn convert(
+        project: &mut Project<'_>,
+        layout: &Layout,
+        name: &str,
+        service: &Node<'_>,
+        is_single: bool,
+    ) -> Result<Self, Error> {
         let mut storage = Self::default();
-        for item in service.get("volumes").items() {
-            storage.volume(project, &item)?;
+        for (anchor, node) in layout.anchors(name) {
+            storage.anchors.push(project.add(service, &anchor, pins::claim(node.as_deref()))?);
+        }
+        let is_global = service.value["deploy"]["mode"] == "global";
+        for mount in mounts::of(project, name)? {
+            if is_global
+                && let Some((volume, false)) = layout.volume(project, &mount)?
+                && project.options.existing.has(&volume)
+            {
+                mount.item.warn(format!(
+                    "the claim {volume:?} is kept, so the service runs only where that can be mounted; \
+                     delete it to get an empty volume on each node"
+                ));
+            }
+            storage.volume(project, layout, &mount, is_single)?;
         }
         for item in service.get("tmpfs").items() {
             let text = item.required()?;
@@ -66,6 +94,13 @@ impl Storage {
         })
     }
 
+    /// Annotations of the Pod.
+    pub fn annotations(&self) -> Map<String, Value> {
+        let mounts = self.populated.iter().filter_map(|target| self.by_target.get(target));
+        let paths: Vec<&Value> = mounts.map(|(_, mount)| &mount["mountPath"]).collect();
+        (!paths.is_empty()).then(|| (POPULATE.to_owned(), json!(json!(paths).to_string()))).into_iter().collect()
+    }
+
     /// The Pod's volumes and the container's mounts.
     pub fn finish(self) -> (Vec<Value>, Vec<Value>) {
         let (mut volumes, mut mounts) = (Vec::new(), Vec::new());
@@ -80,78 +115,81 @@ impl Storage {
             }
             mounts.push(mount);
         }
+        let anchor = |name: &String| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+        volumes.extend(self.anchors.iter().map(anchor));
         (volumes, mounts)
     }
 
     fn mount(&mut self, target: &str, source: Value, sub_path: Option<&str>, read_only: bool) {
         let mount = json!({"mountPath": target, "subPath": sub_path, "readOnly": read_only.then_some(true)});
-        self.by_target.insert(target.trim_end_matches('/').to_owned(), (source, mount));
+        let key = target.trim_end_matches('/');
+        self.populated.remove(key);
+        self.by_target.insert(key.to_owned(), (source, mount));
     }
 
-    fn volume(&mut self, project: &mut Project<'_>, item: &Node<'_>) -> Result<(), Error> {
-        let (kind, source, target, read_only) = match item.value.as_str() {
-            Some(text) => short_volume(item, text)?,
-            None => (
-                item.get("type").text()?.unwrap_or("volume"),
-                item.get("source").text()?.unwrap_or_default(),
-                item.get("target").required()?,
-                item.get("read_only").flag()?.unwrap_or(false),
-            ),
+    fn volume(
+        &mut self,
+        project: &mut Project<'_>,
+        layout: &Layout,
+        mount: &Mount<'_>,
+        is_single: bool,
+    ) -> Result<(), Error> {
+        let (item, is_shared) = (&mount.item, layout.volume(project, mount)?.is_some());
+        let (source, sub_path) = match &mount.source {
+            Source::Tmpfs => (memory(item.get("tmpfs").get("size").size()?), None),
+            // Compose hands an anonymous volume on to the container that replaces its own.
+            Source::Anonymous(name) if is_single || is_shared => (own_volume(project, layout, item, name, item)?, None),
+            Source::Anonymous(_) => {
+                item.warn("an anonymous volume is deleted with its Pod, unless the service is a single replica");
+                (json!({"emptyDir": {}}), None)
+            }
+            Source::Named(key) => {
+                (named_volume(project, layout, item, key)?, item.option("volume").get("subpath").text()?)
+            }
+            Source::Host(path) => {
+                item.warn(if self.anchors.is_empty() {
+                    format!("{path} is taken from whichever node runs the Pod")
+                } else {
+                    format!("{path} is taken from the node that runs the Pod, and the service stays on that node")
+                });
+                (json!({"hostPath": {"path": path}}), None)
+            }
+            Source::Project(path) if is_shared => (project_volume(project, layout, mount, path)?, None),
+            Source::Project(path) => return self.copy(project, layout, mount, path),
+            Source::Unknown(kind) => {
+                item.refuse(format!("mounts of type {kind:?} have no counterpart"));
+                return Ok(());
+            }
         };
-        if !target.starts_with('/') {
-            return Err(item.error(format!("the path in the container must be absolute, found {target:?}")));
-        }
-        match (kind, source) {
-            ("tmpfs", _) => self.mount(target, memory(item.get("tmpfs").get("size").size()?), None, read_only),
-            ("volume", "") => {
-                item.warn("an anonymous volume starts empty and is deleted with its Pod");
-                self.mount(target, json!({"emptyDir": {}}), None, read_only);
-            }
-            ("volume", _) => {
-                let definition = project.definition(item, "volumes", source)?;
-                let (name, is_external) = identity(&definition, source)?;
-                let name =
-                    if is_external { object_name(name) } else { project.add(item, name, claim(&definition)?)? };
-                let sub_path = item.option("volume").get("subpath").text()?;
-                self.mount(target, json!({"persistentVolumeClaim": {"claimName": name}}), sub_path, read_only);
-            }
-            ("bind", "") => return Err(item.error("a bind mount needs a source")),
-            ("bind", _) if source.starts_with('/') => {
-                item.warn(format!("{source} is taken from whichever node runs the Pod"));
-                self.mount(target, json!({"hostPath": {"path": source}}), None, read_only);
-            }
-            ("bind", _) => self.project_path(project, item, source, target, read_only)?,
-            _ => item.skip(format!("mounts of type {kind:?}")),
+        self.mount(mount.target, source, sub_path, mount.read_only);
+        if matches!(mount.source, Source::Anonymous(_) | Source::Named(_)) && !mount.no_copy && !mount.read_only {
+            self.populated.insert(mount.target.trim_end_matches('/').to_owned());
         }
         Ok(())
     }
 
-    /// A bind mount of something in the project's directory.
-    fn project_path(
+    /// A bind mount of a file in the project's directory, or a read-only one of a directory there.
+    fn copy(
         &mut self,
         project: &mut Project<'_>,
-        item: &Node<'_>,
+        layout: &Layout,
+        mount: &Mount<'_>,
         source: &str,
-        target: &str,
-        read_only: bool,
     ) -> Result<(), Error> {
-        let name = name_for(source.trim_start_matches("./").trim_end_matches('/'));
+        let (item, target, name) = (&mount.item, mount.target, name_in_project(source));
         let failed = |error: io::Error| item.error(format!("{source}: {error}"));
         let (files, sub_path) = match project.files.read(Path::new(source)) {
             Ok(file) => (BTreeMap::from([(PathBuf::from("file"), file)]), Some("file")),
-            Err(error) if read_only && error.kind() == ErrorKind::IsADirectory => {
+            Err(error) if error.kind() == ErrorKind::IsADirectory => {
                 (read_tree(project.files, Path::new(source)).map_err(failed)?, None)
-            }
-            Err(error) if !read_only && matches!(error.kind(), ErrorKind::IsADirectory | ErrorKind::NotFound) => {
-                item.warn(format!(
-                    "the content of {source} is not carried over: it becomes an empty volume; add :ro to copy it instead"
-                ));
-                let name = project.add(item, &name, claim(item)?)?;
-                self.mount(target, json!({"persistentVolumeClaim": {"claimName": name}}), None, false);
-                return Ok(());
             }
             Err(error) => return Err(failed(error)),
         };
+        if layout.is_written(source) {
+            item.warn(format!(
+                "the copy does not show what services write to {source}; use a named volume to share it"
+            ));
+        }
         check_size(files.values().map(|file| file.content.len()).sum()).map_err(failed)?;
         item.warn(format!("{source} is mounted as a read-only copy; apply again after changing it"));
         let (mut items, mut data) = (Vec::new(), Vec::new());
@@ -205,25 +243,70 @@ impl Storage {
     }
 }
 
-/// Type, source, target, and whether it is read-only.
-fn short_volume<'t>(item: &Node<'_>, text: &'t str) -> Result<(&'t str, &'t str, &'t str, bool), Error> {
-    let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
-        [target] => ("", target, ""),
-        [source, target] if !source.is_empty() => (source, target, ""),
-        [source, target, options] if !source.is_empty() => (source, target, options),
-        _ => return Err(item.error(format!("expected SOURCE:TARGET[:OPTIONS], found {text:?}"))),
-    };
-    for option in options.split(',').filter(|option| !matches!(*option, "" | "ro" | "rw" | "nocopy")) {
-        item.skip(format!("the option {option:?}"));
+fn named_volume(project: &mut Project<'_>, layout: &Layout, item: &Node<'_>, key: &str) -> Result<Value, Error> {
+    let definition = project.definition(item, "volumes", key)?;
+    let (name, is_external) = identity(&definition, key)?;
+    if is_external {
+        return Ok(json!({"persistentVolumeClaim": {"claimName": object_name(name)}}));
     }
-    let kind = if source.starts_with(['.', '/', '~']) { "bind" } else { "volume" };
-    Ok((kind, source, target, options.split(',').any(|option| option == "ro")))
+    let has_class = !definition.value["x-storage-class"].is_null();
+    for key in ["driver", "driver_opts"] {
+        let option = definition.get(key);
+        if *option.value == "local" || option.value.as_object().is_some_and(Map::is_empty) {
+            option.ignore();
+        } else if has_class {
+            option.skip("x-storage-class takes its place");
+        } else if project.options.existing.lacks(&object_name(name)) {
+            option.refuse("the service would get an empty volume instead of this storage; set x-storage-class");
+        } else {
+            option.skip("the volume is an ordinary claim");
+        }
+    }
+    own_volume(project, layout, item, name, &definition)
 }
 
-/// A DNS label that resembles a path, and differs for different paths.
-fn name_for(path: &str) -> String {
-    let readable: String = object_name(path).chars().take(40).collect();
-    object_name(&format!("{readable}-{}", checksum(path)))
+/// A directory of the project that a service writes to.
+fn project_volume(project: &mut Project<'_>, layout: &Layout, mount: &Mount<'_>, path: &str) -> Result<Value, Error> {
+    let (item, name, existing) = (&mount.item, name_in_project(path), &project.options.existing);
+    if mount.read_only {
+        // The writer defines the claim.
+        return Ok(reference(project, layout, &name));
+    }
+    if existing.has(&name) {
+        item.warn(format!("{path} is the claim {name:?}; the directory here is not used"));
+    } else if existing.lacks(&name) && has_files(project.files, path) {
+        item.refuse(format!("the files in {path} are not copied, so the volume would be empty; add :ro to copy them"));
+    } else {
+        item.warn(format!(
+            "the content of {path} is not carried over: it becomes an empty volume; add :ro to copy it instead"
+        ));
+    }
+    own_volume(project, layout, item, &name, item)
+}
+
+/// The source of a volume that the project creates. Adds its claim.
+fn own_volume(
+    project: &mut Project<'_>,
+    layout: &Layout,
+    item: &Node<'_>,
+    name: &str,
+    definition: &Node<'_>,
+) -> Result<Value, Error> {
+    let volume = object_name(name);
+    if layout.is_per_node(&volume) {
+        item.warn(format!("each node has a volume of its own, in {}", per_node_path(project, &volume)));
+    } else {
+        project.add(item, name, claim(definition)?)?;
+    }
+    Ok(reference(project, layout, &volume))
+}
+
+fn reference(project: &Project<'_>, layout: &Layout, volume: &str) -> Value {
+    if layout.is_per_node(volume) {
+        json!({"hostPath": {"path": per_node_path(project, volume), "type": "DirectoryOrCreate"}})
+    } else {
+        json!({"persistentVolumeClaim": {"claimName": volume}})
+    }
 }
 
 fn memory(size: Option<String>) -> Value {
@@ -232,25 +315,11 @@ fn memory(size: Option<String>) -> Value {
 
 fn claim(definition: &Node<'_>) -> Result<Value, Error> {
     let size = definition.option("x-size").size()?.unwrap_or_else(|| DEFAULT_CLAIM_SIZE.to_owned());
-    if definition.value["driver"] == "local" {
-        definition.get("driver").ignore();
-    }
     Ok(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {
         "accessModes": ["ReadWriteOnce"],
         "storageClassName": definition.option("x-storage-class").text()?,
         "resources": {"requests": {"storage": size}},
     }}))
-}
-
-/// The name of a volume, secret or config, and whether it exists already.
-fn identity<'n>(definition: &Node<'n>, key: &'n str) -> Result<(&'n str, bool), Error> {
-    let external = definition.get("external");
-    let is_external = external.value.is_object() || external.flag()? == Some(true);
-    let name = definition.get("name").or(external.option("name")).text()?.unwrap_or(key);
-    if is_external {
-        definition.warn(format!("external: {:?} must exist in the namespace", object_name(name)));
-    }
-    Ok((name, is_external))
 }
 
 fn content(project: &Project<'_>, definition: &Node<'_>) -> Result<File, Error> {

@@ -1,5 +1,7 @@
 //! Compose text in; objects, warnings or an error out.
 
+mod storage;
+
 use serde_json::json;
 
 use super::*;
@@ -166,7 +168,7 @@ fn errors_name_the_key() {
         (web("env_file: bad"), "services.web.env_file[0]: bad:2: the quote is not closed"),
         (web("env_file: gone"), "services.web.env_file[0]: gone: "),
         (web("") + "name: café", "name: \"café\" cannot name a project"),
-        (web("user: nobody"), "services.web.user: Kubernetes needs a numeric id"),
+        (web("user: 'no body'"), "services.web.user: expected USER[:GROUP]"),
         (web("extends: web"), "services.web.extends: services extend each other"),
         (web("image: j"), "compose.yaml: line 1: key \"image\" already set"),
         (web("ports: !reset []"), "compose.yaml: line 1: tags such as"),

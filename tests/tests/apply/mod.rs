@@ -3,6 +3,7 @@
 mod access;
 mod command;
 mod compose;
+mod compose_data;
 mod transactions;
 
 use barque_tests::client::Request;

@@ -1,0 +1,51 @@
+//! Reads what a cluster holds of a Compose project, so that applying it again keeps its data.
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_compose::{Conversion, Existing, PER_NODE_VOLUMES, holds_data};
+use reqwest::Method;
+use serde_json::Value;
+
+/// Makes no request for a project without claims and host paths.
+pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, RemoteError> {
+    let objects = &conversion.converted.objects;
+    if !objects.iter().any(|object| holds_data(&object["spec"]["template"])) {
+        return Ok(Existing::of(&[], &[], &[]));
+    }
+    let namespace: String = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
+    let claims = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
+    let claims = match list(remote, &claims).await {
+        // Without the list, a global service could be given new directories in place of its claim.
+        Err(RemoteError::Refused { code: 403, message }) if !objects.iter().any(has_per_node_volume) => {
+            eprintln!("Warning: cannot look for the project's existing data: {message}");
+            return Ok(Existing::default());
+        }
+        claims => claims?,
+    };
+    let project = &conversion.project;
+    let pods = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io%2Fpart-of%3D{project}");
+    let pods = match list(remote, &pods).await {
+        Err(RemoteError::Refused { code: 403, message }) => {
+            eprintln!("Warning: cannot find the nodes that have the project's data: {message}");
+            Vec::new()
+        }
+        pods => pods?,
+    };
+    let classes = match list(remote, "/apis/storage.k8s.io/v1/storageclasses").await {
+        // The user of one namespace may not list them. The default is then taken to be node-local.
+        Err(RemoteError::Refused { code: 403, .. }) => Vec::new(),
+        classes => classes?,
+    };
+    Ok(Existing::of(&claims, &pods, &classes))
+}
+
+fn has_per_node_volume(workload: &Value) -> bool {
+    let mut volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    volumes.any(|volume| volume["hostPath"]["path"].as_str().is_some_and(|path| path.starts_with(PER_NODE_VOLUMES)))
+}
+
+async fn list(remote: &Remote, path: &str) -> Result<Vec<Value>, RemoteError> {
+    match remote.json(Method::GET, path, None).await?.get_mut("items").map(Value::take) {
+        Some(Value::Array(items)) => Ok(items),
+        _ => Err(RemoteError::Answer { server: remote.server().to_owned(), problem: format!("{path} is not a list") }),
+    }
+}

@@ -1,0 +1,143 @@
+//! The `volumes` and `volumes_from` of a service, parsed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Error;
+use crate::node::Node;
+use crate::project::{Project, checksum, object_name};
+
+/// Length of a chain of `volumes_from`.
+const MAX_INHERITANCE: usize = 32;
+
+/// What is mounted.
+pub enum Source<'a> {
+    Tmpfs,
+    /// A volume without a name, and the name of its claim if it gets one.
+    Anonymous(String),
+    /// A key of the top-level `volumes`.
+    Named(&'a str),
+    /// An absolute path.
+    Host(&'a str),
+    /// A path in the project's directory.
+    Project(&'a str),
+    /// A type that has no counterpart.
+    Unknown(&'a str),
+}
+
+pub struct Mount<'a> {
+    /// Where it is written, which may be in another service.
+    pub item: Node<'a>,
+    pub source: Source<'a>,
+    pub target: &'a str,
+    pub read_only: bool,
+    pub no_copy: bool,
+    /// Whether it comes from `volumes_from`.
+    pub is_inherited: bool,
+}
+
+/// The mounts of a service. Of two at one target the later counts, and its own come last.
+pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Error> {
+    let all = collect(&project.root.get("services"), service, &mut BTreeSet::from([service.to_owned()]), 0)?;
+    let by_target: BTreeMap<&str, Mount<'a>> =
+        all.into_iter().map(|mount| (mount.target.trim_end_matches('/'), mount)).collect();
+    Ok(by_target.into_values().collect())
+}
+
+fn collect<'a>(
+    services: &Node<'a>,
+    name: &str,
+    seen: &mut BTreeSet<String>,
+    depth: usize,
+) -> Result<Vec<Mount<'a>>, Error> {
+    let (service, mut mounts) = (services.get(name), Vec::new());
+    for item in service.get("volumes_from").items() {
+        let text = item.required()?;
+        let (other, mode) = text.split_once(':').unwrap_or((text, "rw"));
+        if text.starts_with("container:") || services.value.get(other).is_none() {
+            item.refuse("only the volumes of a service of this project can be mounted");
+            continue;
+        }
+        if !matches!(mode, "ro" | "rw") {
+            return Err(item.error(format!("expected SERVICE, SERVICE:ro or SERVICE:rw, found {text:?}")));
+        }
+        if depth == MAX_INHERITANCE {
+            return Err(item.error(format!("a chain of volumes_from is longer than {MAX_INHERITANCE}")));
+        }
+        if !seen.insert(other.to_owned()) {
+            continue;
+        }
+        for mount in collect(services, other, seen, depth + 1)? {
+            if !matches!(mount.source, Source::Tmpfs) {
+                mounts.push(Mount { read_only: mount.read_only || mode == "ro", is_inherited: true, ..mount });
+            }
+        }
+    }
+    for item in service.get("volumes").items() {
+        mounts.push(parse(name, item)?);
+    }
+    Ok(mounts)
+}
+
+fn parse<'a>(service: &str, item: Node<'a>) -> Result<Mount<'a>, Error> {
+    let (kind, source, target, read_only, no_copy) = match item.value.as_str() {
+        Some(text) => short_syntax(&item, text)?,
+        None => (
+            item.get("type").text()?.unwrap_or("volume"),
+            item.get("source").text()?.unwrap_or_default(),
+            item.get("target").required()?,
+            item.get("read_only").flag()?.unwrap_or(false),
+            item.get("volume").get("nocopy").flag()?.unwrap_or(false),
+        ),
+    };
+    if !target.starts_with('/') {
+        return Err(item.error(format!("the path in the container must be absolute, found {target:?}")));
+    }
+    let source = match (kind, source) {
+        ("tmpfs", _) => Source::Tmpfs,
+        ("volume", "") => Source::Anonymous(name_for(&format!("{service}:{}", target.trim_end_matches('/')))),
+        ("volume", _) => Source::Named(source),
+        ("bind", "") => return Err(item.error("a bind mount needs a source")),
+        ("bind", _) if source.starts_with('/') => Source::Host(source),
+        ("bind", _) => Source::Project(source),
+        _ => Source::Unknown(kind),
+    };
+    Ok(Mount { item, source, target, read_only, no_copy, is_inherited: false })
+}
+
+/// Type, source, target, and the options `ro` and `nocopy`.
+fn short_syntax<'t>(item: &Node<'_>, text: &'t str) -> Result<(&'t str, &'t str, &'t str, bool, bool), Error> {
+    let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
+        [target] => ("", target, ""),
+        [source, target] if !source.is_empty() => (source, target, ""),
+        [source, target, options] if !source.is_empty() => (source, target, options),
+        _ => return Err(item.error(format!("expected SOURCE:TARGET[:OPTIONS], found {text:?}"))),
+    };
+    for option in options.split(',').filter(|option| !matches!(*option, "" | "ro" | "rw" | "nocopy")) {
+        item.skip(format!("the option {option:?}"));
+    }
+    let kind = if source.starts_with(['.', '/', '~']) { "bind" } else { "volume" };
+    let has = |wanted: &str| options.split(',').any(|option| option == wanted);
+    Ok((kind, source, target, has("ro"), has("nocopy")))
+}
+
+/// A DNS label that resembles a path, and differs for different paths. Claims are named by it, so it must not change.
+pub fn name_for(path: &str) -> String {
+    let readable: String = object_name(path).chars().take(40).collect();
+    object_name(&format!("{readable}-{}", checksum(path)))
+}
+
+/// The name of the claim or Secret for a path in the project's directory.
+pub fn name_in_project(path: &str) -> String {
+    name_for(path.trim_start_matches("./").trim_end_matches('/'))
+}
+
+/// The name of a volume, secret or config, and whether it exists already.
+pub fn identity<'n>(definition: &Node<'n>, key: &'n str) -> Result<(&'n str, bool), Error> {
+    let external = definition.get("external");
+    let is_external = external.value.is_object() || external.flag()? == Some(true);
+    let name = definition.get("name").or(external.option("name")).text()?.unwrap_or(key);
+    if is_external {
+        definition.warn(format!("external: {:?} must exist in the namespace", object_name(name)));
+    }
+    Ok((name, is_external))
+}
