@@ -9,6 +9,7 @@
 //! Rules: <https://github.com/compose-spec/compose-spec>.
 
 mod build;
+mod confine;
 mod container;
 mod dotenv;
 mod existing;
@@ -17,10 +18,13 @@ mod interpolate;
 mod layout;
 mod load;
 mod mounts;
+mod names;
 mod network;
 mod node;
+mod order;
 mod pins;
 mod project;
+mod restart;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -161,16 +165,15 @@ pub fn convert_with(input: &Input, files: &dyn Files, options: &Options) -> Resu
     let (document, variables) = load::load(input, files, &log)?;
     let root = node::Node::root(&document, &log);
     let mut project = project::Project::new(root.clone(), input, &variables, files, options)?;
-    let layout = layout::Layout::of(&project)?;
+    let plan = workload::Plan::of(&project)?;
     for (name, service) in root.get("services").entries()? {
         if project.is_active(&service)? {
-            workload::convert(&mut project, &layout, name, &service)?;
+            workload::convert(&mut project, &plan, name, &service)?;
         } else {
             service.skip("none of its profiles is active; see --profile");
         }
     }
     root.get("version").ignore();
-    root.get("networks").skip(network::ONE_NETWORK);
     root.report_unused();
     log.check_refusals()?;
     let converted = Converted { namespace: project.namespace, objects: project.objects, warnings: log.warnings() };

@@ -1,5 +1,5 @@
-//! Host names and ports. Compose services reach each other by name on any port,
-//! declared or not, so each name becomes a headless Service.
+//! Ports and Services. Compose services reach each other by name on any port,
+//! declared or not, so each has a headless Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,9 +9,12 @@ use serde_json::{Value, json};
 
 use crate::Error;
 use crate::node::Node;
-use crate::project::{Project, object_name};
+use crate::project::Project;
 
-pub const ONE_NETWORK: &str = "all Pods share one network; isolate them with a NetworkPolicy";
+/// Further names of a Service. Even when empty, it makes the Service resolve while no Pod is ready.
+const DNS_NAMES: &str = "barque.dev/dns-names";
+/// The workload behind a Service. Dependents name only the Service, so that a Job's new name does not restart them.
+const WORKLOAD: &str = "barque.dev/workload";
 /// Ports in one range.
 const MAX_RANGE: usize = 1_000;
 
@@ -54,7 +57,7 @@ fn range(item: &Node<'_>, text: &str) -> Result<RangeInclusive<u16>, Error> {
 }
 
 /// A port and its protocol.
-type Port = (u16, &'static str);
+pub type Port = (u16, &'static str);
 
 fn service_ports(targets: impl IntoIterator<Item = (Port, u16)>) -> Vec<Value> {
     let entry = |((port, protocol), target): (Port, u16)| {
@@ -64,89 +67,111 @@ fn service_ports(targets: impl IntoIterator<Item = (Port, u16)>) -> Vec<Value> {
     targets.into_iter().map(entry).collect()
 }
 
-/// Adds the Services of a Compose service, and returns its container's ports.
-pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Result<Vec<Value>, Error> {
-    // Each with its port on the host, if it has one.
-    let mut container: BTreeMap<Port, Option<u16>> = BTreeMap::new();
-    let (mut published, mut random) = (BTreeMap::new(), BTreeMap::new());
-    for item in service.get("expose").items() {
-        let mapping = Mapping::read(&item)?;
-        let protocol = mapping.protocol(&item)?;
-        container.extend(range(&item, mapping.target)?.map(|port| ((port, protocol), None)));
-    }
-    for item in service.get("ports").items() {
-        let mapping = Mapping::read(&item)?;
-        let (protocol, targets) = (mapping.protocol(&item)?, range(&item, mapping.target)?);
-        let mode =
-            item.option("mode").parse("host or ingress", |mode| matches!(mode, "host" | "ingress").then_some(mode))?;
-        for target in targets.clone() {
-            container.entry((target, protocol)).or_default();
-        }
-        if !mapping.host.is_empty() && !mapping.host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified()) {
-            item.skip(format!("publishing would expose it beyond {}; use kubectl port-forward", mapping.host));
-        } else if matches!(mapping.published, "" | "0") {
-            random.extend(targets.map(|target| ((target, protocol), target)));
-        } else {
-            let ports = range(&item, mapping.published)?;
-            if targets.len() > 1 && ports.len() != targets.len() {
-                return Err(item.error("the two port ranges differ in length"));
-            }
-            for (port, target) in ports.zip(targets) {
-                let is_taken = if mode == Some("host") {
-                    container.insert((target, protocol), Some(port)).flatten().is_some_and(|other| other != port)
-                } else {
-                    published.insert((port, protocol), target).is_some_and(|other| other != target)
-                };
-                if is_taken {
-                    return Err(item.error("conflicts with an earlier entry"));
-                }
-                if matches!((port, protocol), (80 | 443, "TCP")) {
-                    item.warn("an ingress controller may hold this port; if so, use an Ingress or another port");
-                }
-            }
-        }
-    }
-
-    let selector = project.selector(name);
-    let ports = service_ports(container.keys().map(|port| (*port, port.0)));
-    for host in host_names(project, name, service)? {
-        let spec = json!({"clusterIP": "None", "selector": selector, "ports": ports});
-        project.add(service, &host, json!({"apiVersion": "v1", "kind": "Service", "spec": spec}))?;
-    }
-    for (suffix, kind, targets) in [("published", "LoadBalancer", published), ("nodeport", "NodePort", random)] {
-        if !targets.is_empty() {
-            let spec = json!({"type": kind, "selector": selector, "ports": service_ports(targets)});
-            let object = json!({"apiVersion": "v1", "kind": "Service", "spec": spec});
-            project.add(service, &format!("{name}-{suffix}"), object)?;
-        }
-    }
-    let entry = |((port, protocol), host): (Port, Option<u16>)| json!({"containerPort": port, "protocol": protocol, "hostPort": host});
-    Ok(container.into_iter().map(entry).collect())
+/// The ports of a Compose service.
+pub struct Ports {
+    /// Each with its port on the host, if it has one.
+    container: BTreeMap<Port, Option<u16>>,
+    /// Targets by published port.
+    published: BTreeMap<Port, u16>,
+    /// Those for which the cluster chooses the published port.
+    random: BTreeMap<Port, u16>,
 }
 
-/// The names under which other services reach this one.
-fn host_names(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<BTreeSet<String>, Error> {
-    let own = object_name(name);
-    if !own.eq_ignore_ascii_case(name) {
-        service.warn(format!("its host name becomes {own:?}; update the clients that use {name:?}"));
-    }
-    let mut aliases = service.get("container_name").items();
-    for (network, settings) in service.get("networks").entries()? {
-        aliases.extend(settings.get("aliases").items());
-        if network != "default" && project.root.value["networks"].is_null() {
-            settings.warn(format!("not carried over: {ONE_NETWORK}"));
+impl Ports {
+    /// A service that `is_closed` publishes none.
+    pub fn read(service: &Node<'_>, is_closed: bool) -> Result<Self, Error> {
+        let mut container: BTreeMap<Port, Option<u16>> = BTreeMap::new();
+        let (mut published, mut random) = (BTreeMap::new(), BTreeMap::new());
+        for item in service.get("expose").items() {
+            let mapping = Mapping::read(&item)?;
+            let protocol = mapping.protocol(&item)?;
+            container.extend(range(&item, mapping.target)?.map(|port| ((port, protocol), None)));
         }
-    }
-    let mut names = BTreeSet::from([own]);
-    for alias in aliases {
-        let text = alias.required()?.to_ascii_lowercase();
-        if barque_api::names::dns_1035_label(&text).is_empty() {
-            names.insert(text);
-        } else {
-            alias.skip("a host name must be a DNS label");
+        for item in service.get("ports").items() {
+            let mapping = Mapping::read(&item)?;
+            let (protocol, targets) = (mapping.protocol(&item)?, range(&item, mapping.target)?);
+            let mode = item
+                .option("mode")
+                .parse("host or ingress", |mode| matches!(mode, "host" | "ingress").then_some(mode))?;
+            for target in targets.clone() {
+                container.entry((target, protocol)).or_default();
+            }
+            if is_closed {
+                item.skip(
+                    "as in Docker, a service whose networks are all internal, or that has none, publishes no port",
+                );
+            } else if !mapping.host.is_empty()
+                && !mapping.host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified())
+            {
+                item.skip(format!("publishing would expose it beyond {}; use kubectl port-forward", mapping.host));
+            } else if matches!(mapping.published, "" | "0") {
+                random.extend(targets.map(|target| ((target, protocol), target)));
+            } else {
+                let ports = range(&item, mapping.published)?;
+                if targets.len() > 1 && ports.len() != targets.len() {
+                    return Err(item.error("the two port ranges differ in length"));
+                }
+                for (port, target) in ports.zip(targets) {
+                    let is_taken = if mode == Some("host") {
+                        container.insert((target, protocol), Some(port)).flatten().is_some_and(|other| other != port)
+                    } else {
+                        published.insert((port, protocol), target).is_some_and(|other| other != target)
+                    };
+                    if is_taken {
+                        return Err(item.error("conflicts with an earlier entry"));
+                    }
+                    if matches!((port, protocol), (80 | 443, "TCP")) {
+                        item.warn("an ingress controller may hold this port; if so, use an Ingress or another port");
+                    }
+                }
+            }
         }
+        Ok(Self { container, published, random })
     }
-    Ok(names)
+
+    /// The container's `ports`.
+    pub fn of_container(&self) -> Vec<Value> {
+        let entry = |(&(port, protocol), host): (&Port, &Option<u16>)| json!({"containerPort": port, "protocol": protocol, "hostPort": host});
+        self.container.iter().map(entry).collect()
+    }
+
+    /// The container's ports that are reached from outside.
+    pub fn open(&self) -> BTreeSet<Port> {
+        let targets = self.published.iter().chain(&self.random).map(|(port, target)| (*target, port.1));
+        targets.chain(self.container.iter().filter(|(_, host)| host.is_some()).map(|(port, _)| *port)).collect()
+    }
+
+    /// Adds the Services of a Compose service that runs as `workload`, such as `deployment/web`.
+    /// Each of the `aliases` becomes a Service; the `listed` names are only in DNS.
+    pub fn add_services(
+        self,
+        project: &mut Project<'_>,
+        name: &str,
+        service: &Node<'_>,
+        aliases: &[String],
+        listed: &[String],
+        workload: &str,
+    ) -> Result<(), Error> {
+        let selector = project.selector(name);
+        let ports = service_ports(self.container.keys().map(|port| (*port, port.0)));
+        let headless = |annotations: Value| {
+            let spec = json!({"clusterIP": "None", "selector": selector, "ports": ports});
+            json!({"apiVersion": "v1", "kind": "Service", "metadata": {"annotations": annotations}, "spec": spec})
+        };
+        project.add(service, name, headless(json!({DNS_NAMES: listed.join(","), WORKLOAD: workload})))?;
+        for alias in aliases {
+            project.add(service, alias, headless(json!({DNS_NAMES: ""})))?;
+        }
+        let outside = [("published", "LoadBalancer", self.published), ("nodeport", "NodePort", self.random)];
+        for (suffix, kind, targets) in outside {
+            if !targets.is_empty() {
+                let spec = json!({"type": kind, "selector": selector, "ports": service_ports(targets)});
+                let object = json!({"apiVersion": "v1", "kind": "Service", "spec": spec});
+                project.add(service, &format!("{name}-{suffix}"), object)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `extra_hosts` as `hostAliases`.

@@ -110,6 +110,11 @@ impl<'a> Project<'a> {
         Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
     }
 
+    /// The project's name as Docker puts it before those of containers and networks.
+    pub fn docker_name(&self) -> String {
+        self.variables.get(PROJECT_NAME).unwrap_or(&self.name).to_ascii_lowercase()
+    }
+
     /// The services whose profiles are active.
     pub fn services(&self) -> Result<Vec<(&'a str, Node<'a>)>, Error> {
         let mut active = Vec::new();

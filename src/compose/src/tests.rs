@@ -1,5 +1,6 @@
 //! Compose text in; objects, warnings or an error out.
 
+mod running;
 mod storage;
 
 use serde_json::json;
@@ -115,7 +116,7 @@ fn every_unused_key_is_named_at_any_depth() {
         deploy: {resources: {limits: {pids: 1}}}, ports: [{target: 1, name: a}], volumes: ['v:/v:z']");
     let converted =
         run(&[&format!("{service}volumes: {{v: {{driver: nfs}}, w: }}\nmodels: {{}}\nx-a: 1")], &[]).unwrap();
-    let expected = "models deploy.resources.limits.pids healthcheck imagee ports[0].name restart ulimits volumes[0] \
+    let expected = "models deploy.resources.limits.pids healthcheck imagee ports[0].name ulimits volumes[0] \
         working_dir volumes.v.driver volumes.w";
     assert_eq!(converted.warned().join(" "), expected);
 }

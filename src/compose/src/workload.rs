@@ -1,93 +1,140 @@
 //! A service as a Deployment, DaemonSet or Job.
 
-use barque_api::names;
+use std::collections::BTreeMap;
+
+use barque_api::names::{dns_label, qualified_name};
 use serde_json::{Map, Value, json};
 
+use crate::confine::{self, Confinement};
+use crate::layout::Layout;
+use crate::names::{self, Names};
+use crate::network::{self, Ports};
 use crate::node::Node;
+use crate::order::{self, DEPENDS_ON};
 use crate::project::{Project, checksum, object_name};
+use crate::restart::{self, Restart};
 use crate::storage::Storage;
-use crate::{Error, container, network};
+use crate::{Error, container, ingress};
 
 /// Changes with the Secrets and ConfigMaps of a Pod, which restarts it.
 const CHECKSUM_ANNOTATION: &str = "barque.io/compose-checksum";
+/// A user by name, which the agent looks up in the image.
+const USER_ANNOTATION: &str = "barque.dev/user";
+/// The label of nodes whose agent reads that annotation. An older one would run the container as the image's user.
+const NAMED_USERS_LABEL: &str = "barque.dev/named-users";
 /// Compose's default of `stop_grace_period`.
 const GRACE_SECONDS: u64 = 10;
 
-pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Result<(), Error> {
-    let mut storage = Storage::convert(project, service)?;
+/// What takes a look at all services to decide.
+pub struct Plan {
+    layout: Layout,
+    dependencies: BTreeMap<String, String>,
+    names: BTreeMap<String, Names>,
+    is_segmented: bool,
+    is_stack: bool,
+}
+
+impl Plan {
+    pub fn of(project: &Project<'_>) -> Result<Self, Error> {
+        Ok(Self {
+            layout: Layout::of(project)?,
+            dependencies: order::dependencies(project)?,
+            names: names::of(project)?,
+            is_segmented: confine::is_segmented(project)?,
+            is_stack: restart::is_stack(project),
+        })
+    }
+}
+
+pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Node<'_>) -> Result<(), Error> {
+    let deploy = service.get("deploy");
+    let (kind, update) = (kind(project, name, &deploy.get("mode"))?, deploy.get("update_config"));
+    let replicas = deploy.get("replicas").or(service.get("scale"));
+    let count = replicas.number::<u32>()?;
+    let is_single = kind == "Deployment" && count.is_none_or(|count| count <= 1);
+    let restart = Restart::read(service, plan.is_stack, kind == "Job")?;
+    project.rollback = project.rollback.max(restart::rollback(&update)?);
+    confine::refuse_sandboxes(service)?;
+    let confinement = Confinement::of(project, service, plan.is_segmented)?;
+    let ports = Ports::read(service, confinement.is_closed)?;
+    let container_ports = ports.of_container();
+
+    let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let mut container = container::convert(project, name, service, &mut storage.inputs)?;
-    let ports = network::convert(project, name, service)?;
     let mut pod = pod(service)?;
-    let is_exclusive =
-        storage.is_stateful() || pod["hostNetwork"] == true || ports.iter().any(|port| !port["hostPort"].is_null());
+    let is_exclusive = storage.is_stateful()
+        || pod["hostNetwork"] == true
+        || container_ports.iter().any(|port| !port["hostPort"].is_null());
     let mut notes = annotations(&service.get("labels"))?;
     notes.extend(annotations(&service.get("annotations"))?);
+    notes.extend(storage.annotations());
     if !storage.inputs.is_empty() {
         notes.insert(CHECKSUM_ANNOTATION.to_owned(), json!(checksum(&json!(storage.inputs).to_string())));
     }
+    if let Some(user) = container::named_user(service)? {
+        notes.insert(USER_ANNOTATION.to_owned(), json!(user));
+        pod["nodeSelector"] = json!({NAMED_USERS_LABEL: "true"});
+    }
+    if let Some(dependencies) = plan.dependencies.get(name) {
+        notes.insert(DEPENDS_ON.to_owned(), json!(dependencies));
+        pod["schedulingGates"] = json!([{"name": DEPENDS_ON}]);
+    }
     let (volumes, mounts) = storage.finish();
-    container["ports"] = json!(ports);
+    container["ports"] = json!(container_ports);
     container["volumeMounts"] = json!(mounts);
     pod["containers"] = json!([container]);
     pod["volumes"] = json!(volumes);
-    service.get("depends_on").skip("all services start at once, and restart until they stay up");
-
-    let deploy = service.get("deploy");
-    let (mode, selector) = (deploy.get("mode"), project.selector(name));
-    let replicas = deploy.get("replicas").or(service.get("scale"));
-    let restart = deploy.get("restart_policy").get("condition").or(service.get("restart"));
-    let kind = match mode.text()? {
-        None | Some("replicated") if is_awaited(project, name) => "Job",
-        None | Some("replicated") => "Deployment",
-        Some("global") => "DaemonSet",
-        Some("replicated-job") => "Job",
-        Some(other) => {
-            return Err(mode.error(format!("expected replicated, global or replicated-job, found {other:?}")));
-        }
-    };
-    let count = replicas.number::<u32>()?;
-    if pod["hostname"].is_null() && kind == "Deployment" && count.is_none_or(|count| count <= 1) {
-        // Its own name then resolves before it is ready, as a health check may need.
+    if pod["hostname"].is_null() && is_single {
+        // A health check that uses the service's name then reaches its own Pod, not the one it replaces.
         pod["hostname"] = json!(object_name(name));
     }
-    match (kind, restart.text()?) {
-        (_, None) | ("Job", Some("on-failure")) => {}
-        ("Job", _) => restart.skip("a Job is retried until it succeeds"),
-        (_, Some("always" | "unless-stopped" | "any")) => {}
-        _ => restart.skip("the container is always restarted; for a task set deploy.mode to replicated-job"),
+
+    let selector = json!({"matchLabels": project.selector(name)});
+    let mut labels = project.selector(name);
+    for (key, value) in confinement.labels() {
+        labels[key] = value;
     }
-    let mut template = json!({"metadata": {"labels": selector, "annotations": notes}, "spec": pod});
-    let selector = json!({"matchLabels": selector});
-    let (api_version, name, spec) = match kind {
+    let mut template = json!({"metadata": {"labels": labels, "annotations": notes}, "spec": pod});
+    let (api_version, workload, spec) = match kind {
         "Job" => {
-            template["spec"]["restartPolicy"] = json!("OnFailure");
-            let spec = json!({"completions": count, "parallelism": count, "template": template});
+            let mut spec = json!({"completions": count, "parallelism": count, "template": template});
+            restart.limit_job(&mut spec);
             // A Job cannot be changed, so a changed task is another Job.
             ("batch/v1", format!("{name}-{}", checksum(&spec.to_string())), spec)
         }
         "DaemonSet" => {
             replicas.skip("a global service runs once on each node");
+            restart.annotate(&mut template);
             ("apps/v1", name.to_owned(), json!({"selector": selector, "template": template}))
         }
         _ => {
-            let strategy = strategy(&deploy.get("update_config"), is_exclusive)?;
+            restart.annotate(&mut template);
+            let strategy = strategy(&update, is_exclusive)?;
             let spec = json!({"replicas": count, "selector": selector, "strategy": strategy, "template": template});
             ("apps/v1", name.to_owned(), spec)
         }
     };
+
+    let (none, open) = (Names::default(), ports.open());
+    let hosts = plan.names.get(name).unwrap_or(&none);
+    let reference = format!("{}/{}", kind.to_ascii_lowercase(), object_name(&workload));
+    ports.add_services(project, name, service, &hosts.services, &hosts.listed, &reference)?;
+    let routed = ingress::convert(project, name, service, &container_ports)?;
+    confinement.add_policy(project, name, service, &open, &routed)?;
     let metadata = json!({"annotations": annotations(&deploy.get("labels"))?});
-    project.add(
-        service,
-        &name,
-        json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec}),
-    )?;
+    let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
+    project.add(service, &workload, object)?;
     Ok(())
 }
 
-/// Whether another service expects this one to run to completion.
-fn is_awaited(project: &Project<'_>, name: &str) -> bool {
-    let mut services = project.root.value["services"].as_object().into_iter().flatten();
-    services.any(|(_, other)| other["depends_on"][name]["condition"] == "service_completed_successfully")
+fn kind(project: &Project<'_>, name: &str, mode: &Node<'_>) -> Result<&'static str, Error> {
+    match mode.text()? {
+        None | Some("replicated") if order::is_awaited(project, name) => Ok("Job"),
+        None | Some("replicated") => Ok("Deployment"),
+        Some("global") => Ok("DaemonSet"),
+        Some("replicated-job") => Ok("Job"),
+        Some(other) => Err(mode.error(format!("expected replicated, global or replicated-job, found {other:?}"))),
+    }
 }
 
 /// The rolling parameters are always written: defaulted ones would stay behind, and
@@ -109,13 +156,15 @@ fn strategy(update: &Node<'_>, is_exclusive: bool) -> Result<Value, Error> {
     Ok(json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}}))
 }
 
-/// Compose labels hold any text, which only annotations can.
+/// Compose labels hold any text, which only annotations can. Traefik's are left to [`ingress`].
 fn annotations(labels: &Node<'_>) -> Result<Map<String, Value>, Error> {
     let mut found = Map::new();
     for (key, value) in labels.entries()? {
-        if key.starts_with("traefik.") {
-            labels.warn("not carried over: traefik.* labels route nothing; write an Ingress");
-        } else if names::qualified_name(&key.to_ascii_lowercase()).is_empty() {
+        let lowercase = key.to_ascii_lowercase();
+        if lowercase.starts_with("traefik.") {
+            continue;
+        }
+        if qualified_name(&lowercase).is_empty() {
             found.insert(key.to_owned(), json!(value.text()?.unwrap_or_default()));
         } else {
             value.warn("not carried over: not a valid annotation key");
@@ -149,17 +198,18 @@ fn pod(service: &Node<'_>) -> Result<Value, Error> {
     });
     let hostname = service.get("hostname");
     match hostname.text()? {
-        Some(name) if names::dns_label(name).is_empty() => pod["hostname"] = json!(name),
-        _ => hostname.skip("a host name must be a DNS label"),
+        Some(name) if dns_label(name).is_empty() => pod["hostname"] = json!(name),
+        _ => hostname.skip("the container's own host name must be a DNS label"),
     }
-    for (key, field) in [("network_mode", "hostNetwork"), ("pid", "hostPID"), ("ipc", "hostIPC")] {
+    for (key, field) in [("pid", "hostPID"), ("ipc", "hostIPC")] {
         let mode = service.get(key);
         match mode.text()? {
             Some("host") => pod[field] = json!(true),
             _ => mode.skip("only `host` has a counterpart"),
         }
     }
-    if pod["hostNetwork"] == true {
+    if service.get("network_mode").text()? == Some("host") {
+        pod["hostNetwork"] = json!(true);
         pod["dnsPolicy"] = json!("ClusterFirstWithHostNet");
     }
     Ok(pod)

@@ -18,6 +18,7 @@ use crate::autoscaler::{AutoscalerController, AutoscalerOptions, NoOutsideMetric
 use crate::binder::VolumeBinder;
 use crate::bootstrap_tokens::{ClusterInfoSigner, TokenCleaner};
 use crate::certificates::{Approving, CertificateAuthority, Cleaner, Signing};
+use crate::compose_dependencies::ComposeDependencies;
 use crate::crd::DefinitionController;
 use crate::cronjob::CronJobController;
 use crate::daemonset::DaemonSetController;
@@ -168,8 +169,8 @@ impl Duty for ControllerDuty {
 /// `ephemeral-volume`, `attachdetach`, `persistentvolumeclaim-protection`,
 /// `persistentvolume-protection`, `volumeattributesclass-protection`,
 /// `validatingadmissionpolicy-status`, `horizontalpodautoscaling`,
-/// `bootstrap-signer`, `token-cleaner`, `csrapproving`, `csrsigning`,
-/// `csrcleaner`.
+/// `bootstrap-signer`, `token-cleaner`, `compose-dependencies`,
+/// `csrapproving`, `csrsigning`, `csrcleaner`.
 #[must_use]
 pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
     duties_with_defaults(options, Defaults::V1)
@@ -312,6 +313,7 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     add("volumeattributesclass-protection", Box::new(|| vec![Arc::new(ClassProtection)]));
     add("bootstrap-signer", Box::new(|| vec![Arc::new(ClusterInfoSigner)]));
     add("token-cleaner", Box::new(|| vec![Arc::new(TokenCleaner)]));
+    add("compose-dependencies", sharing(&indexes, |indexes| vec![Arc::new(ComposeDependencies(indexes))]));
     if let Some(usage) = options.usage {
         let (judge, registry, outside) = (options.autoscaler, options.registry, options.outside_metrics);
         let make = move || {
@@ -472,6 +474,7 @@ mod tests {
                 "volumeattributesclass-protection",
                 "bootstrap-signer",
                 "token-cleaner",
+                "compose-dependencies",
             ]
         );
     }

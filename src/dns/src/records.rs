@@ -142,7 +142,15 @@ impl Records {
             ["pod", _, dashed] => Some(Node::of([undash(dashed)?.into()])),
             ["svc", namespace] => self.zone.namespaces.contains_key(namespace).then(Node::default),
             ["svc", namespace, name, ref below @ ..] => {
-                let service = self.zone.namespaces.get(namespace)?.get(name)?;
+                let services = self.zone.namespaces.get(namespace)?;
+                if !below.is_empty() {
+                    // An alias may have dots, unlike a Service's name.
+                    let dotted = labels[2..].iter().rev().copied().collect::<Vec<_>>().join(".");
+                    if let Some(alias) = services.get(&dotted) {
+                        return self.service_node(alias, &format!("{dotted}.{namespace}.svc"), &[], kind);
+                    }
+                }
+                let service = services.get(name)?;
                 self.service_node(service, &format!("{name}.{namespace}.svc"), below, kind)
             }
             _ => None,

@@ -57,6 +57,7 @@ pub const NAMES: &[&str] = &[
     "volumeattributesclass-protection",
     "bootstrap-signer",
     "token-cleaner",
+    "compose-dependencies",
     "horizontalpodautoscaling",
     "csrapproving",
     "csrsigning",

@@ -4,6 +4,7 @@ mod access;
 mod command;
 mod compose;
 mod compose_data;
+mod compose_run;
 mod transactions;
 
 use barque_tests::client::Request;

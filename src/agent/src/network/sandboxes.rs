@@ -25,6 +25,11 @@ impl Network {
         if desired.host_network() || self.mode() == Mode::Docker { Ok(false) } else { synced.map(|()| true) }
     }
 
+    /// Whether NetworkPolicies are known to hold for a new sandbox. A CNI plugin may ignore them.
+    pub fn enforces_policies(&self) -> bool {
+        self.mode() == Mode::Barque
+    }
+
     /// Takes a sandbox's networking away from Docker.
     pub fn claim(body: &mut ContainerCreateBody) {
         let host = body.host_config.get_or_insert_default();

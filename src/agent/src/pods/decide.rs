@@ -11,6 +11,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::backoff::{CRASH, FORGIVEN_AFTER, go_duration};
 use super::model::*;
+use super::restart::stays_stopped;
 use super::termination::{kill, stop};
 
 /// Action of a rule after which all containers of the Pod start anew.
@@ -363,6 +364,7 @@ fn run(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp, deci
                 match record.filter(|record| record.running()) {
                     Some(record) => check(desired, kind, container, record, memory, now, decision),
                     None if held_back => {}
+                    None if here.is_some_and(|it| stays_stopped(desired, sandbox, container, it, memory)) => {}
                     None => start(desired, kind, container, record, reset, memory, now, decision),
                 }
                 held_back |= holds_back(container, record, memory, decision);

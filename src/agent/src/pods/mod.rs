@@ -18,6 +18,7 @@ pub mod ports;
 pub mod probes;
 pub mod qos;
 pub mod registry;
+mod restart;
 pub(crate) mod resume;
 pub mod status;
 pub mod sysctls;

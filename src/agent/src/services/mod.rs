@@ -27,13 +27,14 @@ pub(crate) mod testing {
     use super::*;
 
     /// Services from `{"name", "spec", "endpoints": [...], "ports": [...]}` in
-    /// the namespace `ns`, or another one that is given, as labels may be.
+    /// the namespace `ns`, or another one that is given, as labels and annotations may be.
     pub fn services(all: Value) -> Services {
         let all: Vec<Value> = serde_json::from_value(all).expect("a list");
         let metadata = |entry: &Value| {
             let mut labels = entry["labels"].as_object().cloned().unwrap_or_default();
             labels.insert(SERVICE_NAME.to_owned(), entry["name"].clone());
-            json!({"name": entry["name"], "namespace": entry["namespace"].as_str().unwrap_or("ns"), "labels": labels})
+            json!({"name": entry["name"], "namespace": entry["namespace"].as_str().unwrap_or("ns"), "labels": labels,
+                "annotations": entry.get("annotations").cloned().unwrap_or_else(|| json!({}))})
         };
         let service = |entry: &Value| {
             let service = json!({"metadata": metadata(entry), "spec": entry["spec"]});

@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
+use barque_api::k8s_openapi::api::discovery::v1::{self as discovery, EndpointSlice};
 use barque_dns::zone::{Endpoint, Port, Service, Slice, Zone};
 
 use super::{Offer, Services, is_ready};
+
+/// Aliases of a Service in its namespace, separated by commas. With it, even empty, a Service
+/// also resolves while no endpoint is ready, as Compose's health checks need.
+const DNS_NAMES: &str = "barque.dev/dns-names";
+const MAX_ALIASES: usize = 256;
 
 /// The zone below `domain` (`cluster.local`), with serial 0, for a server that Pods reach at `server`.
 pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
@@ -14,7 +19,24 @@ pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
     for offer in services.iter() {
         namespaces.entry(offer.namespace().to_owned()).or_default().insert(offer.name().to_owned(), service(offer));
     }
-    Zone { domain: domain.trim_end_matches('.').to_lowercase(), server: server.into(), serial: 0, namespaces }
+    let domain = domain.trim_end_matches('.').to_lowercase();
+    for offer in services.iter() {
+        let (Some(aliases), namespace) = (aliases(offer), offer.namespace()) else { continue };
+        let names = namespaces.entry(namespace.to_owned()).or_default();
+        for alias in aliases.split(',').take(MAX_ALIASES).map(str::trim).filter(|alias| !alias.is_empty()) {
+            let external_name = Some(format!("{}.{namespace}.svc.{domain}", offer.name()));
+            names.entry(alias.to_ascii_lowercase()).or_insert(Service { external_name, ..Service::default() });
+        }
+    }
+    Zone { domain, server: server.into(), serial: 0, namespaces }
+}
+
+fn aliases(offer: &Offer) -> Option<&String> {
+    offer.service.metadata.annotations.as_ref()?.get(DNS_NAMES)
+}
+
+fn is_staying(endpoint: &discovery::Endpoint) -> bool {
+    endpoint.conditions.as_ref().is_none_or(|conditions| conditions.terminating != Some(true))
 }
 
 fn service(offer: &Offer) -> Service {
@@ -23,17 +45,20 @@ fn service(offer: &Offer) -> Service {
         return Service { external_name: spec.external_name.clone(), ..Service::default() };
     }
     let cluster_ips = spec.cluster_ips.as_deref().filter(|ips| !ips.is_empty()).unwrap_or(spec.cluster_ip.as_slice());
+    // Not `publishNotReadyAddresses`, which would send the clients of a rollout to its broken Pods.
+    let falls_back = aliases(offer).is_some() && !offer.endpoints().any(is_ready);
+    let is_served: fn(&discovery::Endpoint) -> bool = if falls_back { is_staying } else { is_ready };
     Service {
         addresses: cluster_ips.iter().filter_map(|ip| ip.parse().ok()).collect(),
         external_name: None,
         ports: spec.ports.iter().flatten().filter_map(|it| port(&it.name, &it.protocol, it.port)).collect(),
-        slices: offer.slices.iter().map(|it| slice(it)).collect(),
+        slices: offer.slices.iter().map(|it| slice(it, is_served)).collect(),
     }
 }
 
-fn slice(slice: &EndpointSlice) -> Slice {
+fn slice(slice: &EndpointSlice, is_served: fn(&discovery::Endpoint) -> bool) -> Slice {
     let mut endpoints = Vec::new();
-    for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
+    for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_served(endpoint)) {
         let hostname = endpoint.hostname.as_ref().filter(|name| !name.is_empty());
         let addresses = endpoint.addresses.iter().filter_map(|address| address.parse().ok());
         endpoints.extend(addresses.map(|address| Endpoint { address, hostname: hostname.cloned() }));
@@ -66,6 +91,12 @@ mod tests {
                 {"addresses": ["172.17.0.7"], "conditions": {"ready": false}}],
              "ports": [{"name": "sql", "port": 5432, "protocol": "TCP"}]},
             {"name": "out", "spec": {"type": "ExternalName", "externalName": "example.com"}},
+            {"name": "my-db", "annotations": {DNS_NAMES: "my_db,tasks.my_db,x.db,web"}, "spec": {"clusterIP": "None"},
+             "endpoints": [
+                {"addresses": ["172.17.1.1"], "conditions": {"ready": false}},
+                {"addresses": ["172.17.1.2"], "conditions": {"ready": false, "terminating": true}}]},
+            {"name": "rolling", "annotations": {DNS_NAMES: ""}, "spec": {"clusterIP": "None"},
+             "endpoints": [{"addresses": ["172.17.1.3"]}, {"addresses": ["172.17.1.4"], "conditions": {"ready": false}}]},
         ]));
         let records = Records::new(zone(&all, "Cluster.local.", Ipv4Addr::LOCALHOST));
         for (name, kind, expected) in [
@@ -84,6 +115,12 @@ mod tests {
                 "0 100 5432 db-0.db.ns.svc.cluster.local. 0 100 5432 172-17-0-6.db.ns.svc.cluster.local.",
             ),
             ("out.ns.svc.cluster.local", RecordType::A, "example.com."),
+            ("my-db.ns.svc.cluster.local", RecordType::A, "172.17.1.1"),
+            ("rolling.ns.svc.cluster.local", RecordType::A, "172.17.1.3"),
+            ("my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
+            ("tasks.my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
+            ("x.db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
+            ("y.my_db.ns.svc.cluster.local", RecordType::A, "unknown"),
             ("10-1-2-3.ns.pod.cluster.local", RecordType::A, "10.1.2.3"),
             ("ns.svc.cluster.local", RecordType::A, ""),
             ("web.svc.cluster.local", RecordType::A, "unknown"),

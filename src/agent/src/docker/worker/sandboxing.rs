@@ -2,6 +2,11 @@
 
 use super::*;
 
+/// The label of Pods that must not run without their NetworkPolicy.
+const CONFINED: &str = "barque.dev/confined";
+const NOT_ENFORCED: &str = "the Pod is confined by a NetworkPolicy, which this node enforces only on Barque's Pod network; \
+    move the cluster to it, or apply the Compose file with --waive networks (for `none`, --waive network_mode)";
+
 impl Worker {
     pub(super) async fn create_sandbox(&mut self, desired: &Desired, attempt: u32, changed: bool) {
         if changed {
@@ -42,6 +47,10 @@ impl Worker {
             Some(network) if network.prepare(desired).await.map_err(|error| error.to_string())? => Some(network),
             _ => None,
         };
+        let is_confined = desired.pod.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(CONFINED));
+        if is_confined && !network.is_some_and(|network| network.enforces_policies()) {
+            return Err(NOT_ENFORCED.to_owned());
+        }
         let site = self.shared.site.read().clone();
         let mut body = create::sandbox(&site, desired, attempt, start_time, &mounted).map_err(|error| error.0)?;
         if network.is_some() {
