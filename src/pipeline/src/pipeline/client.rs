@@ -42,6 +42,7 @@ impl PipelineClient {
         if write.resource == NODE_PORTS {
             return Ok(pipeline.write_port(&context, &write.name, write.kind).await?.record);
         }
+        pipeline.await_holds(write.resource, &write.namespace, &write.name).await;
         let target = pipeline.target(write.resource, &write.namespace, &write.name)?;
         let patch = |door, kind, body| {
             let (context, target) = (&context, &target);

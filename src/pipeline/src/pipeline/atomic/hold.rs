@@ -1,0 +1,122 @@
+//! Lets an atomic apply overtake the controllers of its workloads.
+//!
+//! Each workload's revision is a precondition of the apply, and during a rollout its status
+//! changes faster than the request can be planned. A request that has lost this race stores a
+//! *hold*, and controllers delay their writes to those workloads until it has committed. The hold
+//! is a record because the controllers may run on another master.
+//!
+//! A hold affects only timing: the preconditions still decide. It delays a write instead of
+//! refusing it, because repeated refusals would grow the controller's backoff to a minute.
+
+use std::time::Duration;
+
+use barque_store::{Key, Op, RequestId, Snapshot, Txn};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{Item, addresses};
+use crate::pipeline::Pipeline;
+use crate::pipeline::releases::WORKLOADS;
+use crate::records;
+
+const HOLDS: &str = "applyholds.barque";
+/// How long a hold lasts, and the longest delay of one write.
+const DURATION: Duration = Duration::from_secs(2);
+const DURATION_MS: i64 = DURATION.as_millis() as i64;
+const MAX_HOLDS_PER_REQUEST: usize = 3;
+const POLL: Duration = Duration::from_millis(20);
+
+#[derive(Serialize, Deserialize)]
+struct Held {
+    /// Unix time in milliseconds.
+    until: i64,
+    keys: Vec<Key>,
+}
+
+impl Held {
+    /// One that ends much later than a new one would comes from a master whose clock is ahead.
+    fn is_in_force(&self, now_ms: i64) -> bool {
+        (1..=2 * DURATION_MS).contains(&self.until.saturating_sub(now_ms))
+    }
+}
+
+fn is_held(snapshot: &Snapshot, key: &Key, now_ms: i64) -> bool {
+    let mut holds = snapshot.list(HOLDS, None).filter_map(|record| records::read::<Held>(record));
+    holds.any(|held| held.is_in_force(now_ms) && held.keys.contains(key))
+}
+
+/// The holds that requests which never committed have left behind.
+fn expired(snapshot: &Snapshot, now_ms: i64) -> Vec<Op> {
+    snapshot
+        .list(HOLDS, None)
+        .filter(|record| records::read::<Held>(record).is_none_or(|held| !held.is_in_force(now_ms)))
+        .map(|record| Op::Delete(record.key().clone()))
+        .collect()
+}
+
+/// The holds of one request.
+#[derive(Default)]
+pub(super) struct Hold {
+    /// The latest one's record and end.
+    latest: Option<(Key, Instant)>,
+    taken: usize,
+}
+
+impl Hold {
+    /// Holds the request's workloads if it was one of them that changed under the request.
+    pub(super) async fn lost(&mut self, pipeline: &Pipeline, lost: &Key, items: &[Item], deadline: Instant) {
+        let is_workload = |key: &Key| WORKLOADS.contains(&&*key.resource);
+        let now = Instant::now();
+        let is_holding = self.latest.as_ref().is_some_and(|(_, end)| now < *end);
+        if !is_workload(lost) || is_holding || self.taken >= MAX_HOLDS_PER_REQUEST || now >= deadline {
+            return;
+        }
+        let now_ms = pipeline.world.now().as_millisecond();
+        let keys = addresses(items).map(|address| &address.key).filter(|key| is_workload(key)).cloned().collect();
+        let key = Key::new(HOLDS, "", pipeline.world.new_uid());
+        let mut ops = expired(&pipeline.store.view().snapshot(), now_ms);
+        ops.push(records::put(key.clone(), &Held { until: now_ms + DURATION_MS, keys }));
+        self.latest = Some((key, now + DURATION));
+        self.taken += 1;
+        let request_id = RequestId(pipeline.world.new_request_id());
+        let txn = Txn { request_id, actor_term: None, preconditions: Vec::new(), ops };
+        // Without the hold the request is only slower, and its own proposal reports a failing store.
+        let _ = pipeline.quorum.propose(&*pipeline.store, txn, DURATION.min(deadline - now)).await;
+    }
+
+    /// The op that ends the hold, for the request's own transaction.
+    pub(super) fn release(&self) -> Option<Op> {
+        self.latest.as_ref().map(|(key, _)| Op::Delete(key.clone()))
+    }
+}
+
+impl Pipeline {
+    /// Delays a controller's write while an apply holds its object.
+    pub(in crate::pipeline) async fn await_holds(&self, storage: &str, namespace: &str, name: &str) {
+        if !WORKLOADS.contains(&storage) {
+            return;
+        }
+        let (key, end) = (Key::new(storage, namespace, name), Instant::now() + DURATION);
+        let must_wait = || is_held(&self.store.view().snapshot(), &key, self.world.now().as_millisecond());
+        while must_wait() && Instant::now() < end {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_covers_its_keys_until_it_ends_and_distrusts_other_clocks() {
+        let [web, other] = ["web", "other"].map(|name| Key::new("deployments.apps", "shop", name));
+        let mut snapshot = Snapshot::default();
+        snapshot.stage(&records::put(Key::new(HOLDS, "", "a"), &Held { until: 10_000, keys: vec![web.clone()] }));
+        for (now_ms, in_force) in [(5_999, false), (6_000, true), (9_999, true), (10_000, false)] {
+            assert_eq!(is_held(&snapshot, &web, now_ms), in_force, "{now_ms}");
+            assert_eq!(expired(&snapshot, now_ms).is_empty(), in_force, "{now_ms}");
+            assert!(!is_held(&snapshot, &other, now_ms));
+        }
+    }
+}
