@@ -1,0 +1,105 @@
+//! `GET /barque/v1/releases/NAMESPACE[/NAME]`: the revisions of releases.
+//!
+//! The route needs no permission of its own. It shows a revision to whoever applied it or may
+//! read all of its objects, and never shows their contents.
+
+use axum::body::Body;
+use barque_api::{Reason, StatusError};
+use barque_store::Snapshot;
+use http::Response;
+use serde_json::{Value, json};
+
+use crate::auth::User;
+use crate::http::Api;
+use crate::http::handle::{Call, no_such_resource};
+use crate::http::path::{Route, parse};
+use crate::pipeline::Consistency;
+use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, WORKLOADS, health};
+
+impl Api {
+    pub(super) async fn release_history(&self, call: &Call) -> Result<Response<Body>, StatusError> {
+        let Route::Own(path) = parse(call.uri.path()) else { return Err(no_such_resource()) };
+        let (namespace, name) = match path.as_slice() {
+            [_, _, namespace] => (namespace.as_str(), None),
+            [_, _, namespace, name] => (namespace.as_str(), Some(name.as_str())),
+            _ => return Err(no_such_resource()),
+        };
+        let wanted = call.query.integer("revision")?;
+        if wanted.is_some() && name.is_none() {
+            return Err(StatusError::bad_request("the query parameter revision needs the name of a release"));
+        }
+        let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
+        let all = releases::list(&snapshot, namespace, name);
+        let mut items = Vec::new();
+        for (index, release) in all.iter().enumerate() {
+            if wanted.is_some_and(|wanted| u64::try_from(wanted) != Ok(release.revision))
+                || !self.may_see(&call.user, release, &all[..index]).await
+            {
+                continue;
+            }
+            let mut item = summary(release);
+            if release.phase == Phase::Progressing && !self.pipeline.watches_releases() {
+                item["message"] = json!(UNWATCHED);
+            }
+            if wanted.is_some() {
+                item["workloads"] = json!(workloads(&snapshot, release, self.pipeline.world().now().as_second()));
+                return self.plain_document(call, &item);
+            }
+            items.push(item);
+            // Other connections share this thread.
+            tokio::task::yield_now().await;
+        }
+        if let Some((name, revision)) = name.zip(wanted) {
+            let message = format!("release {namespace}/{name} has no revision {revision} that you may read");
+            return Err(StatusError::new(Reason::NotFound, message));
+        }
+        self.plain_document(call, &json!({"items": items}))
+    }
+
+    /// A revision without objects, such as the rollback of a first one, must not be public: the
+    /// revision before it decides.
+    async fn may_see(&self, user: &User, release: &Release, earlier: &[Release]) -> bool {
+        if release.user.name == user.name {
+            return true;
+        }
+        let registry = self.pipeline.registry();
+        let counts = |member: &Member| member.applied && registry.by_storage(&member.storage).is_some();
+        let has_objects = |other: &Release| other.name == release.name && other.objects.iter().any(counts);
+        let deciding = if has_objects(release) { Some(release) } else { earlier.iter().rfind(|one| has_objects(one)) };
+        match deciding {
+            Some(deciding) => self.pipeline.may_all(user, "get", deciding).await,
+            None => false,
+        }
+    }
+}
+
+fn summary(release: &Release) -> Value {
+    json!({
+        "namespace": release.namespace, "name": release.name, "revision": release.revision,
+        "created": release.created, "user": release.user.name, "fieldManager": release.field_manager,
+        "policy": release.policy, "phase": release.phase, "message": release.message, "undoes": release.undoes,
+        "restorable": release.restorable, "changed": release.changed, "kept": release.kept,
+        "pruned": release.pruned,
+    })
+}
+
+/// The present state of a revision's workloads. Empty once another revision has replaced it, because
+/// their state then says nothing about this one.
+fn workloads(snapshot: &Snapshot, release: &Release, now: i64) -> Vec<Value> {
+    let next = Release { revision: release.revision + 1, ..release.clone() };
+    if snapshot.get(&next.key()).is_some() {
+        return Vec::new();
+    }
+    let state = |member: &Member| {
+        let record = snapshot.get(&member.key()).filter(|record| record.uid() == member.uid);
+        let (state, message) = match record.map(|record| health(snapshot, record, release.created, now)) {
+            Some(Health::Healthy { .. }) => ("Healthy", String::new()),
+            Some(Health::Waiting(message)) => ("Waiting", message),
+            Some(Health::Failed(message)) => ("Failed", message),
+            None => ("Deleted", String::new()),
+        };
+        json!({"name": member.display, "state": state, "message": message})
+    };
+    let is_watched = |member: &&Member| member.applied && WORKLOADS.contains(&member.storage.as_str());
+    release.objects.iter().filter(is_watched).map(state).collect()
+}
