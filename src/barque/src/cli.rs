@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 
 use crate::cmd::agent::AgentArgs;
 use crate::cmd::apply::ApplyArgs;
+use crate::cmd::apply::diff::DiffArgs;
 use crate::cmd::certs::CertsArgs;
 use crate::cmd::cluster::ClusterArgs;
 use crate::cmd::console::ConsoleArgs;
@@ -17,6 +18,8 @@ use crate::cmd::install::InstallArgs;
 use crate::cmd::join::JoinArgs;
 use crate::cmd::join_node::JoinNodeArgs;
 use crate::cmd::recovery::{RecoverArgs, RestoreArgs};
+use crate::cmd::release::history::ReleaseHistoryArgs;
+use crate::cmd::release::rollback::ReleaseRollbackArgs;
 use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
@@ -73,6 +76,12 @@ pub enum Command {
     Console(ConsoleArgs),
     /// Apply manifests or a Compose file: all objects or none.
     Apply(Box<ApplyArgs>),
+    /// Show what apply would change. Exits with 1 if there are differences, and with 2 on an error.
+    Diff(Box<DiffArgs>),
+    /// List the revisions of releases.
+    History(ReleaseHistoryArgs),
+    /// Undo revisions of a release: all objects in one transaction.
+    Rollback(ReleaseRollbackArgs),
     /// Explain and replay scheduling decisions, and rebalance Pods.
     Schedule(Box<ScheduleArgs>),
     /// Inject faults and measure client impact.

@@ -15,18 +15,22 @@ use clap::{CommandFactory, Parser};
 use crate::cli::{Cli, Command};
 use crate::cmd::{
     agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, init, install, join, join_node,
-    recovery, reset, schedule, server, volume, watchdog,
+    recovery, release, reset, schedule, server, volume, watchdog,
 };
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    match run(Cli::parse()) {
+    let cli = Cli::parse();
+    // As with diff(1), 1 means that there are differences.
+    let failure = if matches!(cli.command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
+    match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<apply::diff::Differs>() => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("barque: {}", errors::chain(&*error));
-            ExitCode::FAILURE
+            failure
         }
     }
 }
@@ -59,6 +63,9 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::JoinNode(args) => Ok(runtime()?.block_on(join_node::run(args))?),
         Command::Schedule(args) => Ok(runtime()?.block_on(schedule::run(*args))?),
         Command::Apply(args) => Ok(runtime()?.block_on(apply::run(*args))?),
+        Command::Diff(args) => runtime()?.block_on(apply::diff::run(*args)),
+        Command::History(args) => Ok(runtime()?.block_on(release::history::run(args))?),
+        Command::Rollback(args) => Ok(runtime()?.block_on(release::rollback::run(args))?),
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => runtime()?.block_on(drill::run(args)),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),

@@ -5,6 +5,7 @@ mod command;
 mod compose;
 mod compose_data;
 mod compose_run;
+mod release_commands;
 mod transactions;
 
 use barque_tests::client::Request;

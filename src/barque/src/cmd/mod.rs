@@ -19,6 +19,7 @@ pub mod join_node;
 mod output;
 mod reach_flags;
 pub mod recovery;
+pub mod release;
 pub mod reset;
 mod restore_flags;
 pub mod schedule;

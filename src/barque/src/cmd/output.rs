@@ -1,6 +1,7 @@
 //! The `--output` flag that several commands share.
 
 use std::fmt::Display;
+use std::io::{self, Write};
 
 use serde_json::Value;
 
@@ -26,5 +27,13 @@ impl Output {
             Self::Json => eprintln!("{text}"),
             Self::Text => println!("{text}"),
         }
+    }
+}
+
+/// Writes to standard output. A reader that has left, such as `head`, is no error.
+pub fn write_stdout(text: &str) -> io::Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        _ => Ok(()),
     }
 }

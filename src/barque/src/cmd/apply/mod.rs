@@ -1,48 +1,56 @@
-//! `barque apply`: manifests and Compose files, in one transaction.
+//! `barque apply`: manifests and Compose files, in one transaction that is recorded as a release.
 
+mod build;
+mod contexts;
+pub mod diff;
+mod error;
+mod existing;
+mod files;
+mod project;
+mod request;
 mod sources;
 
-use std::io::{self, Write};
-use std::path::PathBuf;
-
-use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
-use barque_api::manifest::APPLY_PATH;
+use barque_admin::remote::RemoteArgs;
+use barque_api::cron::go_duration;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use serde_json::{Value, json};
+
+use crate::cmd::output::{Output, write_stdout};
+use crate::cmd::release::api::RevisionId;
+use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::wait;
+use error::ApplyError;
+use request::{Request, RequestArgs, Watch};
+use sources::{Manifests, SourceArgs, Sources};
+
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// Arguments of `barque apply`.
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    /// Manifests, Compose files or directories; - for standard input.
-    #[arg(long, short, visible_alias = "file", required = true, num_args = 1.., value_name = "FILE")]
-    filename: Vec<PathBuf>,
-    /// Also read subdirectories.
-    #[arg(long, short = 'R')]
-    recursive: bool,
-    /// Namespace of the objects [default: the Compose project's name, or the context's namespace].
-    #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
-    namespace: Option<String>,
+    #[command(flatten)]
+    sources: SourceArgs,
+    #[command(flatten)]
+    request: RequestArgs,
     /// Run all checks on the server, but change nothing.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "server", value_parser = ["server"], value_name = "MODE")]
     dry_run: Option<String>,
-    /// Take over fields that another field manager owns.
+    /// Have the cluster undo the release unless its workloads become healthy and stay so. Implied by --context A,B.
     #[arg(long)]
-    force_conflicts: bool,
-    /// Owner of the applied fields. With the default, kubectl apply and barque apply can take turns.
-    #[arg(long, default_value = "kubectl", value_name = "NAME")]
-    field_manager: String,
+    rollback_on_failure: bool,
+    /// Show the rollout's progress, and fail unless the release becomes healthy. Implied by --context A,B.
+    #[arg(long)]
+    wait: bool,
+    /// How long the workloads may take to become healthy [default: 5m].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    timeout: Option<u64>,
+    /// How long they must stay healthy [default: 15s].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    stable_for: Option<u64>,
     /// Repeating the command with the same key returns the first result [default: random].
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
-    /// Compose: read variables from this file instead of .env.
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<PathBuf>,
-    /// Compose: also apply the services of this profile.
-    #[arg(long, value_name = "NAME")]
-    profile: Vec<String>,
     /// What to print.
     #[arg(long, short, value_enum, default_value = "text")]
     output: Format,
@@ -60,121 +68,95 @@ enum Format {
     Yaml,
 }
 
-/// Why `barque apply` failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ApplyError {
-    #[error("{path}: {problem}")]
-    File { path: String, problem: String },
-    #[error(transparent)]
-    Compose(#[from] barque_compose::Error),
-    #[error("--env-file and --profile need a Compose file")]
-    NoComposeFile,
-    #[error("the files hold no objects")]
-    Empty,
-    #[error(transparent)]
-    Remote(#[from] RemoteError),
-    #[error("{rejected} of {total} objects rejected; nothing was changed")]
-    Rejected { rejected: usize, total: usize },
-    #[error("this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `kubectl apply -f -`")]
-    Unsupported,
-    #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]
-    UnknownOutcome { key: String },
-    #[error("cannot write the output")]
-    Output(#[source] io::Error),
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    go_duration(text)
+        .filter(|nanos| nanos % NANOS_PER_SECOND == 0)
+        .and_then(|nanos| u64::try_from(nanos / NANOS_PER_SECOND).ok())
+        .ok_or("expected whole seconds with a unit, such as 90s or 5m")
 }
 
 /// Runs the command.
 pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
-    let sources = sources::read(&args)?;
-    if sources.objects.is_empty() {
-        return Err(ApplyError::Empty);
-    }
-    for (object, path) in sources.objects.iter().zip(&sources.origins) {
-        let own = text(&object["metadata"]["namespace"]);
-        if let Some(wanted) = args.namespace.as_deref().filter(|wanted| !own.is_empty() && own != *wanted) {
-            let problem =
-                format!("{} is in namespace {own:?}, but --namespace is {wanted:?}", object["metadata"]["name"]);
-            return Err(ApplyError::File { path: path.clone(), problem });
-        }
-    }
-    let manifests = || print(&sources.objects.iter().map(encode_yaml).collect::<Vec<_>>().join("---\n"));
-    if args.output == Format::Yaml && args.dry_run.is_none() {
+    let mut sources = Sources::read(&args.sources)?;
+    let dry_run = args.dry_run.is_some();
+    if args.output == Format::Yaml && !dry_run {
+        // Whoever applies the manifests needs their images.
+        sources.build(true)?;
+        let manifests = sources.manifests(None).await?;
         eprintln!("Nothing was applied: -o yaml only prints the manifests.");
-        return manifests();
+        return print(&yaml(&manifests));
     }
-
-    let remote = Remote::open(&args.remote)?;
-    let namespace = args.namespace.as_deref().or(sources.namespace.as_deref()).unwrap_or(remote.namespace());
-    let query = url::form_urlencoded::Serializer::new(String::new())
-        .append_pair("fieldManager", &args.field_manager)
-        .append_pair("fieldValidation", "Strict")
-        .append_pair("namespace", namespace)
-        .extend_pairs(args.dry_run.is_some().then_some(("dryRun", "All")))
-        .extend_pairs(args.force_conflicts.then_some(("force", "true")))
-        .finish();
+    let clusters = Cluster::open_all(&args.remote)?;
+    if args.output == Format::Yaml && clusters.len() > 1 {
+        return Err(ApplyError::YamlOfSeveral);
+    }
+    sources.build(!dry_run)?;
     let key = args.idempotency_key.clone().unwrap_or_else(|| World::system().new_uid());
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": sources.objects});
-    let Attempt::Answered(code, response) =
-        remote.post_idempotent(&format!("{APPLY_PATH}?{query}"), &list, &key).await?
-    else {
-        return Err(if args.dry_run.is_some() { remote.silent().into() } else { ApplyError::UnknownOutcome { key } });
+    let watch = Watch {
+        rollback: args.rollback_on_failure,
+        wait: args.wait,
+        timeout_seconds: args.timeout,
+        stable_seconds: args.stable_for,
     };
-    if args.output == Format::Json {
-        print(&format!("{response:#}\n"))?;
+    let request = Request { args: &args.request, watch, dry_run, key: &key };
+    if let [cluster] = clusters.as_slice() {
+        let manifests = sources.manifests(Some(&cluster.remote)).await?;
+        return apply(cluster, &manifests, request, args.output).await;
     }
-    let Some(items) = response["items"].as_array().filter(|_| code == 200) else {
-        return Err(report_failure(code, &response, &sources.origins));
-    };
-    let (mut lines, suffix) = (String::new(), if args.dry_run.is_some() { " (dry run)" } else { "" });
-    for item in items {
-        for warning in item["warnings"].as_array().into_iter().flatten() {
-            eprintln!("Warning: {}: {}", text(&item["name"]), text(warning));
-        }
-        lines.push_str(&format!("{} {}{suffix}\n", text(&item["name"]), text(&item["result"])));
-    }
-    match args.output {
-        Format::Text => print(&lines),
-        Format::Yaml => manifests(),
-        Format::Json => Ok(()),
-    }
+    let output = if args.output == Format::Json { Output::Json } else { Output::Text };
+    contexts::run(&clusters, &mut sources, request, output).await
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+async fn apply(
+    cluster: &Cluster,
+    manifests: &Manifests,
+    request: Request<'_>,
+    format: Format,
+) -> Result<(), ApplyError> {
+    let response = request.send(cluster, manifests).await?;
+    if format == Format::Json {
+        print(&format!("{:#}\n", response.body))?;
+    }
+    let applied = response.read(cluster, manifests)?;
+    match format {
+        Format::Text => print(&applied.lines(""))?,
+        Format::Yaml => print(&yaml(manifests))?,
+        Format::Json => {}
+    }
+    if request.dry_run {
+        return Ok(());
+    }
+    let Some(recorded) = applied.release else {
+        return if request.watch.wait { Err(ApplyError::Unrecorded) } else { Ok(()) };
+    };
+    let RevisionId { namespace, name, revision } = &recorded.id;
+    let remark = match (recorded.created, request.watch.rollback || manifests.rollback.is_some()) {
+        (true, true) => "; the cluster undoes it if it fails",
+        (true, false) => "",
+        (false, _) => ", unchanged",
+    };
+    cluster.note(format!("Release {namespace}/{name}: revision {revision}{remark}."));
+    if request.watch.wait {
+        wait::until_healthy(cluster, &recorded.id).await?;
+    }
+    Ok(())
+}
+
+fn yaml(manifests: &Manifests) -> String {
+    manifests.objects.iter().map(encode_yaml).collect::<Vec<_>>().join("---\n")
 }
 
 fn print(output: &str) -> Result<(), ApplyError> {
-    match io::stdout().write_all(output.as_bytes()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(ApplyError::Output(error)),
-        _ => Ok(()),
-    }
+    write_stdout(output).map_err(ApplyError::Output)
 }
 
-/// Prints each rejected object with its file.
-fn report_failure(code: u16, status: &Value, origins: &[String]) -> ApplyError {
-    let origin = |field: &str| origins.get(field.strip_prefix("items[")?.strip_suffix(']')?.parse::<usize>().ok()?);
-    let mut rejected = 0;
-    for cause in status["details"]["causes"].as_array().into_iter().flatten() {
-        let Some(file) = origin(text(&cause["field"])) else { continue };
-        let message = text(&cause["message"]);
-        rejected += 1;
-        if let Some((object, Some(first))) =
-            message.split_once(": duplicate of ").map(|(object, first)| (object, origin(first)))
-        {
-            eprintln!("{file}: {object}: already defined in {first}");
-        } else if message.contains("Apply failed with") {
-            eprintln!("{file}: {message} (--force-conflicts takes over such fields)");
-        } else {
-            eprintln!("{file}: {message}");
-        }
-    }
-    match (rejected, code) {
-        (1.., _) => ApplyError::Rejected { rejected, total: origins.len() },
-        (_, 404) => ApplyError::Unsupported,
-        _ => {
-            let message =
-                status["message"].as_str().map_or_else(|| format!("unexpected response ({code})"), str::to_owned);
-            RemoteError::Refused { code, message }.into()
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_neither_rounded_nor_guessed() {
+        assert_eq!(["0s", "90s", "1m30s", "0.5m"].map(seconds), [Ok(0), Ok(90), Ok(90), Ok(30)]);
+        assert!(["", "20", "1500ms", "-1s"].map(seconds).iter().all(Result::is_err));
     }
 }

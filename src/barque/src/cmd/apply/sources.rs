@@ -1,67 +1,120 @@
 //! Reads the files of `barque apply`: manifests as they are, Compose files converted.
 
-use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use barque_admin::remote::Remote;
 use barque_api::manifest;
 use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
-use barque_compose::{File, Files, Input, is_compose};
+use barque_compose::is_compose;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
-use super::{ApplyArgs, ApplyError};
+use super::error::ApplyError;
+use super::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_bounded, unreadable};
+use super::project::{ComposeArgs, Project};
 
-/// More than any request can hold, even in UTF-16.
-const MAX_FILE_BYTES: usize = 16 << 20;
-const STDIN: &str = "-";
+const MAX_NAME_CHARS: usize = 63;
 
-/// The objects to apply.
-#[derive(Default)]
-pub struct Sources {
+/// Which objects.
+#[derive(Debug, Args)]
+pub struct SourceArgs {
+    /// Manifests, Compose files or directories; - for standard input.
+    #[arg(long, short, visible_alias = "file", required = true, num_args = 1.., value_name = "FILE")]
+    filename: Vec<PathBuf>,
+    /// Also read subdirectories.
+    #[arg(long, short = 'R')]
+    recursive: bool,
+    /// Namespace of the objects [default: the Compose project's name, or the context's namespace].
+    #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
+    #[command(flatten)]
+    compose: ComposeArgs,
+}
+
+/// The objects to apply to one cluster.
+#[derive(Clone, Default)]
+pub struct Manifests {
     pub objects: Vec<Value>,
     /// The file of each object.
     pub origins: Vec<String>,
-    /// That of the Compose project, if there is one.
+    /// From `--namespace` or the Compose project.
     pub namespace: Option<String>,
+    /// The name of the Compose project, if there is one.
+    pub project: Option<String>,
+    /// If the project asks for a rollback on failure: the seconds for which it must stay healthy.
+    pub rollback: Option<u64>,
+    /// The name of the release if nothing else gives one.
+    pub stem: String,
 }
 
-fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {
-    ApplyError::File { path: label(path), problem: problem.to_string() }
-}
-
-fn label(path: &Path) -> String {
-    if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() }
-}
-
-fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if source.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)));
+impl Manifests {
+    fn add(&mut self, origin: &str, objects: Vec<Value>) {
+        self.objects.extend(objects);
+        self.origins.resize(self.objects.len(), origin.to_owned());
     }
-    Ok(bytes)
 }
 
-/// The YAML and JSON files of a directory, by name. Hidden entries and links to
-/// directories are left out.
-fn files_in(directory: &Path, recursive: bool) -> io::Result<Vec<PathBuf>> {
-    let mut entries = std::fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
-    entries.sort_by_key(std::fs::DirEntry::file_name);
-    let mut files = Vec::new();
-    for entry in entries.iter().filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
-        let path = entry.path();
-        let extension = path.extension().unwrap_or_default();
-        if recursive && entry.file_type()?.is_dir() {
-            files.extend(files_in(&path, true)?);
-        } else if !path.is_dir() && ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known)) {
-            files.push(path);
+/// The files, read once for all clusters.
+pub struct Sources {
+    manifests: Manifests,
+    project: Option<Project>,
+}
+
+impl Sources {
+    pub fn read(args: &SourceArgs) -> Result<Self, ApplyError> {
+        let (mut manifests, compose) = read_files(args)?;
+        let project = Project::convert(&args.compose, args.namespace.clone(), &compose)?;
+        if manifests.objects.is_empty() && project.is_none() {
+            return Err(ApplyError::Empty);
         }
+        for (object, path) in manifests.objects.iter().zip(&manifests.origins) {
+            let own = object["metadata"]["namespace"].as_str().unwrap_or_default();
+            if let Some(wanted) = args.namespace.as_deref().filter(|wanted| !own.is_empty() && own != *wanted) {
+                let problem =
+                    format!("{} is in namespace {own:?}, but --namespace is {wanted:?}", object["metadata"]["name"]);
+                return Err(ApplyError::File { path: path.clone(), problem });
+            }
+        }
+        manifests.namespace.clone_from(&args.namespace);
+        manifests.stem = release_name(args.filename.first().map_or(Path::new(STDIN), PathBuf::as_path));
+        Ok(Self { manifests, project })
     }
-    Ok(files)
+
+    /// Builds the images of a Compose project.
+    pub fn build(&mut self, push: bool) -> Result<(), ApplyError> {
+        self.project.as_mut().map_or(Ok(()), |project| project.build(push))
+    }
+
+    /// The objects for a cluster. Those of a Compose project depend on where its data is.
+    pub async fn manifests(&mut self, remote: Option<&Remote>) -> Result<Manifests, ApplyError> {
+        let mut manifests = self.manifests.clone();
+        if let Some(project) = &mut self.project {
+            let conversion = project.convert_for(remote).await?;
+            manifests.add(&project.origin, conversion.converted.objects);
+            manifests.namespace.get_or_insert(conversion.converted.namespace);
+            manifests.project = Some(conversion.project);
+            manifests.rollback = conversion.rollback;
+        }
+        if manifests.objects.is_empty() { Err(ApplyError::Empty) } else { Ok(manifests) }
+    }
 }
 
-pub fn read(args: &ApplyArgs) -> Result<Sources, ApplyError> {
-    let (mut sources, mut compose) = (Sources::default(), Vec::new());
+/// The name of a file without its extension, or of a directory, as a DNS label.
+fn release_name(path: &Path) -> String {
+    // `.` and `..` have no name of their own.
+    let resolved = path.file_name().map_or_else(|| path.canonicalize().unwrap_or_default(), PathBuf::from);
+    let stem = resolved.file_stem().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let words: Vec<&str> = stem.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let name: String = words.join("-").chars().take(MAX_NAME_CHARS).collect();
+    if name.is_empty() { "default".to_owned() } else { name.trim_end_matches('-').to_owned() }
+}
+
+/// The objects of the manifests, and the text of each Compose file.
+fn read_files(args: &SourceArgs) -> Result<(Manifests, Vec<(PathBuf, String)>), ApplyError> {
+    let (mut manifests, mut compose) = (Manifests::default(), Vec::new());
     for given in &args.filename {
         let paths = if given.is_dir() { files_in(given, args.recursive) } else { Ok(vec![given.clone()]) };
         let before = compose.len();
@@ -96,83 +149,33 @@ pub fn read(args: &ApplyArgs) -> Result<Sources, ApplyError> {
                         format!("document {number} has no `kind`, and this is not a Compose file with `services`");
                     return Err(unreadable(&path, why));
                 }
-                sources.add(&path, manifest::objects(document.value));
+                manifests.add(&label(&path), manifest::objects(document.value));
             }
         }
         if compose.len() > before + 1 {
             return Err(unreadable(given, "it has several Compose files; name them with -f, the base file first"));
         }
     }
-    if let Some((first, _)) = compose.first() {
-        let converted = convert(args, first, &compose)?;
-        for warning in &converted.warnings {
-            eprintln!("Warning: {warning}");
+    Ok((manifests, compose))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_path_gives_a_valid_name() {
+        let long = format!("{}_b.yaml", "a".repeat(62));
+        for (path, name) in [
+            ("deploy/shop.yaml", "shop"),
+            ("shop/", "shop"),
+            ("_My Shop.prod.yml", "my-shop-prod"),
+            (".", "barque"),
+            ("-", "default"),
+            ("店.yaml", "default"),
+            (long.as_str(), &long[..62]),
+        ] {
+            assert_eq!(release_name(Path::new(path)), name, "{path}");
         }
-        sources.add(first, converted.objects);
-        sources.namespace = Some(converted.namespace);
-    } else if !args.env_file.is_empty() || !args.profile.is_empty() {
-        return Err(ApplyError::NoComposeFile);
-    }
-    Ok(sources)
-}
-
-impl Sources {
-    fn add(&mut self, path: &Path, objects: Vec<Value>) {
-        self.objects.extend(objects);
-        self.origins.resize(self.objects.len(), label(path));
-    }
-}
-
-fn convert(
-    args: &ApplyArgs,
-    first: &Path,
-    files: &[(PathBuf, String)],
-) -> Result<barque_compose::Converted, ApplyError> {
-    let absolute = |path: &Path| std::path::absolute(path).map_err(|error| unreadable(path, error));
-    let mut directory = absolute(first)?;
-    directory.pop();
-    // Links are not followed otherwise: `current -> releases/7` must keep its name.
-    if directory.file_name().is_none() {
-        directory = directory.canonicalize().map_err(|error| unreadable(first, error))?;
-    }
-    let variables =
-        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let input = Input {
-        sources: files.iter().map(|(path, text)| (label(path), text.clone())).collect(),
-        directory_name: directory.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-        namespace: args.namespace.clone(),
-        environment: variables.collect(),
-        env_files: args.env_file.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?,
-        profiles: args.profile.clone(),
-    };
-    Ok(barque_compose::convert(&input, &ProjectDirectory(directory))?)
-}
-
-struct ProjectDirectory(PathBuf);
-
-impl ProjectDirectory {
-    fn resolve(&self, path: &Path) -> PathBuf {
-        match (path.strip_prefix("~"), std::env::home_dir()) {
-            (Ok(rest), Some(home)) => home.join(rest),
-            _ => self.0.join(path),
-        }
-    }
-}
-
-impl Files for ProjectDirectory {
-    fn read(&self, path: &Path) -> io::Result<File> {
-        let path = self.resolve(path);
-        let metadata = path.metadata()?;
-        // A database's directory may not even be readable.
-        if metadata.is_dir() {
-            return Err(io::ErrorKind::IsADirectory.into());
-        }
-        let content = read_bounded(std::fs::File::open(path)?)?;
-        Ok(File { content, executable: metadata.permissions().mode() & 0o111 != 0 })
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let entries = std::fs::read_dir(self.resolve(path))?;
-        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 }

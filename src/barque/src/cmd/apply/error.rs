@@ -1,0 +1,51 @@
+//! Why `barque apply` or `barque diff` failed.
+
+use std::io;
+
+use barque_admin::remote::RemoteError;
+
+use super::build::BuildError;
+use crate::cmd::release::cluster::ContextsError;
+use crate::cmd::release::error::ReleaseError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    #[error("{path}: {problem}")]
+    File { path: String, problem: String },
+    #[error(transparent)]
+    Compose(#[from] barque_compose::Error),
+    #[error(transparent)]
+    Build(#[from] BuildError),
+    #[error("--env-file, --profile, --waive and --registry need a Compose file")]
+    NoComposeFile,
+    #[error("the files hold no objects")]
+    Empty,
+    #[error("--prune deletes the objects of a release that the files lack: name the release with --release")]
+    PruneWithoutName,
+    #[error("--timeout and --stable-for need --wait or --rollback-on-failure")]
+    NothingToTime,
+    #[error("-o yaml prints the manifests of one cluster: name one context")]
+    YamlOfSeveral,
+    #[error(transparent)]
+    Contexts(#[from] ContextsError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
+    #[error("{rejected} of {total} objects rejected; nothing was changed")]
+    Rejected { rejected: usize, total: usize },
+    #[error("this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `kubectl apply -f -`")]
+    Unsupported,
+    #[error("this cluster cannot start services in order; upgrade all of its masters, or pass --waive depends_on")]
+    NoStartOrder,
+    #[error("the objects were applied, but no revision was recorded that could be waited for")]
+    Unrecorded,
+    #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]
+    UnknownOutcome { key: String },
+    #[error("no cluster was changed: {context}")]
+    Preflight { context: String, source: Box<ApplyError> },
+    #[error("the release stopped at {context}")]
+    Stopped { context: String, source: Box<ApplyError> },
+    #[error("cannot write the output")]
+    Output(#[source] io::Error),
+}

@@ -1,0 +1,100 @@
+//! A Compose project on its way to one or more clusters: converted once to find its builds and
+//! claims, built once, and converted again for each cluster.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use barque_admin::remote::Remote;
+use barque_compose::{Conversion, Input, Options, Warning, convert_with};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+
+use super::error::ApplyError;
+use super::files::{ProjectDirectory, label, unreadable};
+use super::{build, existing};
+
+/// How Compose files are converted.
+#[derive(Debug, Args)]
+pub struct ComposeArgs {
+    /// Compose: read variables from this file instead of .env.
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Compose: also apply the services of this profile.
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// Compose: leave out this key although that may widen access or strand data.
+    #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    waive: Vec<String>,
+    /// Compose: build the services that have `build` with the local Docker, and push them to this registry.
+    #[arg(long, value_name = "REGISTRY", value_parser = NonEmptyStringValueParser::new())]
+    registry: Option<String>,
+}
+
+pub struct Project {
+    /// Its first file.
+    pub origin: String,
+    input: Input,
+    directory: ProjectDirectory,
+    options: Options,
+    /// Without built images, and without knowledge of any cluster.
+    draft: Conversion,
+    warned: BTreeSet<Warning>,
+}
+
+impl Project {
+    /// `None` if there are no files.
+    pub fn convert(
+        args: &ComposeArgs,
+        namespace: Option<String>,
+        files: &[(PathBuf, String)],
+    ) -> Result<Option<Self>, ApplyError> {
+        let Some((first, _)) = files.first() else {
+            let has_none =
+                args.env_file.is_empty() && args.profile.is_empty() && args.waive.is_empty() && args.registry.is_none();
+            return if has_none { Ok(None) } else { Err(ApplyError::NoComposeFile) };
+        };
+        let absolute = |path: &Path| std::path::absolute(path).map_err(|error| unreadable(path, error));
+        let mut directory = absolute(first)?;
+        directory.pop();
+        // Links are not followed otherwise: `current -> releases/7` must keep its name.
+        if directory.file_name().is_none() {
+            directory = directory.canonicalize().map_err(|error| unreadable(first, error))?;
+        }
+        let variables =
+            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let input = Input {
+            sources: files.iter().map(|(path, text)| (label(path), text.clone())).collect(),
+            directory_name: directory.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            namespace,
+            environment: variables.collect(),
+            env_files: args.env_file.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?,
+            profiles: args.profile.clone(),
+        };
+        let directory = ProjectDirectory(directory);
+        let options = Options { waived: args.waive.clone(), registry: args.registry.clone(), ..Options::default() };
+        let draft = convert_with(&input, &directory, &options)?;
+        Ok(Some(Self { origin: label(first), input, directory, options, draft, warned: BTreeSet::new() }))
+    }
+
+    pub fn build(&mut self, push: bool) -> Result<(), ApplyError> {
+        if !self.draft.builds.is_empty() {
+            self.options.images = build::run(&self.draft.builds, &self.directory.0, push)?;
+        }
+        Ok(())
+    }
+
+    /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
+    pub async fn convert_for(&mut self, remote: Option<&Remote>) -> Result<Conversion, ApplyError> {
+        let mut options = self.options.clone();
+        if let Some(remote) = remote {
+            options.existing = existing::read(remote, &self.draft).await?;
+        }
+        let conversion = convert_with(&self.input, &self.directory, &options)?;
+        for warning in &conversion.converted.warnings {
+            if self.warned.insert(warning.clone()) {
+                eprintln!("Warning: {warning}");
+            }
+        }
+        Ok(conversion)
+    }
+}

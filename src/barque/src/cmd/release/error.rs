@@ -1,0 +1,40 @@
+//! Why a command about releases failed.
+
+use std::io;
+
+use barque_admin::remote::RemoteError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReleaseError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error("this cluster records no releases; upgrade all of its masters")]
+    Unsupported,
+    #[error("the cluster sent an invalid response")]
+    Response(#[from] serde_json::Error),
+    #[error("namespace {namespace} has no release {name} that you may read; pass -n, or see `barque history`")]
+    NoRelease { namespace: String, name: String },
+    /// The server's message.
+    #[error("{0}")]
+    NoRevision(String),
+    #[error("no revision in the history changed anything")]
+    NothingToUndo,
+    #[error("the newest revision is {newest}; --to must be lower")]
+    NotEarlier { newest: u64 },
+    #[error("revision {revision} already undid revision {undone}; choose one from `barque history` and pass --to")]
+    AlreadyUndone { revision: u64, undone: u64 },
+    #[error("no response: either all objects were restored or none; see `barque history`")]
+    UnknownOutcome,
+    #[error("revision {revision} failed and is still in place: {message}")]
+    Failed { revision: u64, message: String },
+    #[error("revision {revision} was rolled back: {message}")]
+    RolledBack { revision: u64, message: String },
+    #[error("revision {revision} was rolled back ({message}), but the rollback is not healthy")]
+    UnhealthyRollback { revision: u64, message: String, source: Box<ReleaseError> },
+    #[error("revision {revision} was superseded by another before it was healthy; see `barque history`")]
+    Superseded { revision: u64 },
+    #[error("gave up waiting for revision {revision}; the leader still decides about it: see `barque history`")]
+    GaveUp { revision: u64 },
+    #[error("cannot write the output")]
+    Output(#[source] io::Error),
+}

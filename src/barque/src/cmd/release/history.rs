@@ -1,0 +1,65 @@
+//! `barque history`.
+
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_api::table::human_duration;
+use barque_api::world::World;
+use clap::Args;
+
+use super::api::{self, Revision, dns_label};
+use super::error::ReleaseError;
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::{Output, write_stdout};
+
+/// Arguments of `barque history`.
+#[derive(Debug, Args)]
+pub struct ReleaseHistoryArgs {
+    /// The release [default: all of the namespace].
+    #[arg(value_parser = dns_label)]
+    name: Option<String>,
+    /// Namespace of the release [default: the context's namespace, or NAME].
+    #[arg(long, short, value_parser = dns_label)]
+    namespace: Option<String>,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
+    let remote = Remote::open(&args.remote)?;
+    let history = api::history(&remote, args.namespace.as_deref(), args.name.as_deref()).await?;
+    let revisions = api::revisions(&history)?;
+    let output = match args.output {
+        Output::Json => format!("{history:#}\n"),
+        Output::Text if revisions.is_empty() => {
+            format!("No releases in namespace {}.\n", args.namespace.as_deref().unwrap_or(remote.namespace()))
+        }
+        Output::Text => text(&revisions, World::system().now().as_second()),
+    };
+    write_stdout(&output).map_err(ReleaseError::Output)
+}
+
+fn text(revisions: &[Revision], now: i64) -> String {
+    let header = ["RELEASE", "REVISION", "AGE", "USER", "CHANGED", "STATUS", "MESSAGE"];
+    let (mut rows, mut kept) = (vec![header.map(str::to_owned).to_vec()], String::new());
+    for revision in revisions {
+        let (name, number) = (&revision.id.name, revision.id.revision);
+        // One row, also if the reason has several lines.
+        let message = revision.message.replace(char::is_control, " ");
+        rows.push(vec![
+            name.clone(),
+            number.to_string(),
+            human_duration(now.saturating_sub(revision.created).max(0)),
+            revision.user.clone(),
+            revision.changed.to_string(),
+            format!("{:?}", revision.phase),
+            message,
+        ]);
+        for object in &revision.kept {
+            kept.push_str(&format!("Revision {number} of {name} kept {object}\n"));
+        }
+    }
+    format!("{}{kept}", table(&rows))
+}

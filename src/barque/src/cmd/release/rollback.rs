@@ -1,0 +1,94 @@
+//! `barque rollback`.
+
+use barque_admin::remote::RemoteArgs;
+use clap::Args;
+
+use super::api::{self, Revision, RevisionId, dns_label};
+use super::cluster::Cluster;
+use super::error::ReleaseError;
+use super::wait;
+use crate::cmd::output::write_stdout;
+
+/// Arguments of `barque rollback`.
+#[derive(Debug, Args)]
+pub struct ReleaseRollbackArgs {
+    /// The release.
+    #[arg(value_parser = dns_label)]
+    name: String,
+    /// Namespace of the release [default: the context's namespace, or NAME].
+    #[arg(long, short, value_parser = dns_label)]
+    namespace: Option<String>,
+    /// Undo all revisions after this one [default: undo the newest that changed anything].
+    #[arg(long, value_name = "REVISION")]
+    to: Option<u64>,
+    /// Run all checks on the server, but change nothing.
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+    /// Wait until the restored workloads are healthy.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
+    let cluster = Cluster::open(&args.remote)?;
+    let history = api::history(&cluster.remote, args.namespace.as_deref(), Some(&args.name)).await?;
+    let revisions = api::revisions(&history)?;
+    let (newest, to) = choose(&revisions, args.to)?;
+    let applied = api::rollback(&cluster.remote, newest, to, args.dry_run).await?;
+    for note in applied.notes() {
+        cluster.note(note);
+    }
+    write_stdout(&applied.lines("")).map_err(ReleaseError::Output)?;
+    let Some(recorded) = applied.release.filter(|_| !args.dry_run) else { return Ok(()) };
+    let RevisionId { namespace, name, revision } = &recorded.id;
+    cluster.note(format!("Release {namespace}/{name}: revision {revision} goes back to revision {to}."));
+    if args.wait {
+        wait::until_healthy(&cluster, &recorded.id).await?;
+    }
+    Ok(())
+}
+
+/// The newest revision, and the one to go back to. A rollback is undone only on request: whoever
+/// types the command just after the cluster has rolled back does not want the bad revision again.
+fn choose(revisions: &[Revision], to: Option<u64>) -> Result<(&RevisionId, u64), ReleaseError> {
+    let newest = &revisions.last().ok_or(ReleaseError::NothingToUndo)?.id;
+    if let Some(to) = to {
+        let is_earlier = to < newest.revision;
+        return is_earlier.then_some((newest, to)).ok_or(ReleaseError::NotEarlier { newest: newest.revision });
+    }
+    let last = revisions.iter().rfind(|revision| revision.changed > 0 || revision.undoes.is_some());
+    let last = last.ok_or(ReleaseError::NothingToUndo)?;
+    match last.undoes {
+        Some(undone) => Err(ReleaseError::AlreadyUndone { revision: last.id.revision, undone }),
+        None => Ok((newest, last.id.revision.saturating_sub(1))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each entry is the number of changed objects, and the revision that it undoes.
+    fn chosen(history: &[(usize, Option<u64>)], to: Option<u64>) -> Result<(u64, u64), ReleaseError> {
+        let entry = |(&(changed, undoes), revision): (&(usize, Option<u64>), u64)| {
+            let id = RevisionId { revision, ..RevisionId::default() };
+            Revision { id, changed, undoes, ..Revision::default() }
+        };
+        let revisions: Vec<Revision> = history.iter().zip(1_u64..).map(entry).collect();
+        choose(&revisions, to).map(|(newest, to)| (newest.revision, to))
+    }
+
+    #[test]
+    fn the_newest_change_is_undone_unless_it_is_a_rollback() {
+        assert_eq!(chosen(&[(3, None), (1, None), (0, None)], None).unwrap(), (3, 1));
+        assert_eq!(chosen(&[(3, None)], None).unwrap(), (1, 0));
+        assert!(matches!(chosen(&[(0, None)], None), Err(ReleaseError::NothingToUndo)));
+        let undone = [(3, None), (1, None), (1, Some(2))];
+        assert!(matches!(chosen(&undone, None), Err(ReleaseError::AlreadyUndone { revision: 3, undone: 2 })));
+        assert_eq!(chosen(&undone, Some(2)).unwrap(), (3, 2));
+        assert!(matches!(chosen(&undone, Some(3)), Err(ReleaseError::NotEarlier { newest: 3 })));
+    }
+}

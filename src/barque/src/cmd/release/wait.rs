@@ -1,0 +1,102 @@
+//! Follows a revision until the leader has decided about it. The command only looks on: ending it
+//! changes nothing in the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_process::errors::chain;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{self, Phase, Revision, RevisionId, UNWATCHED};
+use super::cluster::Cluster;
+use super::error::ReleaseError;
+
+const POLL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// A new leader takes a moment to begin watching, which is not worth a warning.
+const UNWATCHED_POLLS: usize = 10;
+/// Beyond the revision's own timeout. The leader retries a rollback for five minutes.
+const GRACE: Duration = Duration::from_mins(6);
+
+/// Succeeds if the revision becomes healthy. If it is rolled back, waits for that rollout too.
+pub async fn until_healthy(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
+    let decided = until_decided(cluster, id).await?;
+    if decided.phase != Phase::RolledBack {
+        return verdict(cluster, decided);
+    }
+    let (revision, message) = (id.revision, decided.message);
+    cluster.note(format!("Rolling back revision {revision}: {message}"));
+    let undo = until_decided(cluster, &RevisionId { revision: revision + 1, ..id.clone() }).await;
+    let kept: BTreeSet<&String> = decided.kept.iter().chain(undo.iter().flat_map(|undo| &undo.kept)).collect();
+    for object in kept {
+        cluster.note(format!("Kept {object}"));
+    }
+    Err(match undo.and_then(|undo| verdict(cluster, undo)) {
+        Ok(_) => ReleaseError::RolledBack { revision, message },
+        Err(error) => ReleaseError::UnhealthyRollback { revision, message, source: Box::new(error) },
+    })
+}
+
+fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseError> {
+    let revision = decided.id.revision;
+    match decided.phase {
+        Phase::Healthy => {
+            cluster.note(format!("Revision {revision} is healthy."));
+            Ok(decided)
+        }
+        Phase::Failed => Err(ReleaseError::Failed { revision, message: decided.message }),
+        Phase::RolledBack => Err(ReleaseError::RolledBack { revision, message: decided.message }),
+        Phase::Superseded => Err(ReleaseError::Superseded { revision }),
+        Phase::Progressing => Err(ReleaseError::GaveUp { revision }),
+    }
+}
+
+/// Prints each line of progress when it changes, and rides out failures of masters.
+async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
+    let first = &cluster.remote;
+    let others: Vec<Remote> = first.fallbacks().iter().filter_map(|server| first.at(server)).collect();
+    let masters: Vec<&Remote> = std::iter::once(first).chain(&others).collect();
+    let (started, mut limit) = (Instant::now(), GRACE);
+    let (mut failures, mut unwatched, mut shown) = (0_usize, 0_usize, Vec::<String>::new());
+    while started.elapsed() < limit {
+        let remote = masters[failures % masters.len()];
+        let response = timeout(REQUEST_TIMEOUT, api::revision(remote, id)).await;
+        let lines = match response.unwrap_or_else(|_| Err(remote.silent().into())) {
+            Ok(revision) if revision.phase != Phase::Progressing => return Ok(revision),
+            Ok(revision) => {
+                let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);
+                limit = GRACE.saturating_add(Duration::from_secs(own));
+                unwatched = if revision.message.starts_with(UNWATCHED) { unwatched + 1 } else { 0 };
+                let mut lines = progress(&revision);
+                lines.extend((unwatched >= UNWATCHED_POLLS).then(|| format!("Warning: {}", revision.message)));
+                lines
+            }
+            Err(
+                error @ (ReleaseError::NoRevision(_) | ReleaseError::Remote(RemoteError::Refused { code: 401, .. })),
+            ) => return Err(error),
+            Err(error) => {
+                failures += 1;
+                vec![format!("Warning: {}; retrying", chain(&error))]
+            }
+        };
+        for line in lines.iter().filter(|line| !shown.contains(*line)) {
+            cluster.note(line);
+        }
+        shown = lines;
+        sleep(POLL).await;
+    }
+    Err(ReleaseError::GaveUp { revision: id.revision })
+}
+
+fn progress(revision: &Revision) -> Vec<String> {
+    let mut lines = Vec::new();
+    for workload in &revision.workloads {
+        let state = if workload.message.is_empty() { workload.state.to_lowercase() } else { workload.message.clone() };
+        lines.push(format!("{}: {state}", workload.name));
+    }
+    if !lines.is_empty() && revision.workloads.iter().all(|workload| workload.state == "Healthy") {
+        lines.push(format!("Checking that the workloads stay healthy for {} s.", revision.policy.stable_seconds));
+    }
+    lines
+}

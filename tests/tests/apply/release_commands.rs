@@ -1,0 +1,141 @@
+//! `barque apply`, `diff`, `history` and `rollback` on two clusters.
+
+use std::path::PathBuf;
+
+use barque_tests::kubectl::Output;
+use barque_tests::{Client, Cluster, Options, eventually, process, wait};
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use super::{config_map, find, object};
+
+const PASSWORD: &str = "aHVudGVyMg==";
+
+/// A user's directory, with a kubeconfig for both clusters.
+struct Shell {
+    directory: PathBuf,
+    started: Instant,
+}
+
+impl Shell {
+    /// The context `eu,west` is another name of `eu`.
+    fn new(eu: &Cluster, us: &Cluster) -> Self {
+        let (mut clusters, mut users, mut contexts) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, cluster) in [("eu", eu), ("us", us), ("eu,west", eu)] {
+            let own: Value = serde_yaml::from_str(&std::fs::read_to_string(cluster.kubeconfig()).unwrap()).unwrap();
+            clusters.push(json!({"name": name, "cluster": own["clusters"][0]["cluster"]}));
+            users.push(json!({"name": name, "user": own["users"][0]["user"]}));
+            contexts.push(json!({"name": name, "context": {"cluster": name, "user": name}}));
+        }
+        let shell = Self { directory: eu.scratch().to_owned(), started: Instant::now() };
+        let kubeconfig = json!({"current-context": "eu", "clusters": clusters, "users": users, "contexts": contexts});
+        std::fs::write(shell.directory.join("both"), kubeconfig.to_string()).unwrap();
+        shell
+    }
+
+    fn write(&self, file: &str, objects: &[Value]) {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
+        std::fs::write(self.directory.join(file), list.to_string()).unwrap();
+    }
+
+    async fn run(&self, arguments: &str) -> Output {
+        let mut command = Command::new(process::barque());
+        command.current_dir(&self.directory).env("KUBECONFIG", self.directory.join("both"));
+        command.args(arguments.split_whitespace());
+        let began = Instant::now();
+        let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        let (at, took) = (self.started.elapsed(), began.elapsed());
+        println!("[{at:.1?}] barque {arguments}: {} after {took:.1?}\n{stdout}{stderr}", output.status);
+        Output { call: format!("barque {arguments}"), status: output.status, stdout, stderr }
+    }
+
+    async fn phases(&self, context: &str) -> Vec<Value> {
+        let history = self.run(&format!("history shop --context {context} -o json")).await.ok();
+        assert!(!history.contains(PASSWORD));
+        let history: Value = serde_json::from_str(&history).unwrap();
+        history["items"].as_array().unwrap().iter().map(|item| item["phase"].clone()).collect()
+    }
+}
+
+fn deployment(name: &str, replicas: u32, version: &str) -> Value {
+    let (labels, containers) = (json!({"app": name}), json!([{"name": "web", "image": format!("web:{version}")}]));
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
+    let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
+    object("apps/v1/Deployment", name, json!({"spec": spec}))
+}
+
+fn shop(version: &str) -> [Value; 3] {
+    let secret = object("v1/Secret", "login", json!({"data": {"password": PASSWORD}}));
+    [config_map("settings", version), deployment("web", 1, version), secret]
+}
+
+async fn assert_version(client: &Client, version: &str) {
+    assert_eq!(find(client, "default/configmaps/settings").await.unwrap()["data"]["value"], version);
+    let web = client.get("/apis/apps/v1/namespaces/default/deployments/web").await.unwrap().expect(200).json();
+    assert_eq!(web["spec"]["template"]["spec"]["containers"][0]["image"], format!("web:{version}"));
+    assert_eq!(find(client, "default/secrets/login").await.unwrap()["data"]["password"], PASSWORD);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_release_goes_to_two_clusters() {
+    let start = || Cluster::start(Options { masters: 1, ..Options::simulated(2) });
+    let (first, second) = tokio::join!(start(), start());
+    let (shell, eu, us) = (Shell::new(&first, &second), first.client(), second.client());
+
+    shell.write("shop.json", &shop("1"));
+    let diff = shell.run("diff -f shop.json").await;
+    assert_eq!(diff.status.code(), Some(1));
+    assert!(diff.stdout.contains("+kind: Secret") && !diff.stdout.contains(PASSWORD));
+    assert_eq!(shell.run("diff -f missing.json").await.status.code(), Some(2));
+    assert_eq!(
+        shell.run("apply -f shop.json --context eu,us --stable-for 1s").await.ok(),
+        "eu: healthy\nus: healthy\n"
+    );
+    assert_eq!(shell.run("diff -f shop.json --context eu,us").await.ok(), "");
+
+    // Prune and roll back on one cluster, whose context has a comma in its name.
+    shell.write("shop.json", &shop("2")[..2]);
+    let diff = shell.run("diff -f shop.json --context eu,west --release shop --prune").await.stdout;
+    assert!(diff.contains("configmap/settings (files)") && diff.contains("secret/login would be pruned"));
+    let applied = shell.run("apply -f shop.json --context eu,west --release shop --prune --wait --stable-for 1s").await;
+    assert_eq!(applied.ok(), "configmap/settings configured\ndeployment.apps/web configured\nsecret/login pruned\n");
+    assert_eq!(find(&eu, "default/secrets/login").await, None);
+    assert_eq!(shell.run("history").await.ok().matches("Healthy").count(), 2);
+    shell.run("rollback shop --wait").await.ok();
+    assert_version(&eu, "1").await;
+    assert!(shell.run("rollback shop").await.fails().contains("revision 3 already undid revision 2"));
+
+    // The second cluster refuses the dry run, so the first is not touched.
+    let quota = "/api/v1/namespaces/default/resourcequotas";
+    let hard = json!({"pods": "0", "count/services": "0"});
+    us.post(quota, &object("v1/ResourceQuota", "none", json!({"spec": {"hard": hard}}))).await.unwrap().expect(201);
+    eventually("the quota is in force", || async {
+        let status = find(&us, "default/resourcequotas/none").await.unwrap()["status"].take();
+        if status["used"]["pods"] == "1" { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    shell.write("shop.json", &shop("3"));
+    shell.write("service.json", &[object("v1/Service", "web", json!({"spec": {"ports": [{"port": 80}]}}))]);
+    let refused = shell.run("apply -f shop.json service.json --context eu,us").await.fails();
+    assert!(refused.contains("us: service.json: service/web") && refused.contains("no cluster was changed"));
+    assert_version(&eu, "1").await;
+
+    // Without the Service the dry run passes, but the second cluster can start no Pod.
+    let stopped = shell.run("apply -f shop.json --context eu,us --timeout 25s --stable-for 1s").await;
+    assert_eq!(stopped.stdout, "eu: rolled back\nus: rolled back\n");
+    let reason = stopped.fails();
+    assert!(reason.contains("the release stopped at us") && reason.contains("exceeded quota"));
+    assert_version(&eu, "1").await;
+    assert_version(&us, "1").await;
+    assert_eq!(shell.phases("eu").await, ["Healthy", "RolledBack", "Healthy", "RolledBack", "Healthy"]);
+    assert_eq!(shell.phases("us").await, ["Healthy", "RolledBack", "Healthy"]);
+
+    // Each apply meets the rollouts of the one before.
+    for (version, result) in [("1", " created"), ("2", " configured"), ("3", " configured")] {
+        let many: Vec<Value> = (0..30).map(|index| deployment(&format!("web-{index}"), 2, version)).collect();
+        shell.write("many.json", &many);
+        assert_eq!(shell.run("apply -f many.json").await.ok().matches(result).count(), 30);
+    }
+}
