@@ -202,7 +202,7 @@ const README_LINES: usize = 80;
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
 /// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases.
-/// There is no DNS server to update, and no ACME server.
+/// There is no DNS server to update, and no ACME server. Releases are recorded by the HTTP server.
 const NOT_IN_SCENARIOS: &[&str] = &[
     "acme",
     "bootstrap",
@@ -211,6 +211,7 @@ const NOT_IN_SCENARIOS: &[&str] = &[
     "ingress",
     "leader-events",
     "publish",
+    "releases",
     "service-lb-controller",
     "sessions",
 ];

@@ -82,6 +82,7 @@ pub fn all(
     duties.push(Arc::new(CleanupFinalizer { serves, adds: serves && config.defaults >= Defaults::V3 }));
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
+    duties.push(crate::releases::duty(pipeline));
     Ok(duties)
 }
 

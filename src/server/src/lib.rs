@@ -31,6 +31,7 @@ mod program;
 mod publish;
 mod readiness;
 mod records;
+mod releases;
 mod reload;
 mod renewals;
 pub mod replica;

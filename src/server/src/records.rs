@@ -7,7 +7,7 @@ use barque_raft::RaftStore;
 use barque_runtime::DutyContext;
 use barque_store::{Op, Precondition, RequestId, Store, StoreError, Txn, TxnOutcome};
 
-pub use barque_apiserver::records::{put, read};
+pub use barque_apiserver::records::{put, read, read_once};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -64,6 +64,7 @@ pub const NAMES: &[&str] = &[
     "csrcleaner",
     "apiservice",
     "ingress",
+    "releases",
     "acme",
     "publish",
     "sessions",

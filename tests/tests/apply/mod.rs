@@ -6,6 +6,7 @@ mod compose;
 mod compose_data;
 mod compose_run;
 mod release_commands;
+mod releases;
 mod transactions;
 
 use barque_tests::client::Request;

@@ -323,7 +323,11 @@ pub(super) fn remaining(deadline: Instant) -> Result<Duration, StatusError> {
 }
 
 fn stale_term(target: &Target) -> StatusError {
-    let mut error = target.conflict(&format!("the write was {STALE_TERM}"));
+    fenced(target.conflict(&format!("the write was {STALE_TERM}")))
+}
+
+/// Marks a conflict for [`is_stale_term`].
+pub(super) fn fenced(mut error: StatusError) -> StatusError {
     error.causes.push(Cause {
         reason: STALE_TERM_CAUSE.to_owned(),
         message: STALE_TERM.to_owned(),

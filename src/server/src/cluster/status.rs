@@ -184,6 +184,7 @@ impl ClusterPaths {
         }
         status.problems.extend(failures::problems(&self.store.view().snapshot(), &self.store.members()));
         status.problems.extend(crate::publish::status::problems(&self.store.view().snapshot(), status.term));
+        status.problems.extend(crate::releases::problem(&self.store.view().snapshot(), status.term));
         let usage = self.store.storage_usage();
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
         let members: Vec<Description> = self.store.descriptions().into_values().collect();

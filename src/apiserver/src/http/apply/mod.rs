@@ -1,8 +1,11 @@
-//! `POST /barque/v1/apply`: several objects, all or nothing.
+//! `POST /barque/v1/apply`: several objects, all or nothing; and `/barque/v1/releases`.
 //!
-//! The route needs no permission of its own and grants none: each object is
+//! The routes need no permission of their own and grant none: each object is
 //! authorized and audited as if it were applied alone.
 
+mod history;
+mod options;
+mod rollback;
 mod trails;
 
 use std::sync::Arc;
@@ -18,19 +21,33 @@ use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::Api;
-use super::handle::{Call, method_not_allowed};
-use super::negotiate::{BodyFormat, Offer, accepted, media_type, unsupported};
-use super::path::Route;
+use super::handle::{Call, method_not_allowed, no_such_resource};
+use super::negotiate::{Accepted, BodyFormat, Offer, accepted, media_type, unsupported};
+use super::path::{Route, parse};
 use super::present::encode;
 use super::respond::json_response;
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User, impersonate};
-use crate::pipeline::atomic::{self, Applied, Change, Item, Outcome};
-use crate::pipeline::{Consistency, Permission};
+use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded};
+use crate::pipeline::{Consistency, Permission, RequestContext};
+use options::{ReleaseOptions, refuse_unknown};
 use trails::Trails;
 
 /// A misspelt `dryRun` must not commit, so other parameters are refused.
-const PARAMETERS: [&str; 7] = ["fieldManager", "namespace", "dryRun", "force", "fieldValidation", "timeout", "pretty"];
+const PARAMETERS: [&str; 12] = [
+    "fieldManager",
+    "namespace",
+    "dryRun",
+    "force",
+    "fieldValidation",
+    "timeout",
+    "pretty",
+    "release",
+    "rollbackOnFailure",
+    "prune",
+    "healthTimeout",
+    "stableFor",
+];
 /// Characters of one object's error.
 const MAX_MESSAGE_CHARS: usize = 4_096;
 /// Errors that the message of a `Status` repeats from its causes.
@@ -42,18 +59,26 @@ pub(super) struct Caller {
 }
 
 pub(super) fn is_apply(route: &Route) -> bool {
-    matches!(route, Route::Own(path) if *path == ["v1", "apply"])
+    matches!(route, Route::Own(path) if *path == ["v1", "apply"] || path.get(..2).is_some_and(|start| *start == ["v1", "releases"]))
 }
 
 impl Api {
     pub(super) async fn apply(&self, call: &Call, caller: &Caller) -> Result<Response<Body>, StatusError> {
-        if call.method != Method::POST {
-            return Err(method_not_allowed());
+        let Route::Own(path) = parse(call.uri.path()) else { return Err(no_such_resource()) };
+        let path: Vec<&str> = path.iter().map(String::as_str).collect();
+        let (posts, gets) = (call.method == Method::POST, matches!(call.method, Method::GET | Method::HEAD));
+        match path[..] {
+            [_, "apply"] if posts => self.apply_objects(call, caller).await,
+            [_, _, _] | [_, _, _, _] if gets => self.release_history(call).await,
+            [_, _, namespace, name, "rollback"] if posts => self.roll_back(call, caller, namespace, name).await,
+            [_, "apply"] | [_, _, _] | [_, _, _, _] | [_, _, _, _, "rollback"] => Err(method_not_allowed()),
+            _ => Err(no_such_resource()),
         }
-        if let Some((name, _)) = call.query.pairs().iter().find(|(name, _)| !PARAMETERS.contains(&name.as_str())) {
-            let known = PARAMETERS.join(", ");
-            return Err(StatusError::bad_request(format!("unknown query parameter {name:?}; supported: {known}")));
-        }
+    }
+
+    async fn apply_objects(&self, call: &Call, caller: &Caller) -> Result<Response<Body>, StatusError> {
+        refuse_unknown(&call.query, &PARAMETERS)?;
+        let release = ReleaseOptions::parse(&call.query)?;
         let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
         let request = call.writer("PatchOptions", true)?;
         if request.field_manager.is_empty() {
@@ -71,7 +96,26 @@ impl Api {
             item.context.faults = faults;
             items.push(item);
         }
+        let mut intent = None;
+        if let Some(ReleaseOptions { name, policy, waits, prune }) = release {
+            let intent = intent.insert(Intent::new(&request, &items, namespace, &name, policy, waits));
+            if prune {
+                self.pipeline.prune(&request, &mut items, intent).await?;
+            }
+        }
+        self.commit_items(call, caller, &accepted, &request, items, intent.as_ref()).await
+    }
 
+    /// Authorizes, commits and audits the items, and responds.
+    async fn commit_items(
+        &self,
+        call: &Call,
+        caller: &Caller,
+        accepted: &Accepted,
+        request: &RequestContext,
+        mut items: Vec<Item>,
+        intent: Option<&Intent>,
+    ) -> Result<Response<Body>, StatusError> {
         let impersonated = impersonate::wanted(&call.headers)?;
         let mut trails = Trails::begin(self, caller, &items).await;
         for (index, item) in items.iter_mut().enumerate() {
@@ -86,12 +130,16 @@ impl Api {
             }
         }
 
-        let (error, of_others) = match self.pipeline.apply_atomically(&request, &mut items).await {
-            Ok(Outcome::Applied(results)) => {
-                let body = self.results(&items, &results, request.dry_run, &mut trails).await;
-                return json_response(StatusCode::OK, &accepted, self.options.gzip_threshold_bytes, body.into());
+        let (error, of_others) = match self.pipeline.apply_release(request, &mut items, intent).await {
+            Ok((Outcome::Applied(results), recorded)) => {
+                let mut body = self.results(&items, &results, request.dry_run, &mut trails).await;
+                if intent.is_some() {
+                    append_release(&mut body, &recorded);
+                }
+                body.push(b'}');
+                return json_response(StatusCode::OK, accepted, self.options.gzip_threshold_bytes, body.into());
             }
-            Ok(Outcome::Rejected) => {
+            Ok((Outcome::Rejected, _)) => {
                 let message = "not applied: another object of the request was rejected";
                 let status = json!({"code": 424, "reason": "FailedDependency", "message": message});
                 (rejection(&items), StatusError::of_status(status))
@@ -161,40 +209,65 @@ impl Api {
         Ok(Permission { user, asked })
     }
 
-    /// The response as JSON. Only one object is decoded at a time.
+    /// The response as JSON, without its closing brace. Only one object is decoded at a time.
     async fn results(&self, items: &[Item], results: &[Applied], dry_run: bool, trails: &mut Trails) -> Vec<u8> {
         let mut body = format!(r#"{{"dryRun":{dry_run},"items":["#).into_bytes();
         for (index, (item, applied)) in items.iter().zip(results).enumerate() {
             let (result, code) = match applied.change {
                 Change::Created => ("created", StatusCode::CREATED),
+                // It waits for its finalizers.
+                Change::Configured if item.deletes() => ("deleted", StatusCode::OK),
                 Change::Configured => ("configured", StatusCode::OK),
                 Change::Unchanged => ("unchanged", StatusCode::OK),
                 Change::Deleted => ("deleted", StatusCode::OK),
             };
-            let mut entry = json!({"name": describe(item), "result": result});
+            let mut entry = json!({"name": item.display(), "result": result});
             if applied.revision.0 > 0 {
                 entry["resourceVersion"] = json!(applied.revision.to_string());
             }
             if !item.report.warnings.is_empty() {
                 entry["warnings"] = json!(item.report.warnings);
             }
-            if let Some(object) = self.pipeline.applied_object(applied).await {
-                entry["object"] = Value::Object(object.0);
+            // The right to delete is not the right to read.
+            if !item.deletes() {
+                if let Some(object) = self.pipeline.applied_object(applied).await {
+                    entry["object"] = Value::Object(object.0);
+                }
+                if let Some(object) = self.pipeline.previous_object(applied).await {
+                    entry["previous"] = Value::Object(object.0);
+                }
             }
             trails.finish(index, item, code.as_u16(), entry.get("object")).await;
+            // These come last, and are listed in `pruned`.
+            if item.is_pruned() {
+                continue;
+            }
             if index > 0 {
                 body.push(b',');
             }
             body.extend_from_slice(&encode(&entry));
         }
-        body.extend_from_slice(b"]}");
+        body.push(b']');
         body
     }
 }
 
-fn describe(item: &Item) -> String {
-    let text = |path: &str| item.document.pointer(path).and_then(Value::as_str).unwrap_or_default();
-    manifest::describe(text("/apiVersion"), text("/kind"), text("/metadata/name"))
+/// Adds the fields about the release to an open JSON object.
+fn append_release(body: &mut Vec<u8>, recorded: &Recorded) {
+    let new = recorded.release.as_ref().filter(|_| recorded.created);
+    let mut fields = vec![
+        ("warnings", json!(recorded.warnings)),
+        ("pruned", json!(new.map_or(&[][..], |new| new.pruned.as_slice()))),
+        ("kept", json!(new.map_or(&[][..], |new| new.kept.as_slice()))),
+    ];
+    if let Some(release) = &recorded.release {
+        let (namespace, name, revision) = (&release.namespace, &release.name, release.revision);
+        let summary = json!({"namespace": namespace, "name": name, "revision": revision, "created": recorded.created});
+        fields.push(("release", summary));
+    }
+    for (name, value) in fields {
+        body.extend_from_slice(format!(r#","{name}":{value}"#).as_bytes());
+    }
 }
 
 /// One `Status` with a cause for each rejected object. It has their reason if they
@@ -203,7 +276,7 @@ fn rejection(items: &[Item]) -> StatusError {
     let (mut causes, mut reasons) = (Vec::new(), Vec::new());
     for (index, item) in items.iter().enumerate() {
         let Some(error) = item.error() else { continue };
-        let message = format!("{}: {}", describe(item), error.message).chars().take(MAX_MESSAGE_CHARS).collect();
+        let message = format!("{}: {}", item.display(), error.message).chars().take(MAX_MESSAGE_CHARS).collect();
         causes.push(Cause { reason: error.reason.as_str().to_owned(), message, field: format!("items[{index}]") });
         reasons.push(error.reason);
     }

@@ -1,5 +1,5 @@
 //! Audit events for the objects of an atomic apply. Each object is recorded as a
-//! `patch` of its own, at the level that the policy sets for it, under the
+//! `patch` or `delete` of its own, at the level that the policy sets for it, under the
 //! request's audit id.
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl Trails {
             let (log, asked) = (api.audit.as_ref()?, &item.address.as_ref().ok()?.attributes);
             let (attributes, version) = (Attributes::clone(asked), asked.version.clone());
             let trail = log.trail(audit::Request { attributes, version, ..caller.request.clone() })?;
-            if trail.wants_body() {
+            if trail.wants_body() && !item.deletes() {
                 trail.body(item.document.clone());
             }
             Some(trail)

@@ -5,28 +5,37 @@
 //! addresses, and a Pod finds its new Namespace. The plans are merged and proposed
 //! once. Every object, changed or not, is a precondition; if one fails, the next
 //! attempt keeps the plans that still hold, so that it can overtake controllers.
+//!
+//! The same transaction can record a [release](super::releases), prune, or roll back.
 
+mod action;
+mod hold;
 mod order;
+mod recording;
 mod resolve;
+mod rollback;
 mod stage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use barque_api::quota::QUOTAS;
-use barque_api::{Object, Reason, Resource, StatusError};
+use barque_api::{Object, Reason, Resource, StatusError, manifest};
 use barque_faults::Place;
 use barque_store::{EventKind, Key, Record, RememberedOutcome, RequestId, Revision, Txn, TxnOutcome};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+pub use recording::{Intent, Recorded};
 pub use resolve::{Address, resolve};
 pub(crate) use stage::uncommitted;
 
-use super::execute::{Attempts, Plan, Planned, remaining};
+use super::execute::{Attempts, Plan, Planned, fenced, remaining};
 use super::patch::read_intent;
 use super::{Door, Fingerprint, Notes, Pipeline, RequestContext, Target, model, shown};
 use crate::admission::{ACCOUNTS, DEFAULT_ACCOUNT};
+use action::Action;
+use hold::Hold;
 use stage::{Stage, holds};
 
 /// The stored size of all objects of a request. With their keys and conditions
@@ -56,6 +65,7 @@ pub struct Item {
     pub context: RequestContext,
     /// Of the latest plan.
     pub report: Report,
+    action: Action,
 }
 
 /// What planning an object came to.
@@ -63,6 +73,8 @@ pub struct Item {
 pub struct Report {
     plan: Option<Plan>,
     error: Option<StatusError>,
+    /// Why a deletion or rollback leaves it, or a part of it, alone.
+    kept: Option<String>,
     /// Warnings for the client.
     pub warnings: Vec<String>,
     /// Annotations for its audit event.
@@ -72,7 +84,29 @@ pub struct Report {
 impl Item {
     /// An item that has not been planned yet.
     pub fn new(request: &RequestContext, document: Value, address: Result<Address, StatusError>) -> Self {
-        Self { document, address, context: request.for_one_operation(), report: Report::default() }
+        Self {
+            document,
+            address,
+            context: request.for_one_operation(),
+            report: Report::default(),
+            action: Action::Apply,
+        }
+    }
+
+    /// As kubectl names it: `deployment.apps/web`.
+    pub fn display(&self) -> String {
+        let text = |path: &str| self.document.pointer(path).and_then(Value::as_str).unwrap_or_default();
+        manifest::describe(text("/apiVersion"), text("/kind"), text("/metadata/name"))
+    }
+
+    /// Whether it was added to the request, to delete an object that a release no longer has.
+    pub fn is_pruned(&self) -> bool {
+        matches!(self.action, Action::Prune { .. })
+    }
+
+    /// Whether it deletes its object.
+    pub fn deletes(&self) -> bool {
+        self.address.as_ref().is_ok_and(|address| address.attributes.verb == "delete")
     }
 
     /// Why it was rejected, before or during planning.
@@ -89,6 +123,8 @@ pub struct Applied {
     pub revision: Revision,
     /// Missing from a replayed response if that version has left the history.
     record: Option<Arc<Record>>,
+    /// Only in a dry run.
+    previous: Option<Arc<Record>>,
     row: Option<Arc<Resource>>,
 }
 
@@ -107,7 +143,8 @@ fn addresses(items: &[Item]) -> impl Iterator<Item = &Address> {
 /// The ServiceAccounts `default` that the request's Pods may need before a
 /// controller can create them.
 fn default_accounts(request: &RequestContext, items: &[Item]) -> Vec<Item> {
-    let pods = addresses(items).map(|address| &address.key).filter(|key| &*key.resource == "pods");
+    let written = items.iter().filter(|item| !item.deletes()).filter_map(|item| item.address.as_ref().ok());
+    let pods = written.map(|address| &address.key).filter(|key| &*key.resource == "pods");
     let keys: BTreeSet<Key> = pods.map(|pod| Key::new(ACCOUNTS, &*pod.object.namespace, DEFAULT_ACCOUNT)).collect();
     let context = RequestContext { dry_run: request.dry_run, ..RequestContext::internal("apiserver", None) };
     let document = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": DEFAULT_ACCOUNT}});
@@ -120,27 +157,52 @@ fn default_accounts(request: &RequestContext, items: &[Item]) -> Vec<Item> {
 impl Pipeline {
     /// Applies all items or none. The caller has passed a read barrier.
     pub async fn apply_atomically(&self, request: &RequestContext, items: &mut [Item]) -> Result<Outcome, StatusError> {
-        let mut deadline = Instant::now() + self.timeout(request);
+        Ok(self.apply_release(request, items, None).await?.0)
+    }
+
+    /// As [`Pipeline::apply_atomically`], and records a revision of a release in the same transaction.
+    pub async fn apply_release(
+        &self,
+        request: &RequestContext,
+        items: &mut [Item],
+        intent: Option<&Intent>,
+    ) -> Result<(Outcome, Recorded), StatusError> {
         let mut attempts = Attempts { base: request.request_id.filter(|_| !request.dry_run), number: 0 };
+        if intent.is_some_and(Intent::needs_watcher) && self.committed_attempt(&mut attempts).is_none() {
+            self.require_watcher().await?;
+        }
+        let mut deadline = Instant::now() + self.timeout(request);
         let mut accounts = default_accounts(request, items);
+        let mut hold = Hold::default();
         let mut turn = None;
         loop {
             if let Some(id) = self.committed_attempt(&mut attempts) {
-                return self.replayed(request, id, items).await;
+                return self.replayed(request, id, items, intent).await;
             }
-            let stage = self.stage_all(items, &mut accounts, &mut deadline).await?;
-            if items.iter().any(|item| item.error().is_some()) {
-                // An earlier copy of this request may have committed since, and be the cause.
-                let Some(id) = self.committed_attempt(&mut attempts) else { return Ok(Outcome::Rejected) };
-                return self.replayed(request, id, items).await;
+            let mut stage = self.stage_all(items, &mut accounts, &mut deadline).await?;
+            let is_rejected = items.iter().any(|item| item.error().is_some());
+            let recorded = match intent {
+                Some(intent) if !is_rejected => self.record_release(request, items, intent, &mut stage).await,
+                _ => Ok(Recorded::default()),
+            };
+            // An earlier copy of this request may have committed since, and be the cause.
+            if (is_rejected || recorded.is_err())
+                && let Some(id) = self.committed_attempt(&mut attempts)
+            {
+                return self.replayed(request, id, items, intent).await;
+            }
+            let recorded = recorded?;
+            if is_rejected {
+                return Ok((Outcome::Rejected, recorded));
             }
             if request.dry_run {
                 let preview = |address: &Address| {
                     let (change, record) = stage.preview(&address.key);
                     let revision = record.as_ref().map_or(Revision(0), |record| record.revision());
-                    Applied { change, revision, record, row: stage.row(address).cloned() }
+                    let previous = stage.base.get(&address.key).cloned();
+                    Applied { change, revision, record, previous, row: stage.row(address).cloned() }
                 };
-                return Ok(Outcome::Applied(addresses(items).map(preview).collect()));
+                return Ok((Outcome::Applied(addresses(items).map(preview).collect()), recorded));
             }
             let Stage { preconditions, mut ops, .. } = stage;
             // A proposal that is bound to fail would cost a log entry, and a round trip
@@ -153,25 +215,33 @@ impl Pipeline {
                 if &*outdated.key().resource == QUOTAS && turn.is_none() {
                     turn = self.gates.enter(&outdated.key().object.namespace, deadline).await;
                 }
+                hold.lost(self, outdated.key(), items, deadline).await;
                 continue;
             }
+            ops.extend(hold.release());
             ops.extend(request.fingerprint.map(Fingerprint::op));
             let request_id = attempts.id().unwrap_or_else(|| RequestId(self.world.new_request_id()));
-            let txn = Txn { request_id, actor_term: None, preconditions, ops };
+            let txn = Txn { request_id, actor_term: request.actor_term, preconditions, ops };
             match self.quorum.propose(&*self.store, txn, remaining(deadline)?).await? {
                 TxnOutcome::Committed { .. } => {
                     barque_faults::reach(Place::RequestCommitted);
-                    return self.committed(request, request_id, items);
+                    let outcome = self.committed(request, request_id, items)?;
+                    return Ok((
+                        outcome,
+                        Recorded { warnings: recorded.warnings, ..self.recorded(request_id, intent) },
+                    ));
                 }
                 TxnOutcome::PreconditionFailed { current, .. } => {
                     attempts.number += 1;
-                    if let Some(quota) = current.filter(|record| &*record.key().resource == QUOTAS)
-                        && turn.is_none()
-                    {
-                        turn = self.gates.enter(&quota.key().object.namespace, deadline).await;
+                    let Some(lost) = current else { continue };
+                    if &*lost.key().resource == QUOTAS && turn.is_none() {
+                        turn = self.gates.enter(&lost.key().object.namespace, deadline).await;
                     }
+                    hold.lost(self, lost.key(), items, deadline).await;
                 }
-                TxnOutcome::StaleTerm { .. } => return Err(StatusError::internal("a client's write was fenced")),
+                TxnOutcome::StaleTerm { .. } => {
+                    return Err(fenced(StatusError::new(Reason::Conflict, "leadership was lost; nothing was changed")));
+                }
             }
         }
     }
@@ -222,10 +292,16 @@ impl Pipeline {
     ) -> Result<Plan, StatusError> {
         loop {
             let notes = Notes::default();
-            let plan = self.plan_item(item, address, stage, &notes);
+            let mut kept = None;
+            let plan = match &item.action {
+                Action::Apply => self.plan_item(item, address, stage, &notes),
+                Action::Prune { uid } => self.plan_prune(&item.context, address, stage, &notes, uid, &mut kept),
+                Action::Undo(steps) => self.plan_undo(&item.context, address, stage, &notes, steps, &mut kept),
+            };
             item.report = Report {
                 plan: None,
                 error: None,
+                kept,
                 warnings: notes.take_warnings(),
                 annotations: notes.take_annotations(),
             };
@@ -276,9 +352,15 @@ impl Pipeline {
 
     /// The first response to a repeated request. The store remembers an outcome
     /// just before it publishes the changes, hence the barrier.
-    async fn replayed(&self, request: &RequestContext, id: RequestId, items: &[Item]) -> Result<Outcome, StatusError> {
+    async fn replayed(
+        &self,
+        request: &RequestContext,
+        id: RequestId,
+        items: &[Item],
+        intent: Option<&Intent>,
+    ) -> Result<(Outcome, Recorded), StatusError> {
         self.barrier(Instant::now() + self.timeout(request)).await?;
-        self.committed(request, id, items)
+        Ok((self.committed(request, id, items)?, self.recorded(id, intent)))
     }
 
     /// The results of a committed transaction. They come from the store, not from
@@ -292,7 +374,17 @@ impl Pipeline {
         };
         let applied = |item: &Item| {
             let Address { key, attributes } = item.address.as_ref().ok()?;
-            let result = results.iter().rfind(|result| result.key == *key)?;
+            let Some(result) = results.iter().rfind(|result| result.key == *key) else {
+                // Only an apply always writes.
+                let untouched = Applied {
+                    change: Change::Unchanged,
+                    revision: Revision(0),
+                    record: None,
+                    previous: None,
+                    row: None,
+                };
+                return (!matches!(item.action, Action::Apply)).then_some(untouched);
+            };
             let change = if result.changed {
                 let events = view.changes(&key.resource, Revision(result.revision.0.saturating_sub(1)), 1);
                 match events.ok().and_then(|(events, _)| Some(events.first()?.kind)) {
@@ -304,7 +396,13 @@ impl Pipeline {
                 Change::Unchanged
             };
             let row = registry.by_path(&attributes.group, &attributes.version, &attributes.resource).cloned();
-            Some(Applied { change, revision: result.revision, record: view.version(key, result.revision), row })
+            Some(Applied {
+                change,
+                revision: result.revision,
+                record: view.version(key, result.revision),
+                previous: None,
+                row,
+            })
         };
         items.iter().map(applied).collect::<Option<_>>().map(Outcome::Applied).ok_or_else(gone)
     }
@@ -312,12 +410,20 @@ impl Pipeline {
     /// An applied object in the version of its document. `None` if it cannot be
     /// shown, which must not turn a commit into an error.
     pub async fn applied_object(&self, applied: &Applied) -> Option<Object> {
-        let row = applied.row.as_ref()?;
-        let record = self.shown_record(row, applied.record.clone()?).await.ok()?;
-        let mut object = shown(row, Arc::unwrap_or_clone(record.object_once()));
+        let mut object = self.shown_object(applied.row.as_ref()?, applied.record.clone()?).await?;
         if applied.revision == Revision(0) {
             object.remove(&["metadata", "resourceVersion"]);
         }
         Some(object)
+    }
+
+    /// As [`Pipeline::applied_object`], for the object before a dry run.
+    pub async fn previous_object(&self, applied: &Applied) -> Option<Object> {
+        self.shown_object(applied.row.as_ref()?, applied.previous.clone()?).await
+    }
+
+    async fn shown_object(&self, row: &Resource, record: Arc<Record>) -> Option<Object> {
+        let record = self.shown_record(row, record).await.ok()?;
+        Some(shown(row, Arc::unwrap_or_clone(record.object_once())))
     }
 }

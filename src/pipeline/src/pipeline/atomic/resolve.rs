@@ -24,9 +24,13 @@ pub struct Address {
 
 impl Address {
     pub(super) fn new(group: &str, version: &str, plural: &str, key: Key) -> Self {
+        Self::for_verb("patch", group, version, plural, key)
+    }
+
+    pub(super) fn for_verb(verb: &str, group: &str, version: &str, plural: &str, key: Key) -> Self {
         let name = &*key.object.name;
         let namespace = if &*key.resource == NAMESPACES { name } else { &*key.object.namespace };
-        let attributes = Attributes::from_texts(["patch", group, version, plural, "", namespace, name, "", "", ""]);
+        let attributes = Attributes::from_texts([verb, group, version, plural, "", namespace, name, "", "", ""]);
         Self { key, attributes: Arc::new(attributes) }
     }
 }

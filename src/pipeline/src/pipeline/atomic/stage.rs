@@ -36,7 +36,8 @@ pub(super) fn holds(condition: &Precondition, snapshot: &Snapshot) -> bool {
 }
 
 pub(super) struct Stage {
-    base: Arc<Snapshot>,
+    /// The committed state.
+    pub base: Arc<Snapshot>,
     registry: Arc<Registry>,
     /// The kinds of the staged definitions, by storage name.
     defined: HashMap<Arc<str>, Vec<Arc<Resource>>>,

@@ -6,11 +6,20 @@ use crate::pipeline::{Pipeline, attributes};
 
 impl Pipeline {
     /// Whether a user may do `verb` to every object that a revision applied. Kinds that are no longer
-    /// served are left out.
+    /// served are left out. A revision without objects counts as a ConfigMap in its namespace, except
+    /// for its applier.
     pub async fn may_all(&self, user: &User, verb: &str, release: &Release) -> bool {
+        let mut targets = Vec::new();
         for member in &release.objects {
-            let Ok(target) = self.target(&member.storage, &member.namespace, &member.name) else { continue };
-            if member.applied && self.decide_fully(user, &attributes(verb, &target, "")).await != Decision::Allow {
+            if member.applied {
+                targets.extend(self.target(&member.storage, &member.namespace, &member.name).ok());
+            }
+        }
+        if targets.is_empty() && user.name != release.user.name {
+            targets.extend(self.target("configmaps", &release.namespace, "").ok());
+        }
+        for target in targets {
+            if self.decide_fully(user, &attributes(verb, &target, "")).await != Decision::Allow {
                 return false;
             }
         }

@@ -6,7 +6,16 @@
 
 mod access;
 pub mod health;
+pub(super) mod protect;
 mod record;
+mod retention;
+pub(super) mod revert;
+mod watcher;
 
 pub use health::{Health, WORKLOADS, health, previous_template, stuck_pods};
-pub use record::{Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, list};
+pub use record::{
+    Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, head, heads, list, undecided,
+};
+pub use retention::expired;
+pub use revert::{Undo, undo};
+pub use watcher::{UNWATCHED, is_watched, watcher};

@@ -1,9 +1,13 @@
 //! What the store holds for each revision of a release: a small record that the leader updates,
 //! and the objects before and after, which are written once.
+//!
+//! Both are named `NAMESPACE-UID.NAME.REVISION`, outside any namespace: the namespace controller
+//! would wait for them forever.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use barque_store::{Key, Snapshot};
+use barque_store::{Key, ObjectName, Record, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -50,6 +54,8 @@ pub struct Release {
     pub objects: Vec<Member>,
     /// Objects that a rollback or pruning left alone, each with the reason.
     pub kept: Vec<String>,
+    /// The objects that it pruned.
+    pub pruned: Vec<String>,
 }
 
 /// Who applied a revision: a stored [`User`].
@@ -90,6 +96,13 @@ pub struct Policy {
     pub timeout_seconds: u64,
     /// How long they must stay healthy.
     pub stable_seconds: u64,
+}
+
+impl Policy {
+    /// The longest timeout.
+    pub const MAX_TIMEOUT_SECONDS: u64 = 86_400;
+    /// The longest time to stay healthy.
+    pub const MAX_STABLE_SECONDS: u64 = 3_600;
 }
 
 impl Default for Policy {
@@ -149,7 +162,9 @@ pub struct Changed {
     pub before: Option<Value>,
     /// `None` if it was deleted.
     pub after: Option<Value>,
-    /// Its `managedFields` before.
+    /// The field manager that changed it.
+    pub manager: String,
+    /// The `managedFields` to put back: the manager's, or for a deleted object everybody's.
     pub fields: Option<Value>,
 }
 
@@ -166,12 +181,7 @@ impl Release {
 
     /// Padded, so that the store lists revisions in order.
     fn key_in(&self, resource: &str) -> Key {
-        Key::new(resource, self.namespace.as_str(), format!("{}.{:010}", self.name, self.revision))
-    }
-
-    /// Whether its namespace still exists.
-    pub fn is_current(&self, snapshot: &Snapshot) -> bool {
-        snapshot.find(NAMESPACES, "", &self.namespace).is_some_and(|namespace| namespace.uid() == self.namespace_uid)
+        Key::new(resource, "", format!("{}.{}.{:010}", self.namespace_uid, self.name, self.revision))
     }
 
     /// What it changed; `None` if that is not recorded.
@@ -179,17 +189,86 @@ impl Release {
         if self.changed == 0 {
             return Some(Vec::new());
         }
-        records::read_once(snapshot.get(&self.contents_key()).filter(|_| self.restorable)?)
+        records::read_once(snapshot.get(&self.contents_key())?)
     }
 }
 
-/// The revisions of one release or of all in a namespace, ascending by name and revision.
+/// The namespace's uid and the release's name in the key of a revision.
+pub(super) fn identity(record: &Record) -> (&str, &str) {
+    let mut parts = record.key().object.name.split('.');
+    (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+}
+
+fn stored(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Arc<Record>> {
+    let Some(uid) = snapshot.find(NAMESPACES, "", namespace).map(|record| record.uid()) else { return Vec::new() };
+    let prefix = name.map_or_else(|| format!("{uid}."), |name| format!("{uid}.{name}."));
+    let following = snapshot.list_after(RELEASES, None, Some(&ObjectName::new("", prefix.as_str())));
+    following.take_while(|record| record.key().object.name.starts_with(&prefix)).cloned().collect()
+}
+
+/// The revisions of one release or of all in a namespace, by name and then ascending.
 pub fn list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Release> {
-    let prefix = name.map(|name| format!("{name}.")).unwrap_or_default();
-    snapshot
-        .list(RELEASES, Some(namespace))
-        .filter(|record| record.key().object.name.starts_with(&prefix))
-        .filter_map(|record| records::read_once::<Release>(record))
-        .filter(|release| release.is_current(snapshot))
-        .collect()
+    stored(snapshot, namespace, name).iter().filter_map(|record| records::read_once(record)).collect()
+}
+
+/// The newest revision of a release.
+pub fn head(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Release> {
+    records::read_once(stored(snapshot, namespace, Some(name)).last()?)
+}
+
+/// The newest revision of every release.
+pub fn heads(snapshot: &Snapshot) -> Vec<Release> {
+    let newest: BTreeMap<(&str, &str), &Arc<Record>> =
+        snapshot.list(RELEASES, None).fold(BTreeMap::new(), |mut newest, record| {
+            newest.insert(identity(record), record);
+            newest
+        });
+    let is_current = |release: &Release| {
+        snapshot.find(NAMESPACES, "", &release.namespace).is_some_and(|record| record.uid() == release.namespace_uid)
+    };
+    newest.into_values().filter_map(|record| records::read_once::<Release>(record)).filter(is_current).collect()
+}
+
+/// The revisions that stand or fall with the last one: itself and, if it is armed, the armed ones
+/// just before it that were never decided.
+pub fn undecided(revisions: &[Release]) -> &[Release] {
+    let Some((last, earlier)) = revisions.split_last() else { return revisions };
+    let joins = |it: &&Release| last.policy.rollback && it.policy.rollback && it.phase == Phase::Superseded;
+    &revisions[earlier.len() - earlier.iter().rev().take_while(joins).count()..]
+}
+
+/// What ascending revisions did to each object, newest first.
+///
+/// # Errors
+/// The number of a revision whose contents are not recorded.
+pub fn changes(snapshot: &Snapshot, revisions: &[Release]) -> Result<BTreeMap<Key, Vec<Changed>>, u64> {
+    let mut changes: BTreeMap<Key, Vec<Changed>> = BTreeMap::new();
+    for release in revisions.iter().rev() {
+        for changed in release.contents(snapshot).ok_or(release.revision)? {
+            changes.entry(changed.member.key()).or_default().push(changed);
+        }
+    }
+    Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_armed_revisions_that_were_never_decided_fall_with_the_newest() {
+        let count = |revisions: &[(bool, Phase)]| {
+            let release = |&(rollback, phase): &(bool, Phase)| Release {
+                policy: Policy { rollback, ..Policy::default() },
+                phase,
+                ..Release::default()
+            };
+            undecided(&revisions.iter().map(release).collect::<Vec<_>>()).len()
+        };
+        let (open, armed) = ((true, Phase::Superseded), (true, Phase::Progressing));
+        assert_eq!(count(&[]), 0);
+        assert_eq!(count(&[open, (true, Phase::Healthy), open, open, armed]), 3);
+        assert_eq!(count(&[open, (false, Phase::Superseded), armed]), 1);
+        assert_eq!(count(&[open, (false, Phase::Progressing)]), 1);
+    }
 }

@@ -1,0 +1,37 @@
+//! `POST /barque/v1/releases/NAMESPACE/NAME/rollback`: undoes revisions in one transaction.
+
+use axum::body::Body;
+use barque_api::StatusError;
+use http::Response;
+
+use super::Caller;
+use super::options::{number, refuse_unknown};
+use crate::http::Api;
+use crate::http::handle::Call;
+use crate::http::negotiate::{Offer, accepted};
+use crate::pipeline::Consistency;
+
+const PARAMETERS: [&str; 5] = ["revision", "to", "dryRun", "timeout", "pretty"];
+
+impl Api {
+    pub(super) async fn roll_back(
+        &self,
+        call: &Call,
+        caller: &Caller,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Response<Body>, StatusError> {
+        refuse_unknown(&call.query, &PARAMETERS)?;
+        let revision = |parameter: &str| {
+            number(&call.query, parameter, 0..=u64::from(u32::MAX))?
+                .ok_or_else(|| StatusError::bad_request(format!("the query parameter {parameter} is required")))
+        };
+        let (latest, to) = (revision("revision")?, revision("to")?);
+        let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
+        let request = call.writer("PatchOptions", true)?;
+        self.pipeline.snapshot(Consistency::Linearizable).await?;
+        let reason = format!("rolled back by {}", call.user.name);
+        let (items, intent) = self.pipeline.prepare_rollback(&request, namespace, name, latest, to, &reason).await?;
+        self.commit_items(call, caller, &accepted, &request, items, Some(&intent)).await
+    }
+}

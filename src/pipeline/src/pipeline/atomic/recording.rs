@@ -1,0 +1,331 @@
+//! Adds the next revision of a release to a staged transaction, and finds what to prune.
+
+use std::collections::{BTreeMap, HashSet};
+
+use barque_api::{Reason, StatusError};
+use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId};
+
+use super::action::Action;
+use super::stage::Stage;
+use super::{Change, Item, MAX_STORED_BYTES, addresses};
+use crate::admission::NAMESPACES;
+use crate::pipeline::releases::protect::Protected;
+use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, revert};
+use crate::pipeline::{Pipeline, RequestContext};
+use crate::records;
+
+/// Objects that a release remembers, including those that are left for pruning.
+const MAX_MEMBERS: usize = 2_000;
+/// Entries of [`Release::kept`].
+const MAX_KEPT: usize = 200;
+/// Nothing is stored under this resource. The store remembers a deletion in it, which tells a request
+/// that needed no new revision from one that was not allowed to record any.
+const UNCHANGED: &str = "unchangedreleases.barque";
+
+/// The revision that a request is to record.
+#[derive(Debug, Default)]
+pub struct Intent {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) field_manager: String,
+    pub(super) policy: Policy,
+    /// The client waits for a verdict, even if nothing changes.
+    pub(super) waits: bool,
+    /// The items were derived from this revision, which must still be the newest; 0 for none.
+    pub(super) based_on: Option<u64>,
+    /// Objects that got no item, each with the reason.
+    pub(super) kept: Vec<String>,
+    pub(super) undoing: Option<Undoing>,
+}
+
+/// What only a rollback records.
+#[derive(Debug)]
+pub(super) struct Undoing {
+    /// The revision that it returns to.
+    pub to: u64,
+    /// The members of that revision.
+    pub members: Vec<Member>,
+    /// For the message of the revision that is undone.
+    pub reason: String,
+}
+
+impl Intent {
+    /// The release lives in the request's namespace if an object does, else in the first object's, else in `default`.
+    pub fn new(
+        request: &RequestContext,
+        items: &[Item],
+        namespace: &str,
+        name: &str,
+        policy: Policy,
+        waits: bool,
+    ) -> Self {
+        let used: Vec<&str> =
+            addresses(items).map(|address| &*address.key.object.namespace).filter(|used| !used.is_empty()).collect();
+        let namespace = if used.contains(&namespace) { namespace } else { used.first().copied().unwrap_or("default") };
+        Self {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            field_manager: request.field_manager.to_string(),
+            policy,
+            waits,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn needs_watcher(&self) -> bool {
+        self.policy.rollback || self.waits
+    }
+
+    /// A plain apply worked before there were releases, so it goes on where it cannot be recorded.
+    fn unrecorded(&self, error: StatusError) -> Result<Recorded, StatusError> {
+        if self.needs_watcher() || self.based_on.is_some() {
+            return Err(error);
+        }
+        Ok(Recorded { warnings: vec![format!("not recorded as a release: {}", error.message)], ..Recorded::default() })
+    }
+}
+
+/// What a request did to its release.
+#[derive(Debug, Default)]
+pub struct Recorded {
+    /// The newest revision; `None` if the request is not recorded.
+    pub release: Option<Release>,
+    /// Whether this request added it.
+    pub created: bool,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn forbidden(release: &Release) -> StatusError {
+    let Release { name, namespace, .. } = release;
+    let why = format!("release {name:?} in namespace {namespace:?} has objects that this user cannot patch");
+    StatusError::new(Reason::Forbidden, why)
+}
+
+impl Pipeline {
+    /// Adds items that delete the release's earlier objects that the request lacks.
+    pub async fn prune(
+        &self,
+        request: &RequestContext,
+        items: &mut Vec<Item>,
+        intent: &mut Intent,
+    ) -> Result<(), StatusError> {
+        let snapshot = self.store.view().snapshot();
+        let head = releases::head(&snapshot, &intent.namespace, &intent.name);
+        intent.based_on = Some(head.as_ref().map_or(0, |head| head.revision));
+        // An object without an address would look as if it were left out.
+        let Some(head) = head.filter(|_| items.iter().all(|item| item.address.is_ok())) else { return Ok(()) };
+        if !self.may_all(&request.user, "patch", &head).await {
+            return Err(forbidden(&head));
+        }
+        let applied: HashSet<Key> = addresses(items).map(|address| address.key.clone()).collect();
+        let mut protected = None;
+        for member in &head.objects {
+            let key = member.key();
+            let live = snapshot.get(&key).filter(|live| live.uid() == member.uid && !applied.contains(&key));
+            let Some(live) = live else { continue };
+            let protected = protected
+                .get_or_insert_with(|| Protected::new(&snapshot, &self.registry(), &head.namespace, &head.name));
+            match protected.reason(live) {
+                Some(why) => intent.kept.push(format!("{}: {why}", member.display)),
+                None => items.extend(self.item_for(request, member, Action::Prune { uid: member.uid.clone() })),
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the records of the next revision to a stage that holds all items.
+    pub(super) async fn record_release(
+        &self,
+        request: &RequestContext,
+        items: &[Item],
+        intent: &Intent,
+        stage: &mut Stage,
+    ) -> Result<Recorded, StatusError> {
+        let head = releases::head(&stage.base, &intent.namespace, &intent.name);
+        let newest = head.as_ref().map_or(0, |head| head.revision);
+        if intent.based_on.is_some_and(|expected| expected != newest) {
+            let why = format!("the newest revision of release {:?} is now {newest}; nothing was changed", intent.name);
+            return Err(StatusError::new(Reason::Conflict, why));
+        }
+        if let Some(head) = &head
+            && !self.may_all(&request.user, "patch", head).await
+        {
+            return intent.unrecorded(forbidden(head));
+        }
+        let Some(namespace) = stage.preview(&Key::new(NAMESPACES, "", intent.namespace.as_str())).1 else {
+            return intent.unrecorded(StatusError::not_found("", NAMESPACES, &intent.namespace));
+        };
+        let contents: Vec<Changed> =
+            items.iter().filter_map(|item| changed(item, stage, &intent.field_manager)).collect();
+        let kept = items.iter().filter_map(|item| Some(format!("{}: {}", item.display(), item.report.kept.as_ref()?)));
+        let is_deleted = |item: &&Item| item.report.plan.as_ref().is_some_and(|plan| !plan.ops.is_empty());
+        let release = Release {
+            namespace: intent.namespace.clone(),
+            namespace_uid: namespace.uid().to_owned(),
+            name: intent.name.clone(),
+            field_manager: intent.field_manager.clone(),
+            message: intent.undoing.as_ref().map(|it| format!("rollback to revision {}", it.to)).unwrap_or_default(),
+            revision: newest + 1,
+            created: self.world.now().as_second(),
+            user: Applier::from(&*request.user),
+            policy: intent.policy,
+            phase: Phase::Progressing,
+            undoes: intent.undoing.as_ref().map(|_| newest),
+            restorable: true,
+            changed: contents.len(),
+            objects: members(items, intent, head.as_ref(), stage),
+            kept: intent.kept.iter().cloned().chain(kept).take(MAX_KEPT).collect(),
+            pruned: items.iter().filter(|item| item.is_pruned()).filter(is_deleted).map(Item::display).collect(),
+        };
+        stage_revision(intent, head, release, &contents, stage)
+    }
+
+    /// What a committed request recorded, according to the store: another copy of it may be the one that committed.
+    pub(super) fn recorded(&self, id: RequestId, intent: Option<&Intent>) -> Recorded {
+        let view = self.store.view();
+        let (Some(intent), Some(RememberedOutcome::Committed { results, .. })) = (intent, view.remembered_outcome(id))
+        else {
+            return Recorded::default();
+        };
+        let snapshot = view.snapshot();
+        let last = |resource: &str| results.iter().rfind(|result| &*result.key.resource == resource);
+        match last(RELEASES) {
+            Some(result) => {
+                let release = snapshot.get(&result.key).and_then(|record| records::read_once(record));
+                Recorded { release, created: true, warnings: Vec::new() }
+            }
+            None if last(UNCHANGED).is_some() => {
+                Recorded { release: releases::head(&snapshot, &intent.namespace, &intent.name), ..Recorded::default() }
+            }
+            None => Recorded::default(),
+        }
+    }
+}
+
+fn stage_revision(
+    intent: &Intent,
+    head: Option<Release>,
+    mut release: Release,
+    contents: &[Changed],
+    stage: &mut Stage,
+) -> Result<Recorded, StatusError> {
+    let mut warnings = Vec::new();
+    if intent.undoing.is_none() {
+        warnings.extend(release.kept.iter().map(|kept| format!("not pruned: {kept}")));
+    }
+    let is_open = |head: &Release| head.phase == Phase::Progressing;
+    let is_armed = head.as_ref().is_some_and(|head| is_open(head) && head.policy.rollback);
+    if contents.is_empty() && intent.policy.rollback && !is_armed {
+        warnings.push("nothing changes, so a failure will roll nothing back".to_owned());
+    }
+    let mut preconditions = vec![Precondition::Absent(release.key())];
+    let mut ops = Vec::new();
+    if let Some(mut head) = head {
+        let is_repeat = contents.is_empty() && intent.undoing.is_none() && head.objects == release.objects;
+        if is_repeat && (is_open(&head) || !intent.waits) {
+            stage.preconditions.extend(preconditions);
+            stage.ops.push(Op::Delete(Key::new(UNCHANGED, "", "release")));
+            return Ok(Recorded { release: Some(head), created: false, warnings });
+        }
+        preconditions.extend(stage.base.get(&head.key()).map(|old| Precondition::Revision(head.key(), old.revision())));
+        if let Some(undoing) = &intent.undoing {
+            head.phase = Phase::RolledBack;
+            head.message.clone_from(&undoing.reason);
+            head.kept.clone_from(&release.kept);
+        } else if is_open(&head) {
+            if is_armed && !intent.policy.rollback {
+                warnings
+                    .push(format!("revision {} was still being watched, and will not be rolled back", head.revision));
+            }
+            head.phase = Phase::Superseded;
+            head.message = format!("superseded by revision {}", release.revision);
+        }
+        ops.push(records::put(head.key(), &head));
+    }
+
+    let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
+    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&records::put(release.key(), &release));
+    let too_large = |what: &str| {
+        let why = format!("with {what}, the objects take more than {MAX_STORED_BYTES} bytes; split the release");
+        StatusError::new(Reason::RequestEntityTooLarge, why)
+    };
+    if used > MAX_STORED_BYTES && intent.undoing.is_none() {
+        return intent.unrecorded(too_large("the release's records"));
+    }
+    if !contents.is_empty() {
+        let op = records::put(release.contents_key(), &contents);
+        if used + size(&op) <= MAX_STORED_BYTES {
+            ops.push(op);
+        } else if intent.policy.rollback {
+            return Err(too_large("the copies for a rollback"));
+        } else {
+            release.restorable = false;
+            warnings.push(format!("revision {} is too large to be rolled back", release.revision));
+        }
+    }
+    // Last, where `Pipeline::recorded` looks for it.
+    ops.push(records::put(release.key(), &release));
+    stage.preconditions.extend(preconditions);
+    stage.ops.extend(ops);
+    Ok(Recorded { release: Some(release), created: true, warnings })
+}
+
+fn member(item: &Item, key: &Key, uid: &str) -> Member {
+    Member {
+        storage: key.resource.to_string(),
+        namespace: key.object.namespace.to_string(),
+        name: key.object.name.to_string(),
+        uid: uid.to_owned(),
+        display: item.display(),
+        applied: true,
+    }
+}
+
+/// What the stage does to an item's object, if it is more than bookkeeping.
+fn changed(item: &Item, stage: &Stage, manager: &str) -> Option<Changed> {
+    let key = &item.address.as_ref().ok()?.key;
+    let (change, record) = stage.preview(key);
+    let record = record.filter(|_| change != Change::Unchanged)?;
+    let old = stage.base.get(key).map(|old| old.object_once());
+    if old.as_ref().is_some_and(|old| old.is_terminating()) {
+        return None;
+    }
+    let new = Some(record.object_once()).filter(|new| change != Change::Deleted && !new.is_terminating());
+    let (before, after) = (old.as_deref().map(revert::content), new.as_deref().map(revert::content));
+    let fields = old.map(|old| revert::fields(&old, manager, after.is_none()));
+    (before != after).then(|| Changed {
+        member: member(item, key, record.uid()),
+        before,
+        after,
+        manager: manager.to_owned(),
+        fields,
+    })
+}
+
+/// The objects of the request or of the revision that it returns to, and earlier members that still exist.
+fn members(items: &[Item], intent: &Intent, head: Option<&Release>, stage: &Stage) -> Vec<Member> {
+    let uid_after = |key: &Key| match stage.preview(key) {
+        (Change::Deleted, _) | (_, None) => None,
+        (change, Some(record)) => Some((change, record.uid().to_owned())),
+    };
+    let mut members = BTreeMap::new();
+    for item in items.iter().filter(|item| matches!(item.action, Action::Apply)) {
+        let Ok(address) = &item.address else { continue };
+        if let Some((_, uid)) = uid_after(&address.key) {
+            members.insert(address.key.clone(), member(item, &address.key, &uid));
+        }
+    }
+    let restored = intent.undoing.iter().flat_map(|undoing| undoing.members.iter().cloned());
+    let earlier = head.into_iter().flat_map(|head| &head.objects);
+    let known: HashSet<&str> = earlier.clone().map(|member| member.uid.as_str()).collect();
+    for member in restored.chain(earlier.map(|member| Member { applied: false, ..member.clone() })) {
+        let Some((change, uid)) = uid_after(&member.key()) else { continue };
+        // A rollback, this one or an earlier one, gives a pruned object a new uid.
+        let is_ours = uid == member.uid || change == Change::Created || known.contains(uid.as_str());
+        if is_ours && members.len() < MAX_MEMBERS {
+            members.entry(member.key()).or_insert(Member { uid, ..member });
+        }
+    }
+    members.into_values().collect()
+}

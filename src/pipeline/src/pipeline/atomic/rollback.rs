@@ -1,0 +1,189 @@
+//! The items that undo revisions of a release, and rollbacks that the leader decides on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use barque_api::{Object, Reason, StatusError};
+use barque_store::{Key, Record, Snapshot};
+use serde_json::{Value, json};
+
+use super::action::{Action, was_created};
+use super::recording::{Intent, Undoing, forbidden};
+use super::{Item, Outcome};
+use crate::pipeline::releases::protect::{self, Protected};
+use crate::pipeline::releases::{self, Changed, Member, Policy, Release, Undo, WORKLOADS, undo};
+use crate::pipeline::{Permission, Pipeline, RequestContext, judge};
+
+impl Pipeline {
+    /// The items that undo the revisions after `to`, up to `latest`. [`Pipeline::apply_release`]
+    /// refuses them unless `latest` is the newest. The caller has passed a read barrier.
+    pub async fn prepare_rollback(
+        &self,
+        request: &RequestContext,
+        namespace: &str,
+        name: &str,
+        latest: u64,
+        to: u64,
+        reason: &str,
+    ) -> Result<(Vec<Item>, Intent), StatusError> {
+        if to >= latest {
+            return Err(StatusError::bad_request(format!("the revision to return to must be below {latest}")));
+        }
+        let snapshot = self.store.view().snapshot();
+        let mut revisions = releases::list(&snapshot, namespace, Some(name));
+        revisions.retain(|release| (to..=latest).contains(&release.revision));
+        let Some(head) = revisions.last().filter(|head| head.revision == latest) else {
+            let why = format!("release {name:?} in namespace {namespace:?} has no revision {latest}");
+            return Err(StatusError::new(Reason::NotFound, why));
+        };
+        if !self.may_all(&request.user, "patch", head).await {
+            return Err(forbidden(head));
+        }
+        let target = revisions.first().filter(|first| first.revision == to);
+        let undone = &revisions[usize::from(target.is_some())..];
+        let unrecorded = |revision: u64| {
+            StatusError::expired(format!("revision {revision} cannot be undone: its changes are not in the history"))
+        };
+        if undone.len() as u64 != latest - to {
+            return Err(unrecorded(to + 1));
+        }
+        let changes = releases::changes(&snapshot, undone).map_err(unrecorded)?;
+        let members = match target {
+            Some(target) => target.objects.clone(),
+            None if to == 0 => Vec::new(),
+            None => former_members(head, &changes),
+        };
+        let (items, kept) = self.undo_items(request, &snapshot, head, changes);
+        let intent = Intent {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            field_manager: head.field_manager.clone(),
+            policy: Policy { rollback: false, ..head.policy },
+            waits: false,
+            based_on: Some(latest),
+            kept,
+            undoing: Some(Undoing { to, members, reason: reason.to_owned() }),
+        };
+        Ok((items, intent))
+    }
+
+    /// An item for each object, except for those that must not be deleted, which come with the reason.
+    fn undo_items(
+        &self,
+        request: &RequestContext,
+        snapshot: &Snapshot,
+        head: &Release,
+        changes: BTreeMap<Key, Vec<Changed>>,
+    ) -> (Vec<Item>, Vec<String>) {
+        let deletes = changes.values().any(|steps| was_created(steps));
+        let protected = deletes.then(|| Protected::new(snapshot, &self.registry(), &head.namespace, &head.name));
+        let protection = |live: &Record| protected.as_ref().and_then(|protected| protected.reason(live));
+        // Workloads that stay as they are, and still need what was created for them.
+        let mut staying = Vec::new();
+        for (key, steps) in changes.iter().filter(|(key, _)| WORKLOADS.contains(&&*key.resource)) {
+            let Some(live) = snapshot.get(key) else { continue };
+            let object = live.object_once();
+            let conflicts = matches!(undo(steps, Some(&*object)), Undo::Conflict(_));
+            if conflicts || (was_created(steps) && protection(live).is_some()) {
+                staying.push(object);
+            }
+        }
+        let (mut items, mut kept) = (Vec::new(), Vec::new());
+        for (key, steps) in changes {
+            let Some(member) = steps.first().map(|newest| newest.member.clone()) else { continue };
+            let is_used = staying.iter().any(|workload| {
+                let template = workload.get(&["spec", "template", "spec"]);
+                workload.namespace() == member.namespace
+                    && workload.uid() != member.uid
+                    && template.is_some_and(|template| protect::mentions(template, &member.name))
+            });
+            let doomed = snapshot.get(&key).filter(|_| was_created(&steps));
+            let why = doomed.and_then(|live| protection(live).or(is_used.then_some("a workload that is kept uses it")));
+            if let Some(why) = why {
+                kept.push(format!("{}: {why}", member.display));
+            } else if let Some(item) = self.item_for(request, &member, Action::Undo(steps)) {
+                items.push(item);
+            } else {
+                kept.push(format!("{}: its kind is no longer served", member.display));
+            }
+        }
+        (items, kept)
+    }
+
+    /// Rolls a release back for the leader, with the rights of the request's user. What that user may
+    /// not delete stays, so that the rest is still restored. Returns the objects that were kept.
+    pub async fn roll_back(
+        &self,
+        request: &RequestContext,
+        head: &Release,
+        to: u64,
+        reason: &str,
+    ) -> Result<Vec<String>, StatusError> {
+        let (all, mut intent) =
+            self.prepare_rollback(request, &head.namespace, &head.name, head.revision, to, reason).await?;
+        let mut items = Vec::with_capacity(all.len());
+        for mut item in all {
+            let asked = item.address.clone()?.attributes;
+            let decision = self.decide_fully(&request.user, &asked).await;
+            match judge(&request.user, &asked, decision) {
+                Ok(()) => {
+                    item.context.permission = Some(Permission { user: Arc::clone(&request.user), asked });
+                    items.push(item);
+                }
+                Err(_) if item.deletes() => {
+                    intent.kept.push(format!("{}: the applier may not delete it", item.display()))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let (outcome, recorded) = self.apply_release(request, &mut items, Some(&intent)).await?;
+        first_error(&outcome, &items)?;
+        Ok(recorded.release.map(|release| release.kept).unwrap_or_default())
+    }
+
+    /// Replaces a workload's Pod template and returns the workload; `None` if that would overwrite a change
+    /// since this version. Who owns which field stays as it is, so the next apply meets no conflict.
+    pub async fn restore_template(
+        &self,
+        request: &RequestContext,
+        workload: &Record,
+        template: &Value,
+    ) -> Result<Option<Arc<Object>>, StatusError> {
+        let key = workload.key();
+        let member = Member {
+            storage: key.resource.to_string(),
+            namespace: key.object.namespace.to_string(),
+            name: key.object.name.to_string(),
+            uid: workload.uid().to_owned(),
+            ..Member::default()
+        };
+        let step = Changed {
+            member: member.clone(),
+            before: Some(json!({"spec": {"template": template}})),
+            after: Some(json!({"spec": {"template": workload.object_once().get(&["spec", "template"])}})),
+            ..Changed::default()
+        };
+        let mut items: Vec<Item> = self.item_for(request, &member, Action::Undo(vec![step])).into_iter().collect();
+        let outcome = self.apply_atomically(request, &mut items).await?;
+        first_error(&outcome, &items)?;
+        let Outcome::Applied(results) = outcome else { return Ok(None) };
+        Ok(results.into_iter().find_map(|applied| applied.record).map(|record| record.object_once()))
+    }
+}
+
+/// The members before some changes, for when the record of that revision has expired.
+fn former_members(head: &Release, changes: &BTreeMap<Key, Vec<Changed>>) -> Vec<Member> {
+    let untouched = head.objects.iter().filter(|member| !changes.contains_key(&member.key()));
+    let restored = changes.values().filter_map(|steps| steps.last()).filter(|oldest| oldest.before.is_some());
+    untouched.chain(restored.map(|oldest| &oldest.member)).cloned().collect()
+}
+
+fn first_error(outcome: &Outcome, items: &[Item]) -> Result<(), StatusError> {
+    let rejected = items.iter().find_map(|item| Some((item, item.error()?)));
+    match (outcome, rejected) {
+        (Outcome::Rejected, Some((item, error))) => {
+            Err(StatusError::new(error.reason, format!("{}: {}", item.display(), error.message)))
+        }
+        _ => Ok(()),
+    }
+}

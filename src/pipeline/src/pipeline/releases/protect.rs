@@ -1,0 +1,130 @@
+//! What pruning and rollbacks leave alone, because data would be lost or others rely on it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use barque_api::resource::split_api_version;
+use barque_api::{Object, Registry, crd};
+use barque_store::{Record, Snapshot};
+use serde_json::Value;
+
+use super::record::heads;
+use crate::admission::NAMESPACES;
+
+const CLAIMS: &str = "persistentvolumeclaims";
+const STATEFUL_SETS: &str = "statefulsets.apps";
+const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
+
+/// Why an object must not be written by a rollback, if so.
+pub fn against_writing(storage: &str) -> Option<&'static str> {
+    matches!(storage, CLAIMS | "persistentvolumes").then_some("it holds data")
+}
+
+/// Why an object must not be deleted, as far as the object itself shows.
+pub fn against_deleting(storage: &str, object: &Object) -> Option<&'static str> {
+    match storage {
+        NAMESPACES | crd::STORAGE => Some("it holds other objects"),
+        STATEFUL_SETS if object.text(&["spec", RETENTION, "whenDeleted"]) == "Delete" => {
+            Some("its claims would be deleted with it")
+        }
+        _ => against_writing(storage),
+    }
+}
+
+/// Keeps the size of a StatefulSet that would lose claims by being restored, and says why.
+pub fn keep_size(storage: &str, restored: &mut Object, live: &Object) -> Option<&'static str> {
+    let deletes = |set: &Object| set.text(&["spec", RETENTION, "whenScaled"]) == "Delete";
+    let range = |set: &Object| {
+        let start = set.integer(&["spec", "ordinals", "start"]).unwrap_or(0);
+        (start, start + set.integer(&["spec", "replicas"]).unwrap_or(1))
+    };
+    let (new, old) = (range(restored), range(live));
+    if storage != STATEFUL_SETS || !(deletes(restored) || deletes(live)) || (new.0 <= old.0 && new.1 >= old.1) {
+        return None;
+    }
+    for field in ["replicas", "ordinals"] {
+        match live.get(&["spec", field]) {
+            Some(value) => restored.set(&["spec", field], value.clone()),
+            None => drop(restored.remove(&["spec", field])),
+        }
+    }
+    Some("it was not scaled down, which would delete claims")
+}
+
+/// Whether a name occurs as a string in a value, as in a reference to a ConfigMap.
+pub fn mentions(value: &Value, name: &str) -> bool {
+    match value {
+        Value::String(text) => text == name,
+        Value::Array(items) => items.iter().any(|item| mentions(item, name)),
+        Value::Object(fields) => fields.values().any(|field| mentions(field, name)),
+        _ => false,
+    }
+}
+
+/// The objects that other objects protect from deletion: reasons by uid.
+pub struct Protected(HashMap<String, String>);
+
+impl Protected {
+    /// For the release of this namespace and name. It reads all claims and releases.
+    pub fn new(snapshot: &Snapshot, registry: &Registry, namespace: &str, name: &str) -> Self {
+        let mut reasons = HashMap::new();
+        let mut dependents: Vec<Arc<Record>> =
+            snapshot.list(CLAIMS, None).chain(snapshot.list(NAMESPACES, None)).cloned().collect();
+        while let Some(dependent) = dependents.pop() {
+            for owner in dependent.object_once().owner_references() {
+                let (group, version) = split_api_version(&owner.api_version);
+                let row = registry.by_kind(group, version, &owner.kind);
+                // A Pod's own claims are ephemeral.
+                if row.is_some_and(|row| &*row.storage == "pods") || reasons.contains_key(&owner.uid) {
+                    continue;
+                }
+                if let Some(row) = row {
+                    let namespace = if row.namespaced { &*dependent.key().object.namespace } else { "" };
+                    dependents.extend(snapshot.find(&row.storage, namespace, &owner.name).cloned());
+                }
+                reasons.insert(owner.uid, "it owns a claim or a namespace".to_owned());
+            }
+        }
+        for other in heads(snapshot).into_iter().filter(|other| other.namespace != namespace || other.name != name) {
+            for member in other.objects.into_iter().filter(|member| member.applied) {
+                reasons.entry(member.uid).or_insert_with(|| "another release has applied it".to_owned());
+            }
+        }
+        Self(reasons)
+    }
+
+    /// Why an object must not be deleted, if so.
+    pub fn reason(&self, record: &Record) -> Option<&str> {
+        against_deleting(&record.key().resource, &record.object_once())
+            .or_else(|| self.0.get(record.uid()).map(String::as_str))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn set(replicas: u32, policy: &str) -> Object {
+        let spec = json!({"replicas": replicas, RETENTION: {"whenScaled": policy, "whenDeleted": policy}});
+        Object::from_value(json!({"spec": spec})).unwrap()
+    }
+
+    #[test]
+    fn a_statefulset_that_deletes_its_claims_is_neither_deleted_nor_scaled_down() {
+        for (restored, live, expected) in [
+            (set(1, "Delete"), set(3, "Retain"), 3),
+            (set(1, "Retain"), set(3, "Delete"), 3),
+            (set(1, "Retain"), set(3, "Retain"), 1),
+            (set(5, "Delete"), set(3, "Delete"), 5),
+        ] {
+            let mut restored = restored;
+            assert_eq!(keep_size(STATEFUL_SETS, &mut restored, &live).is_some(), expected == 3);
+            assert_eq!(restored.integer(&["spec", "replicas"]), Some(expected));
+        }
+        assert!(against_deleting(STATEFUL_SETS, &set(1, "Delete")).is_some());
+        assert!(against_deleting(STATEFUL_SETS, &set(1, "Retain")).is_none());
+        assert!(against_deleting(CLAIMS, &Object::default()).is_some());
+    }
+}

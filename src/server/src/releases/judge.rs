@@ -1,0 +1,123 @@
+//! When a rollout counts as healthy or failed. No I/O.
+
+use std::time::Duration;
+
+use barque_apiserver::pipeline::releases::{Health, Policy};
+use tokio::time::Instant;
+
+/// No timeout fires this soon after an election, so that an outage of the masters undoes nothing.
+const LEADER_GRACE: Duration = Duration::from_secs(30);
+/// A failure that is found this long after a rollout was due, as after a restore, is not undone:
+/// the rollout may have served well for days.
+const LATE_SECONDS: u64 = 3_600;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Undecided,
+    Healthy,
+    Failed(String),
+}
+
+/// The time at which a rollout is looked at.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    pub now: Instant,
+    /// When this leader's controller started.
+    pub leading_since: Instant,
+    /// Seconds since the rollout started.
+    pub age: u64,
+}
+
+impl Moment {
+    /// `started` and `unix_now` are Unix seconds.
+    pub fn new(leading_since: Instant, started: i64, unix_now: i64) -> Self {
+        Self { now: Instant::now(), leading_since, age: u64::try_from(unix_now - started).unwrap_or(0) }
+    }
+
+    /// Whether it is too late to roll back.
+    pub fn is_late(self, policy: Policy) -> bool {
+        self.age > policy.timeout_seconds + policy.stable_seconds + LATE_SECONDS
+    }
+
+    fn is_overdue(self, policy: Policy) -> bool {
+        self.age > policy.timeout_seconds && self.now.duration_since(self.leading_since) >= LEADER_GRACE
+    }
+}
+
+/// What is remembered of one rollout.
+#[derive(Default)]
+pub struct Judge {
+    /// Since when all workloads are healthy, and their restarts at the last look.
+    healthy: Option<(Instant, u64)>,
+}
+
+impl Judge {
+    /// `workloads` are names with their health.
+    pub fn judge(&mut self, workloads: &[(String, Health)], policy: Policy, moment: Moment) -> Verdict {
+        let (mut waiting, mut restarts) = (None, 0);
+        let earlier = self.healthy.take();
+        for (name, health) in workloads {
+            match health {
+                Health::Failed(why) => return Verdict::Failed(format!("{name}: {why}")),
+                Health::Waiting(why) => waiting = waiting.or_else(|| Some(format!("{name}: {why}"))),
+                Health::Healthy { restarts: own } => restarts += *own,
+            }
+        }
+        if earlier.is_some_and(|(_, before)| restarts > before) {
+            waiting = waiting.or_else(|| Some("containers keep restarting".to_owned()));
+        }
+        if let Some(why) = waiting {
+            if moment.is_overdue(policy) {
+                return Verdict::Failed(format!("not healthy after {} s: {why}", policy.timeout_seconds));
+            }
+            return Verdict::Undecided;
+        }
+        let since = earlier.map_or(moment.now, |(since, _)| since);
+        self.healthy = Some((since, restarts));
+        let is_stable = moment.now.duration_since(since).as_secs() >= policy.stable_seconds;
+        if is_stable || workloads.is_empty() { Verdict::Healthy } else { Verdict::Undecided }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict at the last of some looks, each at a second of the rollout. The leader starts at the first.
+    fn check(looks: &[(u64, Health)]) -> Verdict {
+        let (start, mut judge) = (Instant::now(), Judge::default());
+        let at = |second: u64| start + Duration::from_secs(second);
+        let mut verdict = Verdict::Undecided;
+        for (age, health) in looks {
+            let moment = Moment { now: at(*age), leading_since: at(looks[0].0), age: *age };
+            verdict = judge.judge(&[("web".to_owned(), health.clone())], Policy::default(), moment);
+        }
+        verdict
+    }
+
+    fn up(restarts: u64) -> Health {
+        Health::Healthy { restarts }
+    }
+
+    fn waiting() -> Health {
+        Health::Waiting("0 of 1 ready".to_owned())
+    }
+
+    #[test]
+    fn health_has_to_last() {
+        assert_eq!(check(&[(0, up(3)), (14, up(3))]), Verdict::Undecided);
+        assert_eq!(check(&[(0, up(3)), (15, up(3))]), Verdict::Healthy);
+        assert_eq!(check(&[(0, up(0)), (9, waiting()), (10, up(0)), (20, up(0))]), Verdict::Undecided);
+        assert_eq!(check(&[(0, up(0)), (9, up(1)), (10, up(1)), (20, up(1))]), Verdict::Undecided);
+        assert_eq!(check(&[(0, waiting()), (299, up(0)), (314, up(0))]), Verdict::Healthy);
+    }
+
+    #[test]
+    fn a_crash_fails_at_once_and_a_timeout_not_under_a_new_leader() {
+        assert_eq!(check(&[(0, Health::Failed("crashes".to_owned()))]), Verdict::Failed("web: crashes".to_owned()));
+        let timed_out = Verdict::Failed("not healthy after 300 s: web: 0 of 1 ready".to_owned());
+        assert_eq!(check(&[(0, waiting()), (301, waiting())]), timed_out);
+        assert_eq!(check(&[(900, waiting()), (929, waiting())]), Verdict::Undecided);
+        assert_eq!(check(&[(900, waiting()), (930, waiting())]), timed_out);
+    }
+}

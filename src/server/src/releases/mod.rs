@@ -1,0 +1,72 @@
+//! The leader's controller that watches rollouts and undoes those that fail: `revisions.rs` for
+//! [releases](barque_apiserver::pipeline::releases), and `workloads.rs` for annotated workloads.
+//!
+//! Everything that decides is in the store, except how long a rollout has been healthy: a new
+//! leader starts that again.
+
+mod actions;
+mod judge;
+mod revisions;
+mod workloads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use barque_apiserver::Pipeline;
+use barque_apiserver::pipeline::releases::{self, Phase, UNWATCHED};
+use barque_runtime::{Duty, DutyContext};
+use barque_store::{Op, Snapshot, Term};
+
+use actions::{NAME, TICK, commit};
+use revisions::Revisions;
+use workloads::Workloads;
+
+const TRIM_PERIOD: Duration = Duration::from_mins(1);
+const DELETIONS_PER_TRANSACTION: usize = 100;
+
+/// The controller.
+pub fn duty(pipeline: &Arc<Pipeline>) -> Arc<dyn Duty> {
+    Arc::new(Releases { pipeline: Arc::clone(pipeline) })
+}
+
+/// For the cluster's status: armed releases that the leader of this term would not roll back.
+pub fn problem(snapshot: &Snapshot, term: u64) -> Option<String> {
+    if releases::is_watched(snapshot, Term(term)) {
+        return None;
+    }
+    let heads = releases::heads(snapshot);
+    let armed = heads.iter().filter(|head| head.phase == Phase::Progressing && head.policy.rollback).count();
+    (armed > 0).then(|| format!("{armed} progressing releases would not be rolled back, because {UNWATCHED}"))
+}
+
+struct Releases {
+    pipeline: Arc<Pipeline>,
+}
+
+#[async_trait]
+impl Duty for Releases {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    async fn run(&self, context: DutyContext) {
+        while !commit(&context, Vec::new(), vec![releases::watcher(context.token.term())]).await {
+            tokio::time::sleep(TICK).await;
+        }
+        let revisions = Revisions::new(Arc::clone(&self.pipeline), context.clone());
+        let workloads = Workloads::new(Arc::clone(&self.pipeline), context.clone());
+        tokio::join!(revisions.run(), workloads.run(), trim(&context));
+    }
+}
+
+async fn trim(context: &DutyContext) {
+    loop {
+        let expired = releases::expired(&context.store.view().snapshot());
+        for keys in expired.chunks(DELETIONS_PER_TRANSACTION) {
+            let ops: Vec<Op> = keys.iter().cloned().map(Op::Delete).collect();
+            commit(context, Vec::new(), ops).await;
+        }
+        tokio::time::sleep(TRIM_PERIOD).await;
+    }
+}

@@ -1,0 +1,218 @@
+//! Watches the newest revision of each release until it is healthy, has failed or is rolled back.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::StatusError;
+use barque_apiserver::pipeline::releases::{self, Changed, Health, Member, Phase, Release, Undo, WORKLOADS, health};
+use barque_apiserver::{Pipeline, RequestContext, User, is_stale_term};
+use barque_runtime::DutyContext;
+use barque_store::{Key, Precondition, Record, RequestId, Snapshot};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::actions::{Progressing, TICK, commit, is_transient, unblock, warn_about};
+use super::judge::{Judge, Moment, Verdict};
+use crate::records;
+
+const MAX_CONCURRENT_ROLLBACKS: usize = 8;
+/// How long a rollback is repeated, as while a webhook is down.
+const RETRY_TIMEOUT: Duration = Duration::from_mins(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// A progressing revision, with the undecided ones before it.
+struct Rollout {
+    /// Each workload with what these revisions did to it, newest first.
+    workloads: Vec<(Member, Vec<Changed>)>,
+    /// The revision that a rollback returns to.
+    to: u64,
+    has_changes: bool,
+    /// When the first of them was applied, in Unix seconds.
+    since: i64,
+    judge: Judge,
+    rollback: Option<AbortHandle>,
+}
+
+impl Rollout {
+    fn of(snapshot: &Snapshot, head: &Release) -> Self {
+        let all = releases::list(snapshot, &head.namespace, Some(head.name.as_str()));
+        let revisions = releases::undecided(&all);
+        let mut changes = releases::changes(snapshot, revisions).unwrap_or_default();
+        let mut members = BTreeMap::new();
+        for member in revisions.iter().flat_map(|release| &release.objects) {
+            if member.applied && WORKLOADS.contains(&member.storage.as_str()) {
+                members.insert(member.key(), member.clone());
+            }
+        }
+        let first = revisions.first().unwrap_or(head);
+        let with_steps = |(key, member): (Key, Member)| (member, changes.remove(&key).unwrap_or_default());
+        Self {
+            workloads: members.into_iter().map(with_steps).collect(),
+            to: first.revision.saturating_sub(1),
+            has_changes: revisions.iter().any(|release| release.changed > 0),
+            since: first.created,
+            judge: Judge::default(),
+            rollback: None,
+        }
+    }
+
+    /// The workloads by name, and the names of those that somebody else has changed since. The health
+    /// of these says nothing about the release.
+    fn live(&self, snapshot: &Snapshot) -> (Vec<(String, Arc<Record>)>, Vec<String>) {
+        let (mut live, mut foreign) = (Vec::new(), Vec::new());
+        for (member, steps) in &self.workloads {
+            let record = snapshot.get(&member.key()).filter(|record| record.uid() == member.uid);
+            let Some(record) = record.filter(|record| !record.object().is_terminating()) else { continue };
+            if matches!(releases::undo(steps, Some(&**record.object())), Undo::Conflict(_)) {
+                foreign.push(member.display.clone());
+            } else {
+                live.push((member.display.clone(), Arc::clone(record)));
+            }
+        }
+        (live, foreign)
+    }
+}
+
+pub struct Revisions {
+    pipeline: Arc<Pipeline>,
+    context: DutyContext,
+    started: Instant,
+    rollouts: HashMap<Key, Rollout>,
+    rollbacks: JoinSet<()>,
+}
+
+impl Revisions {
+    pub fn new(pipeline: Arc<Pipeline>, context: DutyContext) -> Self {
+        Self { pipeline, context, started: Instant::now(), rollouts: HashMap::new(), rollbacks: JoinSet::new() }
+    }
+
+    pub async fn run(mut self) {
+        let mut progressing = Progressing::default();
+        loop {
+            while self.rollbacks.try_join_next().is_some() {}
+            let snapshot = self.context.store.view().snapshot();
+            let heads = progressing.in_snapshot(&snapshot);
+            let keys: HashSet<Key> = heads.iter().map(Release::key).collect();
+            self.rollouts.retain(|key, _| keys.contains(key));
+            for head in heads {
+                self.look_at(&snapshot, head).await;
+                tokio::task::yield_now().await;
+            }
+            drop(snapshot);
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn look_at(&mut self, snapshot: &Snapshot, head: &Release) {
+        let context = &self.context;
+        let rollout = self.rollouts.entry(head.key()).or_insert_with(|| Rollout::of(snapshot, head));
+        if rollout.rollback.as_ref().is_some_and(|task| !task.is_finished()) {
+            return;
+        }
+        let now = context.world.now().as_second();
+        let (live, foreign) = rollout.live(snapshot);
+        let mut states: Vec<(String, Health)> = Vec::new();
+        for (name, workload) in &live {
+            if head.undoes.is_some() {
+                unblock(context, snapshot, workload).await;
+            }
+            states.push((name.clone(), health(snapshot, workload, rollout.since, now)));
+        }
+        let moment = Moment::new(self.started, head.created, now);
+        let reason = match rollout.judge.judge(&states, head.policy, moment) {
+            Verdict::Undecided => return,
+            Verdict::Healthy => {
+                let skipped = format!("not checked, because changed since: {}", foreign.join(", "));
+                let message = if foreign.is_empty() { head.message.clone() } else { skipped };
+                return settle(context, head, Phase::Healthy, message).await;
+            }
+            Verdict::Failed(reason) => reason,
+        };
+        if !head.policy.rollback {
+            settle(context, head, Phase::Failed, reason).await;
+        } else if !rollout.has_changes {
+            settle(context, head, Phase::Failed, format!("{reason}; it changed nothing that could be rolled back"))
+                .await;
+        } else if moment.is_late(head.policy) {
+            settle(context, head, Phase::Failed, format!("{reason}; not rolled back: no leader watched it in time"))
+                .await;
+        } else if self.rollbacks.len() < MAX_CONCURRENT_ROLLBACKS {
+            let culprit = live.into_iter().find(|(name, _)| reason.contains(&format!("{name}: "))).map(|(_, it)| it);
+            let task =
+                roll_back(Arc::clone(&self.pipeline), context.clone(), head.clone(), rollout.to, reason, culprit);
+            rollout.rollback = Some(self.rollbacks.spawn(task));
+        }
+    }
+}
+
+/// The precondition that a revision is still progressing, unless it no longer is.
+fn still_progressing(context: &DutyContext, head: &Release) -> Option<Precondition> {
+    let snapshot = context.store.view().snapshot();
+    let record = snapshot.get(&head.key())?;
+    let stored: Release = records::read_once(record)?;
+    (stored.phase == Phase::Progressing).then(|| Precondition::Revision(head.key(), record.revision()))
+}
+
+/// Ends a revision's watch, unless a newer revision has done so.
+async fn settle(context: &DutyContext, head: &Release, phase: Phase, message: String) {
+    let Some(unchanged) = still_progressing(context, head) else { return };
+    let settled = Release { phase, message, ..head.clone() };
+    if commit(context, vec![unchanged], vec![records::put(head.key(), &settled)]).await {
+        let Release { namespace, name, revision, message: reason, .. } = settled;
+        info!(%namespace, release = %name, revision, ?phase, %reason, "release settled");
+    }
+}
+
+async fn roll_back(
+    pipeline: Arc<Pipeline>,
+    context: DutyContext,
+    head: Release,
+    to: u64,
+    reason: String,
+    culprit: Option<Arc<Record>>,
+) {
+    let (namespace, release, revision) = (&head.namespace, &head.name, head.revision);
+    let (event, message) = match commit_rollback(&pipeline, &context, &head, to, &reason).await {
+        None => return,
+        Some(Ok(kept)) => {
+            warn!(%namespace, %release, revision, %reason, ?kept, "release rolled back");
+            ("RolledBack", format!("Revision {revision} of release {release} was rolled back: {reason}"))
+        }
+        Some(Err(error)) => {
+            warn!(%namespace, %release, revision, %reason, %error, "rollback of a release refused");
+            settle(&context, &head, Phase::Failed, format!("{reason}; rollback refused: {error}")).await;
+            ("RollbackFailed", format!("Revision {revision} of release {release} was not rolled back: {reason}"))
+        }
+    };
+    if let Some(workload) = culprit {
+        warn_about(&context, &workload, event, &message).await;
+    }
+}
+
+/// The objects that were kept; `None` if a newer revision or leader has taken over.
+async fn commit_rollback(
+    pipeline: &Pipeline,
+    context: &DutyContext,
+    head: &Release,
+    to: u64,
+    reason: &str,
+) -> Option<Result<Vec<String>, StatusError>> {
+    let request = RequestContext {
+        actor_term: Some(context.token.term()),
+        // A repeat after an unknown outcome gets the first result.
+        request_id: Some(RequestId(context.world.new_request_id())),
+        ..RequestContext::for_user(Arc::new(User::from(&head.user)))
+    };
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        let is_open = still_progressing(context, head).is_some();
+        match pipeline.roll_back(&request, head, to, reason).await {
+            Ok(kept) => return Some(Ok(kept)),
+            Err(error) if is_stale_term(&error) || !is_open => return None,
+            Err(error) if is_transient(&error) && Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(error) => return Some(Err(error)),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The cluster undoes a bad release by itself, also under another leader.
+
+use barque_tests::{Client, Cluster, Options, Suite, eventually};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::{config_map, object, request};
+
+/// `barque.dev/stable-for` and `stableFor` of a version that crashes. It is never reached.
+const LONG: u32 = 600;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_release_is_undone() {
+    let cluster = Cluster::start(Options::simulated(2)).await;
+    cluster.await_nodes(2).await;
+    let namespace = &cluster.namespace("releases").await;
+    let mut suite = Suite::new();
+    suite.case("failover", failover(&cluster, namespace)).await;
+    suite.case("annotation", annotation(&cluster.client_of(&cluster.leader().await), namespace)).await;
+    suite.case("namespace deletion", namespace_deletion(&cluster.client_of(&cluster.leader().await), namespace)).await;
+    suite.finish();
+}
+
+/// Any version but 1 crashes. A `gate` keeps its Pods waiting until it is opened.
+fn deployment(name: &str, version: u32, gate: &str) -> Value {
+    let crash = json!({
+        "simulated.barque.io/run-seconds": "0.2",
+        "simulated.barque.io/exit-code": "1",
+        "simulated.barque.io/ready": "false",
+    });
+    let container =
+        json!({"name": "main", "image": format!("app:{version}"), "readinessProbe": {"exec": {"command": ["true"]}}});
+    let mut template = json!({"metadata": {"labels": {"app": name}}, "spec": {"containers": [container]}});
+    if version != 1 {
+        template["metadata"]["annotations"] = crash;
+    }
+    if !gate.is_empty() {
+        template["spec"]["nodeSelector"] = json!({gate: "open"});
+    }
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": name}}, "template": template});
+    object("apps/v1/Deployment", name, json!({"spec": spec}))
+}
+
+fn application(version: u32, gate: &str) -> Vec<Value> {
+    let value = version.to_string();
+    let password = if version == 1 { "b2xk" } else { "bmV3" };
+    let secret = object("v1/Secret", "s", json!({"data": {"password": password}}));
+    vec![config_map("a", &value), config_map("b", &value), secret, deployment("web", version, gate)]
+}
+
+/// Rides out elections: the key makes a repeat harmless.
+async fn send(client: &Client, key: &str, query: &str, objects: &[Value]) -> Value {
+    let response = eventually(key, || async {
+        let sent = request(client, query, objects).header("idempotency-key", key);
+        let response = sent.send().await.map_err(|error| error.to_string())?;
+        if response.status.is_server_error() { Err(response.text()) } else { Ok(response) }
+    })
+    .await;
+    response.expect(200).json()
+}
+
+/// Waits until a field has a value, and returns the whole response.
+async fn expect(client: &Client, path: &str, pointer: &str, expected: Value) -> Value {
+    eventually(&format!("{pointer} of {path} is {expected}"), || async {
+        let response = client.get(path).await.map_err(|error| error.to_string())?;
+        let body: Value = serde_json::from_str(&response.text()).map_err(|error| error.to_string())?;
+        if body.pointer(pointer) == Some(&expected) { Ok(body) } else { Err(body.to_string()) }
+    })
+    .await
+}
+
+async fn patch(client: &Client, path: &str, patch: Value) {
+    eventually(path, || async {
+        let response = client.patch(path, "merge", &patch).await.map_err(|error| error.to_string())?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
+}
+
+async fn failover(cluster: &Cluster, namespace: &str) {
+    let follower = cluster.follower().await;
+    let client = &cluster.client_of(&follower);
+    let core = |path: &str| format!("/api/v1/namespaces/{namespace}/{path}");
+    let web = format!("/apis/apps/v1/namespaces/{namespace}/deployments/web");
+    let history = format!("/barque/v1/releases/{namespace}/shop");
+    let armed = |stable: u32| format!("{namespace}&release=shop&rollbackOnFailure=true&prune=true&stableFor={stable}");
+
+    let mut first = application(1, "");
+    first.push(object("v1/Service", "old", json!({"spec": {"ports": [{"port": 80}]}})));
+    assert_eq!(send(client, "first", &armed(1), &first).await["release"]["revision"], 1);
+    expect(client, &history, "/items/0/phase", json!("Healthy")).await;
+
+    let mut second = application(2, "gate");
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    second.extend([object("v1/PersistentVolumeClaim", "data", json!({"spec": claim})), config_map("new", "2")]);
+    let applied = send(client, "second", &armed(LONG), &second).await;
+    assert_eq!(applied["pruned"], json!(["service/old"]), "{applied:#}");
+    let repeated = send(client, "second", &armed(LONG), &second).await;
+    assert_eq!((&repeated["release"], &repeated["pruned"]), (&applied["release"], &applied["pruned"]));
+    patch(client, &core("configmaps/b"), json!({"data": {"value": "edited"}})).await;
+
+    // The Pods start, and crash, only under the next leader.
+    let leader = cluster.leader().await;
+    cluster.kill(&leader).await;
+    let survivor = cluster.masters().into_iter().find(|master| master.name != leader.name).unwrap();
+    let client = &cluster.client_of(&survivor);
+    let nodes = expect(client, "/api/v1/nodes", "/kind", json!("NodeList")).await;
+    let node = format!("/api/v1/nodes/{}", nodes["items"][0]["metadata"]["name"].as_str().unwrap());
+    patch(client, &node, json!({"metadata": {"labels": {"gate": "open"}}})).await;
+
+    let revisions = expect(client, &history, "/items/1/phase", json!("RolledBack")).await;
+    let (failed, undoing) = (&revisions["items"][1], &revisions["items"][2]);
+    assert!(failed["message"].as_str().unwrap().contains("deployment.apps/web"), "{failed:#}");
+    assert_eq!(undoing["undoes"], 2, "{undoing:#}");
+    let kept = ["persistentvolumeclaim/data: it holds data", "configmap/b: data.value was changed since"];
+    assert_eq!(undoing["kept"], json!(kept));
+    for (path, pointer, value) in [
+        (core("configmaps/a"), "/data/value", json!("1")),
+        (core("configmaps/b"), "/data/value", json!("edited")),
+        (core("configmaps/new"), "/code", json!(404)),
+        (core("secrets/s"), "/data/password", json!("b2xk")),
+        (core("services/old"), "/spec/ports/0/port", json!(80)),
+        (web, "/spec/template/spec/containers/0/image", json!("app:1")),
+    ] {
+        expect(client, &path, pointer, value).await;
+    }
+    let claim = expect(client, &core("persistentvolumeclaims/data"), "/kind", json!("PersistentVolumeClaim")).await;
+    assert!(claim["metadata"]["deletionTimestamp"].is_null(), "{claim:#}");
+
+    // The rollback owns no field that the next apply would have to take from it.
+    let mut third = application(3, "");
+    third.remove(1);
+    third.push(object("v1/Service", "old", json!({"spec": {"ports": [{"port": 80, "targetPort": 81}]}})));
+    send(client, "third", &format!("{namespace}&dryRun=All"), &third).await;
+
+    let stale = client.request(Method::POST, &format!("{history}/rollback?revision=2&to=1"));
+    stale.send().await.unwrap().expect_reason(409, "Conflict");
+}
+
+async fn annotation(client: &Client, namespace: &str) {
+    let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments/alone");
+    send(client, "plain", namespace, &[deployment("alone", 1, "")]).await;
+    expect(client, &path, "/status/availableReplicas", json!(1)).await;
+
+    let mut bad = deployment("alone", 2, "");
+    bad["metadata"]["annotations"] =
+        json!({"barque.dev/rollback-on-failure": "true", "barque.dev/stable-for": LONG.to_string()});
+    send(client, "annotated", namespace, &[bad]).await;
+    expect(client, &path, "/spec/template/spec/containers/0/image", json!("app:1")).await;
+    let events =
+        format!("/api/v1/namespaces/{namespace}/events?fieldSelector=reason=RolledBack,involvedObject.name=alone");
+    expect(client, &events, "/items/0/type", json!("Warning")).await;
+}
+
+/// Keeps out records of releases that the namespace controller waits for.
+async fn namespace_deletion(client: &Client, namespace: &str) {
+    let path = format!("/api/v1/namespaces/{namespace}");
+    eventually("the deletion is accepted", || async {
+        let response = client.delete(&path).await.map_err(|error| error.to_string())?;
+        if response.status.is_server_error() { Err(response.text()) } else { Ok(()) }
+    })
+    .await;
+    expect(client, &path, "/code", json!(404)).await;
+}
