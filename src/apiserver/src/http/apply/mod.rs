@@ -59,7 +59,8 @@ pub(super) struct Caller {
 }
 
 pub(super) fn is_apply(route: &Route) -> bool {
-    matches!(route, Route::Own(path) if *path == ["v1", "apply"] || path.get(..2).is_some_and(|start| *start == ["v1", "releases"]))
+    let Route::Own(path) = route else { return false };
+    *path == ["v1", "apply"] || path.get(..2).is_some_and(|start| *start == ["v1", "releases"])
 }
 
 impl Api {

@@ -211,9 +211,6 @@ fn stage_revision(
     stage: &mut Stage,
 ) -> Result<Recorded, StatusError> {
     let mut warnings = Vec::new();
-    if intent.undoing.is_none() {
-        warnings.extend(release.kept.iter().map(|kept| format!("not pruned: {kept}")));
-    }
     let is_open = |head: &Release| head.phase == Phase::Progressing;
     let is_armed = head.as_ref().is_some_and(|head| is_open(head) && head.policy.rollback);
     if contents.is_empty() && intent.policy.rollback && !is_armed {
@@ -224,6 +221,8 @@ fn stage_revision(
     if let Some(mut head) = head {
         let is_repeat = contents.is_empty() && intent.undoing.is_none() && head.objects == release.objects;
         if is_repeat && (is_open(&head) || !intent.waits) {
+            // There is no new revision to list them.
+            warnings.extend(release.kept.iter().map(|kept| format!("not pruned: {kept}")));
             stage.preconditions.extend(preconditions);
             stage.ops.push(Op::Delete(Key::new(UNCHANGED, "", "release")));
             return Ok(Recorded { release: Some(head), created: false, warnings });
