@@ -11,23 +11,31 @@
 mod build;
 mod confine;
 mod container;
+mod document;
 mod dotenv;
 mod existing;
+mod extends;
+mod include;
 mod ingress;
 mod interpolate;
 mod layout;
 mod load;
+mod merge;
 mod mounts;
 mod names;
 mod network;
 mod node;
 mod order;
+mod paths;
 mod pins;
 mod project;
 mod restart;
+mod rule;
 mod storage;
+mod tags;
 #[cfg(test)]
 mod tests;
+mod traefik;
 mod workload;
 
 use std::collections::BTreeMap;

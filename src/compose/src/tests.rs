@@ -1,5 +1,8 @@
 //! Compose text in; objects, warnings or an error out.
 
+mod build;
+mod files;
+mod ingress;
 mod running;
 mod storage;
 
@@ -172,7 +175,7 @@ fn errors_name_the_key() {
         (web("user: 'no body'"), "services.web.user: expected USER[:GROUP]"),
         (web("extends: web"), "services.web.extends: services extend each other"),
         (web("image: j"), "compose.yaml: line 1: key \"image\" already set"),
-        (web("ports: !reset []"), "compose.yaml: line 1: tags such as"),
+        (web("ports: !clear []"), "compose.yaml: line 1: unknown tag"),
         (web("volumes: ['a_b:/a', 'a-b:/b']") + "volumes: {a_b: , a-b: }", "services.web.volumes[1]: the Persistent"),
         ("services: {web: {build: .}}".to_owned(), "services.web: no image"),
     ] {
