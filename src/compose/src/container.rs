@@ -24,6 +24,8 @@ pub fn convert(
     let pull = service.get("pull_policy");
     let pull = match pull.text()? {
         Some("always") => "Always",
+        // It keeps Compose from pulling what it builds, but the nodes have no other source.
+        Some("never") if build::is_built(project, name, service)? => "IfNotPresent",
         Some("never") => "Never",
         None | Some("missing" | "if_not_present" | "build") => "IfNotPresent",
         Some(_) => {

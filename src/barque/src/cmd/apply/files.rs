@@ -50,7 +50,8 @@ pub fn files_in(directory: &Path, recursive: bool) -> io::Result<Vec<PathBuf>> {
 pub struct ProjectDirectory(pub PathBuf);
 
 impl ProjectDirectory {
-    fn resolve(&self, path: &Path) -> PathBuf {
+    /// A path of the project as one of this machine.
+    pub fn resolve(&self, path: &Path) -> PathBuf {
         match (path.strip_prefix("~"), std::env::home_dir()) {
             (Ok(rest), Some(home)) => home.join(rest),
             _ => self.0.join(path),

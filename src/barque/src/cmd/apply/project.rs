@@ -78,7 +78,7 @@ impl Project {
 
     pub fn build(&mut self, push: bool) -> Result<(), ApplyError> {
         if !self.draft.builds.is_empty() {
-            self.options.images = build::run(&self.draft.builds, &self.directory.0, push)?;
+            self.options.images = build::run(&self.draft.builds, &self.directory, push)?;
         }
         Ok(())
     }

@@ -1,0 +1,143 @@
+//! Builds and pushes the images of a Compose project with the `docker` command, which
+//! has the user's context, credentials and cache.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use barque_compose::Build;
+
+use super::files::ProjectDirectory;
+
+/// Digits of an image's id in its tag.
+const TAG_DIGITS: usize = 12;
+
+/// Why an image was not built or pushed.
+#[derive(Debug, thiserror::Error)]
+pub enum BuildError {
+    #[error("cannot run docker, which builds the images; nothing was applied")]
+    Docker(#[source] io::Error),
+    #[error("services.{service}.build: `docker {step}` failed ({status}); nothing was applied")]
+    Failed { service: String, step: &'static str, status: ExitStatus },
+    #[error("services.{service}.build: `docker build` reported no image id; nothing was applied")]
+    NoImage { service: String },
+    #[error("cannot write a temporary file for the build")]
+    Temporary(#[source] io::Error),
+}
+
+/// Builds all images, and then pushes them if `push` is set. Returns their names by service.
+///
+/// The tag comes from the image's id, so an unchanged build restarts nothing, and a
+/// rollback finds the earlier image.
+pub fn run(builds: &[Build], directory: &ProjectDirectory, push: bool) -> Result<BTreeMap<String, String>, BuildError> {
+    let mut images = BTreeMap::new();
+    for build in builds {
+        eprintln!("Building {}", build.service);
+        images.insert(build.service.clone(), build_image(build, directory)?);
+    }
+    if push {
+        for (service, image) in &images {
+            eprintln!("Pushing {image}");
+            docker(service, "push", &["--".into(), image.into()], Stdio::null())?;
+        }
+    }
+    Ok(images)
+}
+
+fn build_image(build: &Build, directory: &ProjectDirectory) -> Result<String, BuildError> {
+    let scratch = tempfile::tempdir().map_err(BuildError::Temporary)?;
+    let id_file = scratch.path().join("id");
+    let input = match &build.inline {
+        Some(text) => {
+            let path = scratch.path().join("Dockerfile");
+            Stdio::from(std::fs::write(&path, text).and_then(|()| File::open(&path)).map_err(BuildError::Temporary)?)
+        }
+        None => Stdio::null(),
+    };
+    docker(&build.service, "build", &arguments(build, directory, &id_file), input)?;
+    let id = std::fs::read_to_string(&id_file).unwrap_or_default();
+    let tag = tag(&id).ok_or_else(|| BuildError::NoImage { service: build.service.clone() })?;
+    let image = format!("{}:{tag}", build.repository);
+    docker(&build.service, "tag", &["--".into(), id.trim().into(), image.as_str().into()], Stdio::null())?;
+    Ok(image)
+}
+
+fn tag(id: &str) -> Option<&str> {
+    id.strip_prefix("sha256:")?.get(..TAG_DIGITS).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
+/// Only flags that the classic builder has too. Each value shares an argument with its flag.
+fn arguments(build: &Build, directory: &ProjectDirectory, id_file: &Path) -> Vec<OsString> {
+    let flag = |name: &str, value: &Path| {
+        let mut flag = OsString::from(format!("--{name}="));
+        flag.push(value);
+        flag
+    };
+    let written = PathBuf::from(&build.context);
+    let context = if build.is_remote() { written } else { directory.resolve(&written) };
+    let mut arguments = vec![flag("iidfile", id_file)];
+    match &build.dockerfile {
+        _ if build.inline.is_some() => arguments.push("--file=-".into()),
+        Some(file) if build.is_remote() => arguments.push(flag("file", Path::new(file))),
+        Some(file) => arguments.push(flag("file", &context.join(file))),
+        None => {}
+    }
+    for (name, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
+        arguments.extend(pairs.iter().map(|(key, value)| OsString::from(format!("--{name}={key}={value}"))));
+    }
+    for (name, value) in [("target", &build.target), ("platform", &build.platform), ("network", &build.network)] {
+        arguments.extend(value.as_ref().map(|value| OsString::from(format!("--{name}={value}"))));
+    }
+    for (name, is_set) in [("--no-cache", build.no_cache), ("--pull", build.pull)] {
+        arguments.extend(is_set.then(|| OsString::from(name)));
+    }
+    arguments.extend([OsString::from("--"), context.into_os_string()]);
+    arguments
+}
+
+/// Docker's output goes to standard error: standard output is for the objects.
+fn docker(service: &str, step: &'static str, arguments: &[OsString], input: Stdio) -> Result<(), BuildError> {
+    let mut command = Command::new("docker");
+    command.arg(step).args(arguments).stdin(input).stdout(io::stderr());
+    // An attestation holds the time, and would give each build another id.
+    command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
+    let status = command.status().map_err(BuildError::Docker)?;
+    if status.success() { Ok(()) } else { Err(BuildError::Failed { service: service.to_owned(), step, status }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(build: &Build) -> String {
+        let arguments = arguments(build, &ProjectDirectory("/shop".into()), Path::new("/id"));
+        arguments.iter().map(|argument| argument.to_string_lossy()).collect::<Vec<_>>().join("|")
+    }
+
+    #[test]
+    fn values_never_become_flags() {
+        let mut build = Build {
+            context: "--push".to_owned(),
+            dockerfile: Some("-".to_owned()),
+            args: [("A".to_owned(), "$(b) --c".to_owned())].into(),
+            target: Some("--d".to_owned()),
+            pull: true,
+            ..Build::default()
+        };
+        assert_eq!(
+            line(&build),
+            "--iidfile=/id|--file=/shop/--push/-|--build-arg=A=$(b) --c|--target=--d|--pull|--|/shop/--push"
+        );
+        build = Build { context: "git@git.test:a".to_owned(), dockerfile: Some("b".to_owned()), ..Build::default() };
+        assert_eq!(line(&build), "--iidfile=/id|--file=b|--|git@git.test:a");
+    }
+
+    #[test]
+    fn the_tag_is_the_start_of_the_id() {
+        assert_eq!(tag("sha256:0123456789abcdef\n"), Some("0123456789ab"));
+        assert_eq!([tag(""), tag("sha256:01"), tag("sha256:not an image id")], [None; 3]);
+    }
+}

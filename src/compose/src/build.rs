@@ -1,0 +1,147 @@
+//! The image of a service, and what must be built for it. The caller builds, and
+//! converts again with the names of the images.
+
+use std::collections::BTreeMap;
+
+use crate::node::Node;
+use crate::project::{Project, object_name};
+use crate::{Error, paths};
+
+/// An image to build and push.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Build {
+    /// The service's name in the Compose file.
+    pub service: String,
+    /// A directory, from the project's, or the URL of a repository.
+    pub context: String,
+    /// The Dockerfile's path, from the context.
+    pub dockerfile: Option<String>,
+    /// The Dockerfile's text, instead of a path.
+    pub inline: Option<String>,
+    /// Build arguments.
+    pub args: BTreeMap<String, String>,
+    /// The stage to build.
+    pub target: Option<String>,
+    /// The platform to build for, such as `linux/arm64`.
+    pub platform: Option<String>,
+    /// Labels of the image.
+    pub labels: BTreeMap<String, String>,
+    /// The network of the `RUN` instructions.
+    pub network: Option<String>,
+    /// Whether to build without the cache.
+    pub no_cache: bool,
+    /// Whether to pull the base images even if they are present.
+    pub pull: bool,
+    /// Where the image is pushed, without a tag.
+    pub repository: String,
+}
+
+impl Build {
+    /// Whether the context is a URL.
+    pub fn is_remote(&self) -> bool {
+        paths::is_remote(&self.context)
+    }
+}
+
+/// The image that a service runs. Until it is built, that is its repository without a tag.
+pub fn image(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Result<String, Error> {
+    let named = service.get("image").text()?.filter(|image| !image.is_empty());
+    let section = service.get("build");
+    let Some(builder) = builder(project, name, service)? else {
+        section.skip("pass --registry to build it; the nodes pull `image` instead");
+        let why = if section.is_set() {
+            "no image: pass --registry to build and push one"
+        } else {
+            "no image: name one under `image`"
+        };
+        return named.map(str::to_owned).ok_or_else(|| service.error(why));
+    };
+    let built = project.options.images.get(&builder).cloned();
+    let repository = repository(project, &builder)?;
+    if section.is_set() {
+        // Also after the build, so that the same keys count as used.
+        let build = read(project, name, service, repository.clone())?;
+        project.builds.extend(built.is_none().then_some(build));
+    }
+    Ok(built.unwrap_or(repository))
+}
+
+/// Whether a service's image comes from the registry of the builds.
+pub fn is_built(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<bool, Error> {
+    Ok(builder(project, name, service)?.is_some())
+}
+
+/// The service whose build makes this one's image: itself, or another with the same `image`.
+fn builder(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Option<String>, Error> {
+    if project.options.registry.is_none() {
+        return Ok(None);
+    }
+    if !service.value["build"].is_null() {
+        return Ok(Some(name.to_owned()));
+    }
+    let untagged = |service: &Node<'_>| {
+        let image = service.value["image"].as_str().filter(|image| !image.is_empty())?;
+        Some(image.trim_end_matches(":latest").to_owned())
+    };
+    let Some(image) = untagged(service) else { return Ok(None) };
+    for (other_name, other) in project.services()? {
+        if !other.value["build"].is_null() && untagged(&other).as_ref() == Some(&image) {
+            return Ok(Some(other_name.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+fn repository(project: &Project<'_>, service: &str) -> Result<String, Error> {
+    let registry = project.options.registry.as_deref().unwrap_or_default().trim_end_matches('/');
+    let (host, path) = registry.split_once('/').unwrap_or((registry, ""));
+    // Docker takes any other name for an account on Docker Hub, where a new repository is public.
+    let is_host = (host.contains(['.', ':']) || host == "localhost")
+        && host.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[')
+        && !host.ends_with(':')
+        && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c));
+    if !is_host || !path.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-/".contains(c)) {
+        let why = "expected a host and a lowercase path, such as registry.example.com:5000 or docker.io/team";
+        return Err(Error::new("--registry", why));
+    }
+    Ok(format!("{registry}/{}-{}", project.name, object_name(service)))
+}
+
+fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: String) -> Result<Build, Error> {
+    let section = service.get("build");
+    if !section.value.is_object() {
+        return Err(section.error("expected a path or a mapping"));
+    }
+    let text = |node: Node<'_>| Ok::<_, Error>(node.text()?.filter(|text| !text.is_empty()).map(str::to_owned));
+    let mut build = Build {
+        service: name.to_owned(),
+        context: text(section.get("context"))?.unwrap_or_else(|| paths::ROOT.to_owned()),
+        dockerfile: text(section.get("dockerfile"))?,
+        inline: text(section.get("dockerfile_inline"))?,
+        args: BTreeMap::new(),
+        target: text(section.get("target"))?,
+        platform: text(service.get("platform"))?,
+        labels: BTreeMap::new(),
+        network: text(section.get("network"))?,
+        no_cache: section.get("no_cache").flag()?.unwrap_or(false),
+        pull: section.get("pull").flag()?.unwrap_or(false),
+        repository,
+    };
+    if build.dockerfile.is_some() && build.inline.is_some() {
+        return Err(section.error("set dockerfile or dockerfile_inline, not both"));
+    }
+    for (key, value) in section.get("args").entries()? {
+        // Without any value, the Dockerfile's default applies.
+        if let Some(value) = value.text()?.or(project.variables.get(key).map(String::as_str)) {
+            build.args.insert(key.to_owned(), value.to_owned());
+        }
+    }
+    for (key, value) in section.get("labels").entries()? {
+        build.labels.insert(key.to_owned(), value.text()?.unwrap_or_default().to_owned());
+    }
+    // Without a named context, Docker would pull a stranger's image of that name.
+    for key in ["additional_contexts", "secrets", "ssh"] {
+        section.get(key).refuse("the build would run without it; build and push this image yourself");
+    }
+    Ok(build)
+}

@@ -1,0 +1,68 @@
+//! Services with `build`.
+
+use super::*;
+
+const PROJECT: &str = "name: shop
+include: [api/compose.yaml]
+services:
+  web:
+    image: app
+    pull_policy: never
+    build: {context: web, target: prod, args: [A=1, SET, NONE]}
+  worker: {image: 'app:latest'}";
+
+fn built(text: &str, registry: &str, images: &[(&str, &str)]) -> Result<Conversion, Error> {
+    let input = Input {
+        sources: vec![("compose.yaml".to_owned(), text.to_owned())],
+        directory_name: "shop".to_owned(),
+        environment: [("SET".to_owned(), "shell".to_owned())].into(),
+        ..Input::default()
+    };
+    let options = Options {
+        registry: Some(registry.to_owned()),
+        images: images.iter().map(|(name, image)| ((*name).to_owned(), (*image).to_owned())).collect(),
+        ..Options::default()
+    };
+    convert_with(&input, &Memory(&[("./api/compose.yaml", "services: {api: {build: {no_cache: true}}}")]), &options)
+}
+
+#[test]
+fn the_first_conversion_lists_builds_and_the_second_uses_them() {
+    let mut builds = built(PROJECT, "r.test/team/", &[]).unwrap().builds;
+    builds.sort_by(|a, b| a.service.cmp(&b.service));
+    let build = |service: &str, context: &str| Build {
+        service: service.to_owned(),
+        context: context.to_owned(),
+        repository: format!("r.test/team/shop-{service}"),
+        ..Build::default()
+    };
+    let args = [("A", "1"), ("SET", "shell")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let web = Build { target: Some("prod".to_owned()), args, ..build("web", "web") };
+    assert_eq!(builds, [Build { no_cache: true, ..build("api", "./api") }, web]);
+
+    let second = built(PROJECT, "r.test/team/", &[("api", "a:1"), ("web", "w:1")]).unwrap();
+    assert_eq!((second.builds.len(), second.converted.warned()), (0, vec![]));
+    for name in ["web", "worker"] {
+        let container = &second.converted.find("Deployment", name)["spec"]["template"]["spec"]["containers"][0];
+        assert_eq!([&container["image"], &container["imagePullPolicy"]], ["w:1", "IfNotPresent"]);
+    }
+}
+
+#[test]
+fn without_a_registry_the_named_image_is_pulled() {
+    let converted = run(&[&web("build: .")], &[]).unwrap();
+    assert_eq!((&converted.container()["image"], converted.warned()), (&json!("i"), vec!["build"]));
+}
+
+#[test]
+fn what_would_build_or_publish_something_else_is_an_error() {
+    for (keys, registry, expected) in [
+        ("build: .", "team", "--registry: expected a host"),
+        ("build: .", "https://r.test", "--registry: expected a host"),
+        ("build: {dockerfile: a, dockerfile_inline: b}", "r.test", "services.web.build: set dockerfile or"),
+        ("build: {additional_contexts: [a=b]}", "r.test", "services.web.build.additional_contexts: the build"),
+    ] {
+        let error = built(&web(keys), registry, &[]).unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{keys}: {error}");
+    }
+}
