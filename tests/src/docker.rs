@@ -1,12 +1,13 @@
 //! Docker as a witness: what really runs, by the engine's own word.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
-use crate::process;
+use crate::{kubectl, process};
 
 /// The image that test Pods run: busybox, from this machine's own binary.
 pub const IMAGE: &str = "barque-test/busybox:1";
@@ -26,6 +27,11 @@ pub async fn available() -> bool {
             false
         }
     }
+}
+
+/// Debian's `docker-registry`, where `make clients` unpacks it.
+pub fn registry_program() -> PathBuf {
+    kubectl::fetched().join("registry/usr/bin/docker-registry")
 }
 
 /// Whether this process may change the host's rules, as agents do for Services.

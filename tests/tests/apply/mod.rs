@@ -4,6 +4,7 @@ mod access;
 mod command;
 mod compose;
 mod compose_data;
+mod compose_files;
 mod compose_run;
 mod release_commands;
 mod releases;

@@ -1,11 +1,10 @@
 //! Debian's `docker-registry` on the test host, and a proxy to it in which downloads stall.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use barque_tests::{docker, eventually, kubectl};
+use barque_tests::{docker, eventually};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,10 +28,6 @@ pub struct Registry {
 }
 
 impl Registry {
-    pub fn program() -> PathBuf {
-        kubectl::fetched().join("registry/usr/bin/docker-registry")
-    }
-
     /// Starts it with a distinct image in each repository. The host's engine keeps none of them.
     pub async fn start(node: &Node, repositories: &[&str]) -> Self {
         let (host, ip) = (node.hosts.bed().host(HOST).unwrap(), node.hosts.ipv4(HOST));
@@ -54,7 +49,7 @@ impl Registry {
             write(&format!("/etc/docker/certs.d/{server}/ca.crt"), &identity.cert.pem());
         }
         let log = node.hosts.bed().dir().join("registry.log");
-        host.spawn(Command::new(Self::program()).args(["serve", "/run/registry/config.yml"]), &log).unwrap();
+        host.spawn(Command::new(docker::registry_program()).args(["serve", "/run/registry/config.yml"]), &log).unwrap();
         node.until(&format!(
             "echo '{PASSWORD}' | docker --config /run/registry login -u user --password-stdin {address}"
         ))

@@ -1,0 +1,3 @@
+mkdir -p /www
+echo "$GREETING" >/www/index.html
+exec httpd -f -p 8000 -h /www
