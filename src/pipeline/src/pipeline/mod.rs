@@ -94,6 +94,7 @@ pub struct Pipeline {
     outbound: Arc<Outbound>,
     caller: Arc<dyn JsonCaller>,
     gates: gate::Gates,
+    delay_budget: atomic::DelayBudget,
     canonical_specs: pod_status::CanonicalSpecs,
     /// A plugin was added, whose `handles` may read any part of the old object.
     has_custom_admission: bool,
@@ -130,6 +131,7 @@ impl Pipeline {
             outbound,
             caller,
             gates: gate::Gates::default(),
+            delay_budget: atomic::DelayBudget::default(),
             canonical_specs: pod_status::CanonicalSpecs::default(),
             has_custom_admission: false,
             quorum: Arc::default(),

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use barque_store::{Key, Op, RequestId, Snapshot, Txn};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -25,6 +26,38 @@ const DURATION: Duration = Duration::from_secs(2);
 const DURATION_MS: i64 = DURATION.as_millis() as i64;
 const MAX_HOLDS_PER_REQUEST: usize = 3;
 const POLL: Duration = Duration::from_millis(20);
+/// Delays are granted for this long at a time, to all writes together.
+const SLOT: Duration = Duration::from_millis(100);
+/// In the long run, writes are delayed for a quarter of the time.
+const SLOT_COST: Duration = Duration::from_millis(400);
+/// Allows 10 s of delays in a row.
+const MAX_DEBT: Duration = Duration::from_secs(30);
+
+/// Limits the time in which any write is delayed. A delayed write occupies a worker of its controller,
+/// so one user's requests with many workloads could otherwise stall everybody's rollouts.
+#[derive(Default)]
+pub(in crate::pipeline) struct DelayBudget(Mutex<Option<Spent>>);
+
+#[derive(Clone, Copy)]
+struct Spent {
+    slot_end: Instant,
+    repaid_at: Instant,
+}
+
+impl DelayBudget {
+    fn allows(&self, now: Instant) -> bool {
+        let mut spent = self.0.lock();
+        let Spent { slot_end, repaid_at } = spent.unwrap_or(Spent { slot_end: now, repaid_at: now });
+        if now < slot_end {
+            return true;
+        }
+        if repaid_at > now + MAX_DEBT {
+            return false;
+        }
+        *spent = Some(Spent { slot_end: now + SLOT, repaid_at: repaid_at.max(now) + SLOT_COST });
+        true
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 struct Held {
@@ -98,7 +131,7 @@ impl Pipeline {
         }
         let (key, end) = (Key::new(storage, namespace, name), Instant::now() + DURATION);
         let must_wait = || is_held(&self.store.view().snapshot(), &key, self.world.now().as_millisecond());
-        while must_wait() && Instant::now() < end {
+        while must_wait() && Instant::now() < end && self.delay_budget.allows(Instant::now()) {
             tokio::time::sleep(POLL).await;
         }
     }
@@ -107,6 +140,15 @@ impl Pipeline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn endless_holds_delay_writes_for_a_quarter_of_the_time() {
+        let (budget, start) = (DelayBudget::default(), Instant::now());
+        let allowed: Vec<bool> = (0..3_000_u32).map(|poll| budget.allows(start + POLL * poll)).collect();
+        assert!(!allowed[..500].contains(&false));
+        assert_eq!(allowed[1_000..].iter().filter(|is_allowed| **is_allowed).count(), 500);
+        assert!((0..500_u32).all(|poll| budget.allows(start + Duration::from_mins(2) + POLL * poll)));
+    }
 
     #[test]
     fn a_hold_covers_its_keys_until_it_ends_and_distrusts_other_clocks() {

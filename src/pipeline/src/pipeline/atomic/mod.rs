@@ -26,6 +26,7 @@ use barque_store::{EventKind, Key, Record, RememberedOutcome, RequestId, Revisio
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+pub(super) use hold::DelayBudget;
 pub use recording::{Intent, Recorded};
 pub use resolve::{Address, resolve};
 pub(crate) use stage::uncommitted;
