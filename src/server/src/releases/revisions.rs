@@ -9,6 +9,7 @@ use barque_apiserver::pipeline::releases::{self, Changed, Health, Member, Phase,
 use barque_apiserver::{Pipeline, RequestContext, User, is_stale_term};
 use barque_runtime::DutyContext;
 use barque_store::{Key, Precondition, Record, RequestId, Snapshot};
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -81,11 +82,20 @@ pub struct Revisions {
     started: Instant,
     rollouts: HashMap<Key, Rollout>,
     rollbacks: JoinSet<()>,
+    /// Held for one attempt, so that rollbacks that keep failing do not keep others waiting.
+    permits: Arc<Semaphore>,
 }
 
 impl Revisions {
     pub fn new(pipeline: Arc<Pipeline>, context: DutyContext) -> Self {
-        Self { pipeline, context, started: Instant::now(), rollouts: HashMap::new(), rollbacks: JoinSet::new() }
+        Self {
+            pipeline,
+            context,
+            started: Instant::now(),
+            rollouts: HashMap::new(),
+            rollbacks: JoinSet::new(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ROLLBACKS)),
+        }
     }
 
     pub async fn run(mut self) {
@@ -138,10 +148,10 @@ impl Revisions {
         } else if moment.is_late(head.policy) {
             settle(context, head, Phase::Failed, format!("{reason}; not rolled back: no leader watched it in time"))
                 .await;
-        } else if self.rollbacks.len() < MAX_CONCURRENT_ROLLBACKS {
+        } else {
             let culprit = live.into_iter().find(|(name, _)| reason.contains(&format!("{name}: "))).map(|(_, it)| it);
-            let task =
-                roll_back(Arc::clone(&self.pipeline), context.clone(), head.clone(), rollout.to, reason, culprit);
+            let (pipeline, permits) = (Arc::clone(&self.pipeline), Arc::clone(&self.permits));
+            let task = roll_back(pipeline, permits, context.clone(), head.clone(), rollout.to, reason, culprit);
             rollout.rollback = Some(self.rollbacks.spawn(task));
         }
     }
@@ -167,6 +177,7 @@ async fn settle(context: &DutyContext, head: &Release, phase: Phase, message: St
 
 async fn roll_back(
     pipeline: Arc<Pipeline>,
+    permits: Arc<Semaphore>,
     context: DutyContext,
     head: Release,
     to: u64,
@@ -174,7 +185,7 @@ async fn roll_back(
     culprit: Option<Arc<Record>>,
 ) {
     let (namespace, release, revision) = (&head.namespace, &head.name, head.revision);
-    let (event, message) = match commit_rollback(&pipeline, &context, &head, to, &reason).await {
+    let (event, message) = match commit_rollback(&pipeline, &permits, &context, &head, to, &reason).await {
         None => return,
         Some(Ok(kept)) => {
             warn!(%namespace, %release, revision, %reason, ?kept, "release rolled back");
@@ -194,6 +205,7 @@ async fn roll_back(
 /// The objects that were kept; `None` if a newer revision or leader has taken over.
 async fn commit_rollback(
     pipeline: &Pipeline,
+    permits: &Semaphore,
     context: &DutyContext,
     head: &Release,
     to: u64,
@@ -207,8 +219,11 @@ async fn commit_rollback(
     };
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
+        let permit = permits.acquire().await.ok()?;
         let is_open = still_progressing(context, head).is_some();
-        match pipeline.roll_back(&request, head, to, reason).await {
+        let result = pipeline.roll_back(&request, head, to, reason).await;
+        drop(permit);
+        match result {
             Ok(kept) => return Some(Ok(kept)),
             Err(error) if is_stale_term(&error) || !is_open => return None,
             Err(error) if is_transient(&error) && Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
