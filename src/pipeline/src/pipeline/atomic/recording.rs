@@ -216,6 +216,12 @@ fn stage_revision(
     if contents.is_empty() && intent.policy.rollback && !is_armed {
         warnings.push("nothing changes, so a failure will roll nothing back".to_owned());
     }
+    // Default names clash, and a script that knows nothing of releases must not end another application's watch.
+    let is_plain = !intent.needs_watcher() && intent.based_on.is_none();
+    if is_armed && is_plain && head.as_ref().is_some_and(|head| !shares_objects(head, &release)) {
+        let why = format!("release {:?} is rolling out other objects; choose another name", release.name);
+        return intent.unrecorded(StatusError::new(Reason::Conflict, why));
+    }
     let mut preconditions = vec![Precondition::Absent(release.key())];
     let mut ops = Vec::new();
     if let Some(mut head) = head {
@@ -268,6 +274,13 @@ fn stage_revision(
     stage.preconditions.extend(preconditions);
     stage.ops.extend(ops);
     Ok(Recorded { release: Some(release), created: true, warnings })
+}
+
+/// Whether two revisions applied the same object. Unrelated applications often share a Namespace.
+fn shares_objects(one: &Release, other: &Release) -> bool {
+    let counts = |member: &&Member| member.applied && member.storage != NAMESPACES;
+    let keys: HashSet<Key> = one.objects.iter().filter(counts).map(Member::key).collect();
+    other.objects.iter().filter(counts).any(|member| keys.contains(&member.key()))
 }
 
 fn member(item: &Item, key: &Key, uid: &str) -> Member {
@@ -327,4 +340,24 @@ fn members(items: &[Item], intent: &Intent, head: Option<&Release>, stage: &Stag
         }
     }
     members.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_namespace_nor_an_inherited_member_relates_two_revisions() {
+        let release = |objects: &[(&str, bool)]| {
+            let member = |&(storage, applied): &(&str, bool)| Member {
+                storage: storage.to_owned(),
+                applied,
+                ..Member::default()
+            };
+            Release { objects: objects.iter().map(member).collect(), ..Release::default() }
+        };
+        let head = release(&[(NAMESPACES, true), ("secrets", true)]);
+        assert!(!shares_objects(&head, &release(&[(NAMESPACES, true), ("secrets", false), ("pods", true)])));
+        assert!(shares_objects(&head, &release(&[("secrets", true), ("pods", true)])));
+    }
 }

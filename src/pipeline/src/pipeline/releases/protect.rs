@@ -24,6 +24,9 @@ pub fn against_writing(storage: &str) -> Option<&'static str> {
 pub fn against_deleting(storage: &str, object: &Object) -> Option<&'static str> {
     match storage {
         NAMESPACES | crd::STORAGE => Some("it holds other objects"),
+        "volumesnapshots.snapshot.storage.k8s.io" | "volumesnapshotcontents.snapshot.storage.k8s.io" => {
+            Some("it holds data")
+        }
         STATEFUL_SETS if object.text(&["spec", RETENTION, "whenDeleted"]) == "Delete" => {
             Some("its claims would be deleted with it")
         }
@@ -126,5 +129,6 @@ mod tests {
         assert!(against_deleting(STATEFUL_SETS, &set(1, "Delete")).is_some());
         assert!(against_deleting(STATEFUL_SETS, &set(1, "Retain")).is_none());
         assert!(against_deleting(CLAIMS, &Object::default()).is_some());
+        assert!(against_deleting("volumesnapshots.snapshot.storage.k8s.io", &Object::default()).is_some());
     }
 }
