@@ -143,15 +143,12 @@ impl Records {
             ["svc", namespace] => self.zone.namespaces.contains_key(namespace).then(Node::default),
             ["svc", namespace, name, ref below @ ..] => {
                 let services = self.zone.namespaces.get(namespace)?;
-                if !below.is_empty() {
-                    // An alias may have dots, unlike a Service's name.
-                    let dotted = labels[2..].iter().rev().copied().collect::<Vec<_>>().join(".");
-                    if let Some(alias) = services.get(&dotted) {
-                        return self.service_node(alias, &format!("{dotted}.{namespace}.svc"), &[], kind);
-                    }
-                }
-                let service = services.get(name)?;
-                self.service_node(service, &format!("{name}.{namespace}.svc"), below, kind)
+                let find = |name: &str, below: &[&str]| {
+                    self.service_node(services.get(name)?, &format!("{name}.{namespace}.svc"), below, kind)
+                };
+                // An alias may have dots, unlike a Service's name. It never hides a Service's own records.
+                find(name, below)
+                    .or_else(|| find(&labels[2..].iter().rev().copied().collect::<Vec<_>>().join("."), &[]))
             }
             _ => None,
         }

@@ -24,8 +24,13 @@ pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
         let (Some(aliases), namespace) = (aliases(offer), offer.namespace()) else { continue };
         let names = namespaces.entry(namespace.to_owned()).or_default();
         for alias in aliases.split(',').take(MAX_ALIASES).map(str::trim).filter(|alias| !alias.is_empty()) {
+            let alias = alias.to_ascii_lowercase();
+            // Pods try their namespace first, so such an alias would capture another Service's full name.
+            if [domain.as_str(), "svc"].iter().any(|end| alias.strip_suffix(*end).is_some_and(|it| it.ends_with('.'))) {
+                continue;
+            }
             let external_name = Some(format!("{}.{namespace}.svc.{domain}", offer.name()));
-            names.entry(alias.to_ascii_lowercase()).or_insert(Service { external_name, ..Service::default() });
+            names.entry(alias).or_insert(Service { external_name, ..Service::default() });
         }
     }
     Zone { domain, server: server.into(), serial: 0, namespaces }
@@ -91,7 +96,8 @@ mod tests {
                 {"addresses": ["172.17.0.7"], "conditions": {"ready": false}}],
              "ports": [{"name": "sql", "port": 5432, "protocol": "TCP"}]},
             {"name": "out", "spec": {"type": "ExternalName", "externalName": "example.com"}},
-            {"name": "my-db", "annotations": {DNS_NAMES: "my_db,tasks.my_db,x.db,web"}, "spec": {"clusterIP": "None"},
+            {"name": "my-db", "annotations": {DNS_NAMES: "my_db,tasks.my_db,x.db,web,db-0.db,a.b.svc,a.b.svc.cluster.local"},
+             "spec": {"clusterIP": "None"},
              "endpoints": [
                 {"addresses": ["172.17.1.1"], "conditions": {"ready": false}},
                 {"addresses": ["172.17.1.2"], "conditions": {"ready": false, "terminating": true}}]},
@@ -120,6 +126,8 @@ mod tests {
             ("my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
             ("tasks.my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
             ("x.db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
+            ("a.b.svc.ns.svc.cluster.local", RecordType::A, "unknown"),
+            ("a.b.svc.cluster.local.ns.svc.cluster.local", RecordType::A, "unknown"),
             ("y.my_db.ns.svc.cluster.local", RecordType::A, "unknown"),
             ("10-1-2-3.ns.pod.cluster.local", RecordType::A, "10.1.2.3"),
             ("ns.svc.cluster.local", RecordType::A, ""),
