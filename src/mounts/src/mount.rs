@@ -5,11 +5,15 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::beneath::Handle;
 use crate::table;
 
 const NONE: Option<&str> = None;
+/// `nosymfollow`, as `mount` takes it and as `statfs` reports it.
+const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(0x100);
+const ST_NOSYMFOLLOW: StatVfsMountFlags = StatVfsMountFlags::from_bits_retain(0x2000);
 
 /// Whether something is mounted at a path, bind mounts included. False if it does not exist.
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
@@ -50,6 +54,32 @@ pub fn mount_hugetlbfs(path: &Path, options: &str) -> io::Result<()> {
 
 pub(crate) fn bind(source: &Path, target: &Path) -> io::Result<()> {
     Ok(mount(Some(source), target, NONE, MsFlags::MS_BIND, NONE)?)
+}
+
+/// Binds a directory at `target` so that no path follows a symbolic link in it.
+/// False, and nothing is bound, if the kernel cannot do that: it is older than 5.10.
+pub fn bind_without_links(source: &Path, target: &Path) -> io::Result<bool> {
+    // Other mount namespaces see a new mount's flags, but no later change. So the target is bound from a finished one.
+    let staging = target.with_extension("staging");
+    Handle::open(source)?.bind_at(&staging)?;
+    let bound = forbid_links(&staging).and_then(|is_forbidden| {
+        if is_forbidden {
+            Handle::open(&staging)?.bind_at(target)?;
+        }
+        Ok(is_forbidden)
+    });
+    crate::unmount_and_remove(&staging).and(bound)
+}
+
+fn forbid_links(point: &Path) -> io::Result<bool> {
+    let (before, mut flags) = (statvfs(point)?.f_flag, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MS_NOSYMFOLLOW);
+    // A remount clears the flags that it does not repeat.
+    flags.set(MsFlags::MS_RDONLY, before.contains(StatVfsMountFlags::RDONLY));
+    flags.set(MsFlags::MS_NOSUID, before.contains(StatVfsMountFlags::NOSUID));
+    flags.set(MsFlags::MS_NODEV, before.contains(StatVfsMountFlags::NODEV));
+    flags.set(MsFlags::MS_NOEXEC, before.contains(StatVfsMountFlags::NOEXEC));
+    mount(NONE, point, NONE, flags, NONE)?;
+    Ok(statvfs(point)?.f_flag.contains(ST_NOSYMFOLLOW))
 }
 
 /// Lets mounts beneath a directory propagate. If it is not on a shared mount, it becomes one.

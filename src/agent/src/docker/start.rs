@@ -60,7 +60,8 @@ impl Worker {
                 return Ok(());
             }
         };
-        if let Err(error) = volumes::populate(&engine, desired, container, &present.id, &volumes, &environment).await {
+        let filled = volumes::populate(&engine, support, desired, container, &present.id, &volumes, &environment);
+        if let Err(error) = filled.await {
             self.start_failed(desired, &path, name, "CreateContainerError", error.0);
             return Ok(());
         }

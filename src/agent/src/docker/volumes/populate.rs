@@ -2,6 +2,8 @@
 //!
 //! The engine makes the copy: it fills the empty volumes of a container that it creates. So the
 //! directory becomes a volume of the engine, for a container that never runs.
+//! The engine writes as root, and a running container could swap a copied directory for a link
+//! to the host's files meanwhile. So the engine gets a mount that follows no links.
 //!
 //! A marker file outlives an interrupted copy, so that no container starts on half of it.
 //! Nothing in a volume is ever deleted, except an empty `lost+found`.
@@ -17,7 +19,7 @@ use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, VolumeC
 use bollard::query_parameters::RemoveVolumeOptions;
 use tokio::sync::Mutex;
 
-use super::{is_read_only, make_private, sub_path_key, sub_path_of};
+use super::{SUB_PATHS, Support, is_read_only, make_private, pod_dir, sub_path_key, sub_path_of};
 use crate::docker::create::Source;
 use crate::docker::engine::{Engine, is_status, message};
 use crate::node::line_of;
@@ -32,6 +34,8 @@ const PER_NODE_VOLUMES: &str = "/var/lib/barque-volumes";
 /// In the data directory: a marker for each copy in progress. It holds the boot id, and later [`SYNCED`].
 const MARKERS: &str = "agent/filling";
 const SYNCED: &str = "synced";
+/// Among a Pod's bound subPaths, whose directories have the names of containers: the mount that the engine fills.
+const GUARDED: &str = ".fill";
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Pods that share a volume start at the same time. With several locks, a hung file server holds up few other volumes.
@@ -62,14 +66,16 @@ struct Target {
 /// Fills those of a container's volumes that the Pod lists and that are empty. `sources` includes the bound subPaths.
 pub(crate) async fn populate(
     engine: &Engine,
+    support: Support,
     desired: &Desired,
     container: &Container,
     image_id: &str,
     sources: &HashMap<String, Source>,
     environment: &Environment,
 ) -> Result<(), ConfigError> {
+    let guarded = support.mounts.then(|| pod_dir(&engine.data_dir, desired.uid()).join(SUB_PATHS).join(GUARDED));
     for target in targets(desired, container, sources, environment)? {
-        if let Err(error) = fill(engine, image_id, &target).await {
+        if let Err(error) = fill(engine, image_id, &target, guarded.as_deref()).await {
             return Err(ConfigError(format!("cannot fill the volume at {} from the image: {error}", target.path)));
         }
     }
@@ -121,7 +127,7 @@ fn identity(desired: &Desired, volume: &Volume) -> Option<String> {
     medium.is_empty().then(|| format!("{}:{}", desired.uid(), volume.name))
 }
 
-async fn fill(engine: &Engine, image_id: &str, target: &Target) -> Result<(), FillError> {
+async fn fill(engine: &Engine, image_id: &str, target: &Target, guarded: Option<&Path>) -> Result<(), FillError> {
     let directory = match &target.source {
         Source::Path(path) => path.clone(),
         // The sandbox keeps it mounted.
@@ -151,9 +157,25 @@ async fn fill(engine: &Engine, image_id: &str, target: &Target) -> Result<(), Fi
             return if state.is_some() { Err(FillError::Interrupted { directory, marker }) } else { Ok(()) };
         }
         remove_helpers(engine, &name).await?;
+        let mut source = target.source.clone();
+        if let Some(guarded) = guarded {
+            let (at, is_of_engine) = (guarded.to_owned(), matches!(source, Source::Named(_)));
+            if !blocking(&directory, move |directory| guard(directory, &at, is_of_engine)).await? {
+                tracing::warn!(
+                    directory = %directory.display(),
+                    "a volume is not filled from the image: a safe copy needs Linux 5.10, and the engine's NFS mounts to be visible"
+                );
+                return Ok(());
+            }
+            source = Source::Path(guarded.to_owned());
+        }
         blocking(&directory, prepare).await?;
         blocking(&marker, move |marker| mark(marker, &boot_id)).await?;
-        if let Err(error) = copy(engine, &name, image_id, target).await {
+        let copied = copy(engine, &name, image_id, &source, &target.path).await;
+        if let Some(guarded) = guarded {
+            blocking(guarded, barque_mounts::unmount).await?;
+        }
+        if let Err(error) = copied {
             // After a timeout the engine may still be copying.
             if matches!(error, EngineError::DockerResponseServerError { .. }) && blocking(&directory, is_empty).await? {
                 remove_helpers(engine, &name).await?;
@@ -168,9 +190,24 @@ async fn fill(engine: &Engine, image_id: &str, target: &Target) -> Result<(), Fi
     Ok(tokio::fs::remove_file(&marker).await?)
 }
 
+/// Binds the directory at `guarded`. False if that cannot be done safely.
+fn guard(directory: &Path, guarded: &Path, is_of_engine: bool) -> io::Result<bool> {
+    if is_of_engine && !barque_mounts::is_mount_point(directory)? {
+        return Ok(false);
+    }
+    fs::create_dir_all(guarded.parent().unwrap_or(guarded))?;
+    barque_mounts::bind_without_links(directory, guarded)
+}
+
 /// Neither the container nor its volume has the Pod's labels: other Pods may have to finish the job.
-async fn copy(engine: &Engine, name: &str, image_id: &str, target: &Target) -> Result<(), EngineError> {
-    let volume = match &target.source {
+async fn copy(
+    engine: &Engine,
+    name: &str,
+    image_id: &str,
+    source: &Source,
+    mount_path: &str,
+) -> Result<(), EngineError> {
+    let volume = match source {
         Source::Named(volume) => volume.clone(),
         Source::Path(path) => {
             let options =
@@ -188,7 +225,7 @@ async fn copy(engine: &Engine, name: &str, image_id: &str, target: &Target) -> R
     let mount = Mount {
         typ: Some(MountType::VOLUME),
         source: Some(volume),
-        target: Some(target.path.clone()),
+        target: Some(mount_path.to_owned()),
         ..Mount::default()
     };
     let host = HostConfig { mounts: Some(vec![mount]), network_mode: Some("none".to_owned()), ..HostConfig::default() };
