@@ -23,6 +23,8 @@ pub struct Existing {
     pub nodes: BTreeMap<String, BTreeSet<String>>,
     /// Whether a claim without a class gets other storage than a node-local volume.
     pub has_other_default: bool,
+    /// The names of the project's Jobs.
+    pub jobs: BTreeSet<String>,
 }
 
 impl Existing {
@@ -52,6 +54,7 @@ impl Existing {
             nodes,
             has_other_default: newest
                 .is_some_and(|class| class["provisioner"] != barque_api::node_volumes::PROVISIONER),
+            jobs: BTreeSet::new(),
         }
     }
 

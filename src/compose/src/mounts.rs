@@ -1,6 +1,6 @@
 //! The `volumes` and `volumes_from` of a service, parsed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::Error;
 use crate::node::Node;
@@ -36,11 +36,14 @@ pub struct Mount<'a> {
 }
 
 /// The mounts of a service. Of two at one target the later counts, and its own come last.
+/// They keep the file's order, which is part of the Pod's checksum and so of a Job's name.
 pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Error> {
     let all = collect(&project.root.get("services"), service, &mut BTreeSet::from([service.to_owned()]), 0)?;
-    let by_target: BTreeMap<&str, Mount<'a>> =
-        all.into_iter().map(|mount| (mount.target.trim_end_matches('/'), mount)).collect();
-    Ok(by_target.into_values().collect())
+    let mut targets = BTreeSet::new();
+    let mut last: Vec<Mount<'a>> =
+        all.into_iter().rev().filter(|mount| targets.insert(mount.target.trim_end_matches('/'))).collect();
+    last.reverse();
+    Ok(last)
 }
 
 fn collect<'a>(

@@ -67,11 +67,19 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
         || container_ports.iter().any(|port| !port["hostPort"].is_null());
     let mut notes = annotations(&service.get("labels"))?;
     notes.extend(annotations(&service.get("annotations"))?);
-    notes.extend(storage.annotations());
     if !storage.inputs.is_empty() {
         notes.insert(CHECKSUM_ANNOTATION.to_owned(), json!(checksum(&json!(storage.inputs).to_string())));
     }
-    if let Some(user) = container::named_user(service)? {
+    let mut added = storage.annotations();
+    let (volumes, mounts) = storage.finish();
+    container["ports"] = json!(container_ports);
+    container["volumeMounts"] = json!(mounts);
+    pod["containers"] = json!([container]);
+    pod["volumes"] = json!(volumes);
+    let user = container::named_user(service)?;
+    let earlier = if kind == "Job" && user.is_none() { earlier_job(project, name, count, &notes, &pod) } else { None };
+    notes.append(&mut added);
+    if let Some(user) = user {
         notes.insert(USER_ANNOTATION.to_owned(), json!(user));
         pod["nodeSelector"] = json!({NAMED_USERS_LABEL: "true"});
     }
@@ -79,11 +87,6 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
         notes.insert(DEPENDS_ON.to_owned(), json!(dependencies));
         pod["schedulingGates"] = json!([{"name": DEPENDS_ON}]);
     }
-    let (volumes, mounts) = storage.finish();
-    container["ports"] = json!(container_ports);
-    container["volumeMounts"] = json!(mounts);
-    pod["containers"] = json!([container]);
-    pod["volumes"] = json!(volumes);
     if pod["hostname"].is_null() && is_single {
         // A health check that uses the service's name then reaches its own Pod, not the one it replaces.
         pod["hostname"] = json!(object_name(name));
@@ -99,8 +102,8 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
         "Job" => {
             let mut spec = json!({"completions": count, "parallelism": count, "template": template});
             restart.limit_job(&mut spec);
-            // A Job cannot be changed, so a changed task is another Job.
-            ("batch/v1", format!("{name}-{}", checksum(&spec.to_string())), spec)
+            let spec = earlier.unwrap_or(spec);
+            ("batch/v1", job_name(name, &spec), spec)
         }
         "DaemonSet" => {
             replicas.skip("a global service runs once on each node");
@@ -125,6 +128,29 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     project.add(service, &workload, object)?;
     Ok(())
+}
+
+/// A Job cannot be changed, so a changed task is another Job.
+fn job_name(service: &str, spec: &Value) -> String {
+    format!("{service}-{}", checksum(&spec.to_string()))
+}
+
+/// The spec that releases without start order, networks and anchors gave this task, if the cluster has that Job.
+/// It is applied as it is: under a new name, a migration would run a second time.
+fn earlier_job(
+    project: &Project<'_>,
+    name: &str,
+    count: Option<u32>,
+    notes: &Map<String, Value>,
+    pod: &Value,
+) -> Option<Value> {
+    let mut spec = pod.clone();
+    let mounts = pod["containers"][0]["volumeMounts"].as_array()?;
+    spec["volumes"].as_array_mut()?.retain(|volume| mounts.iter().any(|mount| mount["name"] == volume["name"]));
+    spec["restartPolicy"] = json!("OnFailure");
+    let template = json!({"metadata": {"labels": project.selector(name), "annotations": notes}, "spec": spec});
+    let job = json!({"completions": count, "parallelism": count, "template": template});
+    project.options.existing.jobs.contains(&object_name(&job_name(name, &job))).then_some(job)
 }
 
 fn kind(project: &Project<'_>, name: &str, mode: &Node<'_>) -> Result<&'static str, Error> {

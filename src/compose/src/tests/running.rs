@@ -144,3 +144,33 @@ fn one_error_lists_what_must_be_waived() {
     let waived = with_waivers(&text, &["network_mode", "services.web.runtime"]).unwrap().converted;
     assert_eq!(waived.warned(), ["network_mode", "runtime"]);
 }
+
+#[test]
+fn a_job_of_an_earlier_release_does_not_run_again() {
+    // What that release named the Job of this file.
+    let released = "migrate-699a7c1079";
+    let text = "name: shop
+services:
+  db: {image: i, networks: [back]}
+  migrate:
+    image: first
+    deploy: {mode: replicated-job}
+    restart: 'no'
+    depends_on: [db]
+    networks: [back]
+    volumes: ['./b:/b', './a:/a', 'v:/v', '/srv/x:/x']
+volumes: {v: {}}
+networks: {back: {}}";
+    let is_kept = |text: &str, existing: &str| {
+        let input = Input { sources: vec![("compose.yaml".to_owned(), text.to_owned())], ..Input::default() };
+        let mut options = Options::default();
+        options.existing.jobs.insert(existing.to_owned());
+        let converted = convert_with(&input, &Memory(&[("./a", "1\n"), ("./b", "2\n")]), &options).unwrap().converted;
+        let workload = converted.find("Service", "migrate")["metadata"]["annotations"]["barque.dev/workload"].as_str();
+        converted.find("Job", workload.unwrap().strip_prefix("job/").unwrap())["metadata"]["name"] == released
+    };
+    assert!(is_kept(text, released));
+    assert!(!is_kept(text, "other"));
+    assert!(!is_kept(&text.replace("first", "second"), released));
+    assert!(!is_kept(&text.replace("first", "first\n    user: app"), released));
+}

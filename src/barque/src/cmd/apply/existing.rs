@@ -1,17 +1,39 @@
-//! Reads what a cluster holds of a Compose project, so that applying it again keeps its data.
+//! Reads what a cluster holds of a Compose project, so that applying it again keeps its data and repeats no Job.
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_compose::{Conversion, Existing, PER_NODE_VOLUMES, holds_data};
 use reqwest::Method;
 use serde_json::Value;
 
-/// Makes no request for a project without claims and host paths.
+/// Makes no request for a project without claims, host paths and Jobs.
 pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, RemoteError> {
+    let namespace: String = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
+    let of_project = format!("labelSelector=app.kubernetes.io%2Fpart-of%3D{}", conversion.project);
+    let mut existing = read_data(remote, conversion, &namespace, &of_project).await?;
+    if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
+        let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {
+            Err(RemoteError::Refused { code: 403, message }) => {
+                eprintln!("Warning: cannot look for Jobs of an earlier release, which may run again: {message}");
+                Vec::new()
+            }
+            jobs => jobs?,
+        };
+        let staying = jobs.iter().map(|job| &job["metadata"]).filter(|job| job["deletionTimestamp"].is_null());
+        existing.jobs = staying.filter_map(|job| job["name"].as_str()).map(str::to_owned).collect();
+    }
+    Ok(existing)
+}
+
+async fn read_data(
+    remote: &Remote,
+    conversion: &Conversion,
+    namespace: &str,
+    of_project: &str,
+) -> Result<Existing, RemoteError> {
     let objects = &conversion.converted.objects;
     if !objects.iter().any(|object| holds_data(&object["spec"]["template"])) {
         return Ok(Existing::of(&[], &[], &[]));
     }
-    let namespace: String = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
     let claims = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
     let claims = match list(remote, &claims).await {
         // Without the list, a global service could be given new directories in place of its claim.
@@ -21,8 +43,7 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, 
         }
         claims => claims?,
     };
-    let project = &conversion.project;
-    let pods = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io%2Fpart-of%3D{project}");
+    let pods = format!("/api/v1/namespaces/{namespace}/pods?{of_project}");
     let pods = match list(remote, &pods).await {
         Err(RemoteError::Refused { code: 403, message }) => {
             eprintln!("Warning: cannot find the nodes that have the project's data: {message}");
