@@ -26,7 +26,10 @@ BRIDGE = "lab"
 GATEWAY = "10.78.0.254"
 # The only record of the lab's DNS server.
 OUTSIDE_NAME, OUTSIDE_ADDRESS = "outside.example.org", "192.0.2.7"
-KVM = os.access("/dev/kvm", os.R_OK | os.W_OK)
+# Some virtual machines have the device without the CPU's support, and a guest of theirs hangs before its first line.
+KVM = os.access("/dev/kvm", os.R_OK | os.W_OK) and bool(
+    {"vmx", "svm"} & set(pathlib.Path("/proc/cpuinfo").read_text().split())
+)
 # For any one command or condition. An emulated CPU is some twenty times slower than a real one.
 TIMEOUT_SECONDS = 600
 POLL_SECONDS = 5
