@@ -75,7 +75,7 @@ mod tests {
     fn chosen(history: &[(usize, Option<u64>)], to: Option<u64>) -> Result<(u64, u64), ReleaseError> {
         let entry = |(&(changed, undoes), revision): (&(usize, Option<u64>), u64)| {
             let id = RevisionId { revision, ..RevisionId::default() };
-            Revision { id, changed, undoes, ..Revision::default() }
+            Revision { id, undoes, changed, ..Revision::default() }
         };
         let revisions: Vec<Revision> = history.iter().zip(1_u64..).map(entry).collect();
         choose(&revisions, to).map(|(newest, to)| (newest.revision, to))

@@ -131,7 +131,7 @@ impl Pipeline {
                     items.push(item);
                 }
                 Err(_) if item.deletes() => {
-                    intent.kept.push(format!("{}: the applier may not delete it", item.display()))
+                    intent.kept.push(format!("{}: the applier may not delete it", item.display()));
                 }
                 Err(error) => return Err(error),
             }
