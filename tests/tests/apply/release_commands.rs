@@ -110,7 +110,8 @@ async fn one_release_goes_to_two_clusters() {
     // The second cluster refuses the dry run, so the first is not touched.
     let quota = "/api/v1/namespaces/default/resourcequotas";
     let hard = json!({"pods": "0", "count/services": "0"});
-    us.post(quota, &object("v1/ResourceQuota", "none", json!({"spec": {"hard": hard}}))).await.unwrap().expect(201);
+    let _ =
+        us.post(quota, &object("v1/ResourceQuota", "none", json!({"spec": {"hard": hard}}))).await.unwrap().expect(201);
     eventually("the quota is in force", || async {
         let status = find(&us, "default/resourcequotas/none").await.unwrap()["status"].take();
         if status["used"]["pods"] == "1" { Ok(()) } else { Err(status.to_string()) }
