@@ -130,9 +130,9 @@ test: clients build ## Run the tests, and list what could not run (ARGS="failove
 	$(call nextest,$(ARGS))
 
 # `previous` moves its binary out of the target directory, so this one is built after it.
-test-upgrade: clients previous ## Run the tests that mix this version with the last release (REV=tag or commit for another)
+test-upgrade: clients previous ## Run the tests of `barque cluster upgrade`, and those that mix this version with the last release (REV=tag or commit for another)
 	$(call compile,--bin barque)
-	$(call nextest,--run-ignored all upgrade::masters_and_agents network::migration:: reach::a_bridge_address,$(PREVIOUS)/barque)
+	$(call nextest,--run-ignored all upgrade::masters_and_agents operations::upgrade:: network::migration:: reach::a_bridge_address,$(PREVIOUS)/barque)
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd

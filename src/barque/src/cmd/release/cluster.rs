@@ -101,8 +101,8 @@ mod tests {
         })
     }
 
-    #[test]
-    fn a_name_with_a_comma_is_one_context() {
+    #[tokio::test]
+    async fn a_name_with_a_comma_is_one_context() {
         for (context, expected) in [("a", vec!["a"]), ("a,b", vec!["a,b"]), ("b,a", vec!["b", "a"])] {
             let clusters = open(context, None).unwrap();
             assert_eq!(clusters.iter().map(Cluster::context).collect::<Vec<_>>(), expected);
@@ -110,8 +110,8 @@ mod tests {
         assert_eq!(open("a,b", Some("https://127.0.0.1:2")).unwrap().len(), 1);
     }
 
-    #[test]
-    fn wrong_lists_are_refused() {
+    #[tokio::test]
+    async fn wrong_lists_are_refused() {
         let problem = |context, server| open(context, server).err().unwrap().to_string();
         assert_eq!(problem("b,a,b", None), "--context names \"b\" twice");
         assert!(problem("a,x", None).ends_with("it has no context \"x\""));
@@ -119,8 +119,8 @@ mod tests {
         assert!(problem("b,a", Some("https://127.0.0.1:2")).starts_with("--server"));
     }
 
-    #[test]
-    fn suggested_commands_are_quoted() {
+    #[tokio::test]
+    async fn suggested_commands_are_quoted() {
         let command = open("c d", None).unwrap()[0].command(&["history", "shop"]);
         assert!(command.starts_with("barque history shop --kubeconfig ") && command.ends_with(" --context 'c d'"));
     }
