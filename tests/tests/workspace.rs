@@ -40,7 +40,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "mounts", "network", "node", "process", "proto", "settings", "tls", "upgrade", "watchdog",
         ],
     ),
-    ("network", &["input", "model"]),
+    ("network", &["input", "model", "process"]),
     ("kubeconfig", &["input"]),
     ("kubelet", &[]),
     ("process", &["input"]),

@@ -1,10 +1,13 @@
 //! Why `barque apply` or `barque diff` failed.
 
+use std::path::Path;
+
 use std::io;
 
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
+use super::files::label;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
 
@@ -48,4 +51,8 @@ pub enum ApplyError {
     Stopped { context: String, source: Box<ApplyError> },
     #[error("cannot write the output")]
     Output(#[source] io::Error),
+}
+
+pub fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {
+    ApplyError::File { path: label(path), problem: problem.to_string() }
 }

@@ -6,15 +6,9 @@ use std::path::{Path, PathBuf};
 
 use barque_compose::{File, Files};
 
-use super::error::ApplyError;
-
 /// More than any request can hold, even in UTF-16.
 pub const MAX_FILE_BYTES: usize = 16 << 20;
 pub const STDIN: &str = "-";
-
-pub fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {
-    ApplyError::File { path: label(path), problem: problem.to_string() }
-}
 
 pub fn label(path: &Path) -> String {
     if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() }

@@ -9,8 +9,8 @@ use barque_compose::{Conversion, Input, Options, Warning, convert_with};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use super::error::ApplyError;
-use super::files::{ProjectDirectory, label, unreadable};
+use super::error::{ApplyError, unreadable};
+use super::files::{ProjectDirectory, label};
 use super::{build, existing};
 
 /// How Compose files are converted.

@@ -12,8 +12,8 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
-use super::error::ApplyError;
-use super::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_bounded, unreadable};
+use super::error::{ApplyError, unreadable};
+use super::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_bounded};
 use super::project::{ComposeArgs, Project};
 
 const MAX_NAME_CHARS: usize = 63;
