@@ -1,8 +1,7 @@
 //! Why `barque apply` or `barque diff` failed.
 
-use std::path::Path;
-
 use std::io;
+use std::path::Path;
 
 use barque_admin::remote::RemoteError;
 
