@@ -25,7 +25,7 @@ duties: ["*"]
 leadership:
   preferredZones: [zone-a, zone-b]
 # LoadBalancer Services, the ingress controller and fast Pod replacement.
-defaults: 3
+defaults: 4
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

@@ -18,7 +18,7 @@ tls:
   key: /etc/barque/pki/master.key
 duties: ["*"]
 # LoadBalancer Services, the ingress controller and fast Pod replacement.
-defaults: 3
+defaults: 4
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

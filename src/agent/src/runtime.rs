@@ -68,6 +68,17 @@ pub trait PodRuntime: Send + Sync + 'static {
     /// What `node` shall run changed. Returns at once.
     fn update(self: Arc<Self>, node: &str, update: Update);
 
+    /// The node obeys a complete assignment of this term. Called after the [`Self::update`] that brought it.
+    fn obeys(&self, node: &str, term: u64) {
+        let _ = (node, term);
+    }
+
+    /// Whether a Pod may still run on `node` that is not assigned to it, or that the cluster takes for ended.
+    fn has_leftovers(&self, node: &str) -> bool {
+        let _ = node;
+        false
+    }
+
     /// Whether the node leads traffic to Services, and so has to know them.
     fn serves_services(&self) -> bool {
         false

@@ -14,6 +14,7 @@ pub mod discovery;
 pub mod fencing;
 pub mod iscsi;
 pub mod kinds;
+pub mod machine;
 pub mod managed;
 pub mod manifest;
 pub mod nfs_volumes;
@@ -32,6 +33,7 @@ pub mod table;
 #[cfg(test)]
 mod testing;
 pub mod tolerations;
+pub mod uniqueness;
 pub mod validation;
 pub mod volume_move;
 pub mod yaml;

@@ -161,4 +161,7 @@ bugs! {
     SplitBatch = "split-batch": "The applied index is stored apart from the data.", "etcd 13766";
     FenceTooEarly = "fence-too-early": "The leader releases a node's Pods without waiting for its lease to end.", "Kubernetes' warning against forced deletion of a StatefulSet's Pods";
     LeaseNeverEnds = "lease-never-ends": "A node whose lease has ended neither stops its Pods nor lets the watchdog fire.", "lease holders that go on writing: Jepsen on etcd 3.4.3";
+    TwinStartsEarly = "twin-starts-early": "A single Compose service's Pod starts while the one that it replaces still runs.", "Barque 0.2.0";
+    EpochForgets = "epoch-forgets": "After a restore, unique Pods start before all nodes have reported.", "Barque 0.2.0";
+    BootRestartsWriter = "boot-restarts-writer": "A node that boots without masters starts a Deployment's single writer.", "Barque 0.2.0";
 }

@@ -9,11 +9,8 @@
 use std::fmt;
 
 use barque_model::k8s_openapi::jiff::Timestamp;
-use barque_store::{MasterId, Revision};
+use barque_store::{MasterId, Revision, Term};
 
-/// Lower bits of a term: they count the elections of an epoch, one every ten
-/// seconds for five years.
-const ELECTION_BITS: u32 = 24;
 /// Epochs of different masters differ modulo this.
 const MASTERS: u64 = 16;
 /// So many epochs there are for each minute: two for each master.
@@ -39,14 +36,14 @@ impl Epoch {
     /// The epoch of a term.
     #[must_use]
     pub fn of(term: u64) -> Self {
-        Self(u32::try_from(term >> ELECTION_BITS).unwrap_or(u32::MAX))
+        Self(Term(term).epoch())
     }
 
     /// A term below all that can be elected in this epoch, and above all of
     /// earlier ones.
     #[must_use]
     pub fn first_term(self) -> u64 {
-        u64::from(self.0) << ELECTION_BITS
+        u64::from(self.0) << Term::ELECTION_BITS
     }
 
     /// The epoch that a master begins, knowing of this one: a later one, and
@@ -105,7 +102,7 @@ mod tests {
         assert_eq!(Epoch::of(last_of_first), first);
         assert!(second.first_term() > last_of_first);
         assert_eq!((Epoch::of(0), Epoch::of(1), Epoch::of(u64::MAX)), (Epoch(0), Epoch(0), Epoch(u32::MAX)));
-        let highest = Epoch(LAST).first_term() | ((1 << ELECTION_BITS) - 1);
+        let highest = Epoch(LAST).first_term() | ((1 << Term::ELECTION_BITS) - 1);
         assert_eq!(highest as f64 as u64, highest, "a double must hold every term");
     }
 

@@ -16,11 +16,13 @@ pub enum Defaults {
     /// remove it refuse this generation. The class `node-local` enforces sizes. Masters take
     /// scheduled backups, under a recovery key. Traefik avoids dead nodes and allows long uploads.
     V3 = 3,
+    /// A `ReadWriteOnce` claim is used on one node at a time, whatever its volume.
+    V4 = 4,
 }
 
 impl Defaults {
     /// What new clusters get.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 
     /// Whether a file may leave it out.
     pub fn is_implied(&self) -> bool {
@@ -42,7 +44,8 @@ impl TryFrom<u8> for Defaults {
             1 => Ok(Self::V1),
             2 => Ok(Self::V2),
             3 => Ok(Self::V3),
-            _ => Err(format!("defaults must be 1, 2 or 3, not {number}")),
+            4 => Ok(Self::V4),
+            _ => Err(format!("defaults must be 1, 2, 3 or 4, not {number}")),
         }
     }
 }

@@ -30,6 +30,9 @@ pub struct FailoverConfig {
     /// How long the machine must have been silent for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_after_seconds: Option<u64>,
+    /// See [`Self::enforces_read_write_once`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enforce_read_write_once: Option<bool>,
 }
 
 impl FailoverConfig {
@@ -47,6 +50,11 @@ impl FailoverConfig {
     pub fn replace_after(&self, defaults: Defaults) -> Option<Duration> {
         let enabled = self.replace_pods.unwrap_or(defaults >= Defaults::V2 || self.replace_after_seconds.is_some());
         enabled.then(|| Duration::from_secs(self.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS)))
+    }
+
+    /// Whether Pods that share a `ReadWriteOnce` claim are kept to one node, even if its volume needs no attachment.
+    pub fn enforces_read_write_once(&self, defaults: Defaults) -> bool {
+        self.enforce_read_write_once.unwrap_or(defaults >= Defaults::V4)
     }
 
     /// Whether no option is set.
@@ -89,6 +97,8 @@ mod tests {
             let seconds = |defaults| config(json).replace_after(defaults).map(|after| after.as_secs());
             assert_eq!((seconds(Defaults::V1), seconds(Defaults::V2)), (old, new), "{json}");
         }
+        assert_eq!([Defaults::V3, Defaults::V4].map(|it| config("{}").enforces_read_write_once(it)), [false, true]);
+        assert!(config(r#"{"enforceReadWriteOnce": true}"#).enforces_read_write_once(Defaults::V1));
         assert_eq!(config("{}").for_nodes(Defaults::V1), Failover::default());
     }
 
@@ -101,6 +111,6 @@ mod tests {
         ] {
             assert!(config(json).check().is_err(), "{json}");
         }
-        assert!(serde_json::from_str::<Defaults>("4").unwrap_err().to_string().contains("1, 2 or 3"));
+        assert!(serde_json::from_str::<Defaults>("5").unwrap_err().to_string().contains("1, 2, 3 or 4"));
     }
 }

@@ -36,6 +36,17 @@ id!(
     RequestId(u128)
 );
 
+impl Term {
+    /// The lower bits of a term count the elections of an epoch: one every ten seconds for five years.
+    pub const ELECTION_BITS: u32 = 24;
+
+    /// Its epoch, which is 0 until the cluster is restored or recovered, and rises each time.
+    #[must_use]
+    pub fn epoch(self) -> u32 {
+        u32::try_from(self.0 >> Self::ELECTION_BITS).unwrap_or(u32::MAX)
+    }
+}
+
 impl Revision {
     /// The revision after this one.
     #[must_use]

@@ -159,7 +159,7 @@ async fn traffic_and_pods_leave_a_dead_machine() {
     kubectl.apply(&database.to_string()).await;
     let identity = hosts.pod_ready("default", "db-0").await["metadata"]["uid"].clone();
     for host in [second, last] {
-        until(&hosts, host, "grep -x 'defaults: 3' /etc/barque/server.yaml").await;
+        until(&hosts, host, "grep -x 'defaults: 4' /etc/barque/server.yaml").await;
     }
     let mut open = Vec::new();
     for _ in 0..50 {

@@ -1,0 +1,99 @@
+//! Which machine is a node. Two machines can have the same name and certificate, because disks and
+//! virtual machines get copied. See `docs/rfd/0018-one-writer.md`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Object;
+
+/// The Node annotation that holds its [`MachineIdentity`] as JSON.
+pub const ANNOTATION: &str = "barque.dev/machine";
+/// The Node condition that is `True` while another machine claims to be the node. Its message names both.
+pub const DUPLICATE_CONDITION: &str = "DuplicateMachine";
+/// The code of the refusal that tells a machine to run nothing, because another one is the node.
+pub const DUPLICATE: &str = "DuplicateMachine";
+
+/// What a copy of a machine's disk does not share with its original.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct MachineIdentity {
+    /// Random, and new after each boot.
+    pub instance: String,
+    /// The node's address.
+    pub address: String,
+    /// The firmware's UUID; "" if there is none.
+    pub system_uuid: String,
+    /// The hardware addresses of its network cards.
+    pub macs: BTreeSet<String>,
+    /// It was refused because another machine was the node at the same time, so no likeness to that one counts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
+}
+
+impl MachineIdentity {
+    /// The identity of a machine that has not been refused.
+    pub fn new(instance: String, address: String, system_uuid: String, macs: BTreeSet<String>) -> Self {
+        Self { instance, address, system_uuid, macs, is_copy: false }
+    }
+
+    /// That of a Node; `None` for a simulated node, and for an agent of 0.2.0 or earlier.
+    ///
+    /// # Errors
+    /// If the annotation cannot be decoded.
+    pub fn of(node: &Object) -> Result<Option<Self>, serde_json::Error> {
+        node.annotation(ANNOTATION).map(serde_json::from_str).transpose()
+    }
+
+    /// The value of [`ANNOTATION`].
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).expect("it is plain data")
+    }
+
+    /// Whether it has the hardware of `other`. A new network card or a new mainboard makes it another machine.
+    pub fn has_hardware_of(&self, other: &Self) -> bool {
+        self.system_uuid == other.system_uuid && !self.macs.is_disjoint(&other.macs)
+    }
+
+    /// Whether it may be `earlier` at a later time: it has not rebooted, or kept its address or its hardware.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        let is_alike = self.instance == earlier.instance || self.address == earlier.address;
+        (is_alike || self.has_hardware_of(earlier)) && (!self.is_copy || self == earlier)
+    }
+}
+
+impl fmt::Display for MachineIdentity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.macs.first() {
+            Some(mac) => write!(formatter, "{} ({mac})", self.address),
+            None => formatter.write_str(&self.address),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(instance: &str, address: &str, uuid: &str, mac: &str) -> MachineIdentity {
+        MachineIdentity::new(instance.into(), address.into(), uuid.into(), BTreeSet::from([mac.into()]))
+    }
+
+    #[test]
+    fn a_machine_stays_itself_while_it_keeps_its_boot_its_address_or_its_hardware() {
+        let before = machine("1", "a", "u", "m");
+        for (case, now, expected) in [
+            ("rebooted", machine("2", "a", "u", "m"), true),
+            ("got another address", machine("1", "b", "u", "m"), true),
+            ("rebooted into another address", machine("2", "b", "u", "m"), true),
+            ("restored onto new hardware at its address", machine("2", "a", "v", "n"), true),
+            ("cloned", machine("2", "b", "v", "n"), false),
+            ("cloned with its firmware's UUID", machine("2", "b", "u", "n"), false),
+            ("a snapshot that was refused", MachineIdentity { is_copy: true, ..before.clone() }, false),
+        ] {
+            assert_eq!(now.continues(&before), expected, "{case}");
+        }
+    }
+}

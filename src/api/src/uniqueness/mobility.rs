@@ -1,0 +1,66 @@
+//! Whether a Pod's replacement could run on another node. The answer needs no list of Nodes, so that
+//! an agent and the masters come to the same one.
+
+use std::fmt;
+
+use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, PersistentVolume, PodSpec};
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Why a Pod cannot move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Tie {
+    /// Only its node reaches the volume of this claim.
+    Claim(String),
+    /// Its node selector or node affinity admits one node.
+    Selector,
+}
+
+impl fmt::Display for Tie {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Claim(claim) => write!(formatter, "claim {claim:?} is tied to this node"),
+            Self::Selector => formatter.write_str("its node selector or affinity admits only this node"),
+        }
+    }
+}
+
+/// What keeps a bound Pod on its node. `volumes` are those of its claims, by the claims' names.
+pub fn tie<'a>(spec: &PodSpec, volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>) -> Option<Tie> {
+    let node = spec.node_name.as_deref().unwrap_or_default();
+    if let Some((claim, _)) = volumes.into_iter().find(|(_, volume)| is_tied(volume, node)) {
+        return Some(Tie::Claim(claim.to_owned()));
+    }
+    let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let required = affinity.and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
+    let is_selected = spec.node_selector.as_ref().is_some_and(|selector| selector.contains_key(HOSTNAME));
+    (is_selected || required.is_some_and(|it| admits_one(it, |key, _| names_a_node(key)))).then_some(Tie::Selector)
+}
+
+/// Whether only `node` reaches a volume that a Pod uses there.
+pub fn is_tied(volume: &PersistentVolume, node: &str) -> bool {
+    let Some(spec) = &volume.spec else { return false };
+    let is_local = spec.local.is_some();
+    // CSI drivers for local disks have topology keys of their own, with the node's name as the value.
+    let is_of_one_node = |key: &str, value: &str| is_local || names_a_node(key) || value == node;
+    let required = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
+    required.map_or(is_local, |required| admits_one(required, is_of_one_node))
+}
+
+fn names_a_node(key: &str) -> bool {
+    matches!(key, HOSTNAME | "metadata.name")
+}
+
+/// Whether all terms demand the same single value, under a key whose values each belong to one node.
+fn admits_one(selector: &NodeSelector, is_of_one_node: impl Fn(&str, &str) -> bool) -> bool {
+    let single = |it: &NodeSelectorRequirement| match it.values.as_deref() {
+        Some([value]) if it.operator == "In" && is_of_one_node(&it.key, value) => Some(value.clone()),
+        _ => None,
+    };
+    let mut values = selector.node_selector_terms.iter().map(|term| {
+        let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+        requirements.find_map(single)
+    });
+    values.next().flatten().is_some_and(|first| values.all(|value| value.as_ref() == Some(&first)))
+}
