@@ -31,6 +31,7 @@ mod pins;
 mod project;
 mod restart;
 mod rule;
+mod signal;
 mod storage;
 mod tags;
 #[cfg(test)]

@@ -88,10 +88,20 @@ impl Storage {
 
     /// Whether an old and a new Pod would write to the same files.
     pub fn is_stateful(&self) -> bool {
-        self.by_target.values().any(|(source, mount)| {
-            mount["readOnly"].is_null()
-                && (source["persistentVolumeClaim"].is_object() || source["hostPath"].is_object())
+        self.writable().any(|source| source["persistentVolumeClaim"].is_object() || source["hostPath"].is_object())
+    }
+
+    /// Whether any of those files can be data. A socket or a system path of the node cannot.
+    pub fn writes_data(&self) -> bool {
+        self.writable().any(|source| {
+            source["persistentVolumeClaim"].is_object()
+                || source["hostPath"]["path"].as_str().and_then(pins::data_path).is_some()
         })
+    }
+
+    /// The sources of the writable mounts.
+    fn writable(&self) -> impl Iterator<Item = &Value> {
+        self.by_target.values().filter(|(_, mount)| mount["readOnly"].is_null()).map(|(source, _)| source)
     }
 
     /// Annotations of the Pod.

@@ -4,6 +4,7 @@ mod build;
 mod files;
 mod ingress;
 mod running;
+mod stopping;
 mod storage;
 
 use serde_json::json;

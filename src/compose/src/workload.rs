@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use barque_api::names::{dns_label, qualified_name};
+use barque_api::uniqueness;
 use serde_json::{Map, Value, json};
 
 use crate::confine::{self, Confinement};
@@ -14,7 +15,7 @@ use crate::order::{self, DEPENDS_ON};
 use crate::project::{Project, checksum, object_name};
 use crate::restart::{self, Restart};
 use crate::storage::Storage;
-use crate::{Error, container, ingress};
+use crate::{Error, container, ingress, signal};
 
 /// Changes with the Secrets and ConfigMaps of a Pod, which restarts it.
 const CHECKSUM_ANNOTATION: &str = "barque.io/compose-checksum";
@@ -62,6 +63,8 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let mut container = container::convert(project, name, service, &mut storage.inputs)?;
     let mut pod = pod(service)?;
+    let stop_signal = signal::read(service)?;
+    let is_unique = is_single && storage.writes_data();
     let is_exclusive = storage.is_stateful()
         || pod["hostNetwork"] == true
         || container_ports.iter().any(|port| !port["hostPort"].is_null());
@@ -79,6 +82,10 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let user = container::named_user(service)?;
     let earlier = if kind == "Job" && user.is_none() { earlier_job(project, name, count, &notes, &pod) } else { None };
     notes.append(&mut added);
+    if is_unique {
+        // A value from the file stays: it can make several services exclude each other.
+        notes.entry(uniqueness::ANNOTATION).or_insert_with(|| json!(format!("{}/{}", project.name, object_name(name))));
+    }
     if let Some(user) = user {
         notes.insert(USER_ANNOTATION.to_owned(), json!(user));
         pod["nodeSelector"] = json!({NAMED_USERS_LABEL: "true"});
@@ -98,25 +105,31 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
         labels[key] = value;
     }
     let mut template = json!({"metadata": {"labels": labels, "annotations": notes}, "spec": pod});
-    let (api_version, workload, spec) = match kind {
+    let (api_version, mut spec) = match kind {
         "Job" => {
             let mut spec = json!({"completions": count, "parallelism": count, "template": template});
             restart.limit_job(&mut spec);
-            let spec = earlier.unwrap_or(spec);
-            ("batch/v1", job_name(name, &spec), spec)
+            ("batch/v1", earlier.unwrap_or(spec))
         }
         "DaemonSet" => {
             replicas.skip("a global service runs once on each node");
             restart.annotate(&mut template);
-            ("apps/v1", name.to_owned(), json!({"selector": selector, "template": template}))
+            ("apps/v1", json!({"selector": selector, "template": template}))
         }
         _ => {
             restart.annotate(&mut template);
-            let strategy = strategy(&update, is_exclusive)?;
+            let strategy = strategy(&update, is_exclusive, is_unique)?;
             let spec = json!({"replicas": count, "selector": selector, "strategy": strategy, "template": template});
-            ("apps/v1", name.to_owned(), spec)
+            ("apps/v1", spec)
         }
     };
+    // Earlier releases dropped the signal. Their Job stays as it is: under a new name it would run a second time.
+    if let Some(stop_signal) = stop_signal
+        && !(kind == "Job" && has_job(project, name, &spec))
+    {
+        signal::set(&mut spec, &stop_signal);
+    }
+    let workload = if kind == "Job" { job_name(name, &spec) } else { name.to_owned() };
 
     let (none, open) = (Names::default(), ports.open());
     let hosts = plan.names.get(name).unwrap_or(&none);
@@ -135,6 +148,10 @@ fn job_name(service: &str, spec: &Value) -> String {
     format!("{service}-{}", checksum(&spec.to_string()))
 }
 
+fn has_job(project: &Project<'_>, service: &str, spec: &Value) -> bool {
+    project.options.existing.jobs.contains(&object_name(&job_name(service, spec)))
+}
+
 /// The spec that releases without start order, networks and anchors gave this task, if the cluster has that Job.
 /// It is applied as it is: under a new name, a migration would run a second time.
 fn earlier_job(
@@ -150,7 +167,7 @@ fn earlier_job(
     spec["restartPolicy"] = json!("OnFailure");
     let template = json!({"metadata": {"labels": project.selector(name), "annotations": notes}, "spec": spec});
     let job = json!({"completions": count, "parallelism": count, "template": template});
-    project.options.existing.jobs.contains(&object_name(&job_name(name, &job))).then_some(job)
+    has_job(project, name, &job).then_some(job)
 }
 
 fn kind(project: &Project<'_>, name: &str, mode: &Node<'_>) -> Result<&'static str, Error> {
@@ -165,13 +182,17 @@ fn kind(project: &Project<'_>, name: &str, mode: &Node<'_>) -> Result<&'static s
 
 /// The rolling parameters are always written: defaulted ones would stay behind, and
 /// make a later change to `Recreate` invalid.
-fn strategy(update: &Node<'_>, is_exclusive: bool) -> Result<Value, Error> {
-    let starts_first = update.get("order").parse("start-first or stop-first", |order| match order {
+fn strategy(update: &Node<'_>, is_exclusive: bool, is_unique: bool) -> Result<Value, Error> {
+    let order = update.get("order");
+    let starts_first = order.parse("start-first or stop-first", |order| match order {
         "start-first" => Some(true),
         "stop-first" => Some(false),
         _ => None,
     })?;
-    if is_exclusive && starts_first != Some(true) {
+    if is_unique && starts_first == Some(true) {
+        order.skip("a single replica with a writable volume never runs twice, so its old Pod stops first");
+    }
+    if is_unique || (is_exclusive && starts_first != Some(true)) {
         return Ok(json!({"type": "Recreate"}));
     }
     let step = match update.get("parallelism").number::<u32>()? {

@@ -133,6 +133,8 @@ pub fn container(
         tty: container.tty,
         open_stdin: container.stdin,
         stdin_once: container.stdin_once,
+        // Orphan removal and `barque reset` stop a container without its Pod's spec. `None` keeps the image's signal.
+        stop_signal: container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone()),
         host_config: Some(host),
         // The Pod's probes are the agent's business, not the image's.
         healthcheck: Some(bollard::models::HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() }),
@@ -203,6 +205,13 @@ mod tests {
         ] {
             assert_eq!(labels[key], value, "{key}");
         }
+    }
+
+    #[test]
+    fn the_engine_knows_the_stop_signal() {
+        let named = body(json!({"containers": [{"name": "a", "image": "i", "lifecycle": {"stopSignal": "SIGINT"}}]}));
+        assert_eq!(named.stop_signal.as_deref(), Some("SIGINT"));
+        assert_eq!(body(json!({"containers": [{"name": "a", "image": "i"}]})).stop_signal, None);
     }
 
     #[test]

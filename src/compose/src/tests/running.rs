@@ -170,6 +170,7 @@ networks: {back: {}}";
         converted.find("Job", workload.unwrap().strip_prefix("job/").unwrap())["metadata"]["name"] == released
     };
     assert!(is_kept(text, released));
+    assert!(is_kept(&text.replace("first", "first\n    stop_signal: SIGINT"), released));
     assert!(!is_kept(text, "other"));
     assert!(!is_kept(&text.replace("first", "second"), released));
     assert!(!is_kept(&text.replace("first", "first\n    user: app"), released));
