@@ -110,6 +110,19 @@ groups:
         annotations:
           summary: "The newest backup in the bucket is {{ $value | humanizeDuration }} old"
           action: "`barque cluster backup list` shows what the masters and the bucket have, and what fails."
+      - alert: BarqueDuplicateNode
+        expr: max by (node, message) (barque_node_duplicate_machine{job="barque"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Two machines claim to be node {{ $labels.node }}"
+          action: "{{ $labels.message }}"
+      - alert: BarqueNodesAwaited
+        expr: min(barque_nodes_awaited{job="barque"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Pods that must be unique do not start: {{ $value }} nodes have not reported since a restore or recovery"
+          action: "`barque cluster status` names them. Start their agents, or declare their machines off."
   - name: barque-api
     rules:
       - alert: BarqueErrors

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use barque_process::files;
 use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use tracing::warn;
 
 use crate::node::{address_towards, own_address};
@@ -122,9 +123,11 @@ fn resolve(name: &str) -> Option<IpAddr> {
 /// Whether an interface has the address. True if they cannot be listed, so that nothing changes.
 fn is_local(ip: IpAddr) -> bool {
     let Ok(interfaces) = getifaddrs() else { return true };
-    ip.is_loopback()
-        || interfaces.filter_map(|interface| interface.address).any(|address| match ip {
-            IpAddr::V4(ip) => address.as_sockaddr_in().is_some_and(|own| own.ip() == ip),
-            IpAddr::V6(ip) => address.as_sockaddr_in6().is_some_and(|own| own.ip() == ip),
-        })
+    ip.is_loopback() || interfaces.filter_map(|interface| interface.address).any(|address| ip_of(&address) == Some(ip))
+}
+
+/// The IP address of an interface's entry, if it is one.
+pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|own| IpAddr::V4(own.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|own| IpAddr::V6(own.ip())))
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::names;
 use barque_api::world::World;
+use barque_api::{machine, names};
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;
 use nix::sys::statvfs::statvfs;
@@ -26,6 +26,7 @@ use crate::docker::{self, DockerRuntime};
 use crate::error::AgentError;
 use crate::fencing::Keeper;
 use crate::hugepages;
+use crate::identity::{Identity, unless_copy};
 use crate::logs;
 use crate::member::Member;
 use crate::node::{self, Machine, line_of};
@@ -140,6 +141,8 @@ async fn run_docker(
     let masters = masters(options);
     // First: the lease of an agent that crashed is running out.
     let keeper = Keeper::start(options, Arc::clone(&masters), shutdown.clone())?;
+    let identity = Identity::detect(&options.data_dir, address);
+    keeper.fencing.identify(&identity.current);
     let stop = Shutdown::after(shutdown.clone(), keeper.left());
     let shutdown = &stop.token;
     let world = World::system();
@@ -151,7 +154,13 @@ async fn run_docker(
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
     let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?;
-    let held = state.load()?;
+    let mut held = state.load()?;
+    if identity.has_foreign_disk {
+        tracing::warn!(
+            "this disk was last used by another machine; no Pod starts until the leader has admitted this one"
+        );
+        held.objects.clear();
+    }
     let volumes = docker::directory(&options.data_dir);
     if let Err(error) = docker::node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
         tracing::warn!(%error, "cannot record the existing node-local volumes");
@@ -159,6 +168,11 @@ async fn run_docker(
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
     object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));
+    object
+        .metadata
+        .annotations
+        .get_or_insert_default()
+        .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
     docker::named_user::offer(&mut object);
     hugepages::advertise(&mut object, &hugepages::pools(Path::new(hugepages::SYSFS)));
     node::keep_headroom(&mut object, options, &machine);
@@ -210,10 +224,19 @@ async fn run_docker(
     tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
     stop.arm(&pressure, &member);
     tasks.spawn(pressure.run(Arc::clone(&member)));
-    tasks.spawn(look_after_certificates(options, &masters, shutdown));
+    let fencing = Arc::clone(&keeper.fencing);
+    let following = identity.follow(member.verdicts(), move |machine| fencing.identify(machine));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(following));
+    // A copy that renewed the certificate, or took the masters' calls, would cut its original off.
+    let (own, known, stopping) = (options.clone(), Arc::clone(&masters), shutdown.clone());
+    let renewing = unless_copy(member.verdicts(), move || look_after_certificates(&own, &known, &stopping));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(renewing));
     if options.dial_out {
-        let listening = SocketAddr::new(options.logs_listen.ip(), port);
-        let offering = barque_node::dial_out::run(Arc::clone(&masters), options.tls.clone(), listening);
+        let (known, tls, listening) =
+            (Arc::clone(&masters), options.tls.clone(), SocketAddr::new(options.logs_listen.ip(), port));
+        let offering = unless_copy(member.verdicts(), move || {
+            barque_node::dial_out::run(Arc::clone(&known), tls.clone(), listening)
+        });
         tasks.spawn(shutdown.clone().run_until_cancelled_owned(offering));
     }
     let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);

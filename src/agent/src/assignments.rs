@@ -365,6 +365,16 @@ impl Views {
         self.pods.get(uid).map(|(_, desired)| desired)
     }
 
+    /// The access modes of a claim.
+    pub(crate) fn access_modes(&self, namespace: &str, claim: &str) -> Option<Vec<String>> {
+        let key = Key {
+            resource: "persistentvolumeclaims".to_owned(),
+            namespace: namespace.to_owned(),
+            name: claim.to_owned(),
+        };
+        self.claims.get(&key)?.2.spec.as_ref()?.access_modes.clone()
+    }
+
     /// The Services; another [`Arc`] after each change.
     pub fn services(&self) -> &Arc<Services> {
         &self.services

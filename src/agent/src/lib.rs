@@ -18,6 +18,7 @@ pub mod error;
 mod fencing;
 mod frozen;
 mod hugepages;
+mod identity;
 mod incoming;
 mod logs;
 pub mod member;

@@ -2,19 +2,23 @@
 //! the Node object it announces. A real agent has one, a simulating process
 //! has thousands.
 
+mod uniqueness;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
+use barque_api::machine::MachineIdentity;
 use barque_api::typed::Encode;
-use barque_proto::v1::{AgentEvent, Assignment, NodeUsage};
+use barque_proto::v1::{AgentEvent, Assignment, NodeUsage, Settled};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::uniqueness::{Holds, has_identity, machine_of};
 use crate::assignments::{Assignments, PodChange, Rejected, Touched, Views, only_slices};
 use crate::frozen::Frozen;
 use crate::outbox::Outbox;
@@ -41,6 +45,13 @@ pub struct Member {
     unsaved: Notify,
     /// Brings the next heartbeat forward, for a status that cannot wait.
     pub(crate) urgent: Notify,
+    /// See `Hello.process`.
+    pub(crate) process: u64,
+    /// The sequence of the last heartbeat.
+    pub(crate) heartbeats: AtomicU64,
+    /// The leader of this session awaits [`Settled`].
+    owes_settled: AtomicBool,
+    verdict: watch::Sender<Option<MachineIdentity>>,
 }
 
 struct Inner {
@@ -57,7 +68,12 @@ struct Inner {
     /// All of it is from before the agent's start, and no leader has said since
     /// what belongs here.
     unconfirmed: bool,
-    /// The Node was deleted, and the runtime has been told to remove all Pods.
+    holds: Holds,
+    /// This session has brought a complete assignment.
+    is_assigned: bool,
+    /// What a new epoch is told; kept until a leader no longer awaits it.
+    settled: Option<Settled>,
+    /// The Node was deleted or is another machine's, and the runtime has been told to remove all Pods.
     deleted: bool,
     /// When the leader is told next what the node uses; at once in a new
     /// session.
@@ -117,9 +133,16 @@ impl Member {
             runtime,
             state,
             frozen: Mutex::new(None),
+            process: rand::random_range(1..=u64::MAX),
+            heartbeats: AtomicU64::new(0),
+            owes_settled: AtomicBool::new(false),
+            verdict: watch::Sender::new(machine_of(&node).filter(|machine| machine.is_copy)),
             version: AtomicU64::new(assignments.version),
             inner: Mutex::new(Inner {
                 unconfirmed: !assignments.objects.is_empty(),
+                holds: Holds::new(),
+                is_assigned: false,
+                settled: None,
                 deleted: false,
                 assignments,
                 copies: 0,
@@ -171,6 +194,7 @@ impl Member {
             self.save(inner.copies, &inner.assignments);
             self.runtime.cluster(cluster_id);
         }
+        self.judged(inner, false);
         Ok(())
     }
 
@@ -212,6 +236,13 @@ impl Member {
         } else if confirmed {
             self.renew_unique(inner);
         }
+        if complete {
+            inner.is_assigned = true;
+            self.runtime.obeys(&self.name, inner.assignments.highest_term);
+            if self.owes_settled.load(Ordering::Relaxed) {
+                self.urgent.notify_one();
+            }
+        }
         let none = PodStatus::default();
         let compare =
             |desired: &Desired| self.outbox.compare(desired.uid(), desired.pod.status.as_ref().unwrap_or(&none));
@@ -238,6 +269,7 @@ impl Member {
         for desired in &resized {
             self.tell_pending(desired);
         }
+        let held = if *touched == Touched::Anything { self.follow_holds(inner) } else { Vec::new() };
         for change in &mut changes {
             match change {
                 PodChange::Upsert(desired) => {
@@ -248,7 +280,7 @@ impl Member {
                 PodChange::Remove(_) => {}
             }
         }
-        let others = resized.iter().filter(|desired| !changed.iter().any(|uid| uid == desired.uid()));
+        let others = resized.iter().chain(&held).filter(|desired| !changed.iter().any(|uid| uid == desired.uid()));
         changes.extend(others.map(|desired| PodChange::Upsert(inner.to_run(desired))));
         for problem in unreadable {
             tracing::error!(
@@ -340,6 +372,10 @@ impl Member {
             pods = inner.assignments.pods().count(),
             "the Node was deleted; removing its Pods"
         );
+        self.remove_all(inner);
+    }
+
+    fn remove_all(&self, inner: &mut Inner) {
         inner.deleted = true;
         inner.want_complete = true;
         inner.assignments.objects.clear();
@@ -367,7 +403,7 @@ impl Member {
     /// Tells the runtime anew how Pods that must be unique shall run; gives how
     /// many there are.
     fn renew_unique(&self, inner: &Inner) -> usize {
-        let unique = inner.views.pods().filter(|desired| must_be_unique(desired));
+        let unique = inner.views.pods().filter(|desired| inner.may_be_replaced(desired));
         let changes: Vec<_> = unique.map(|desired| PodChange::Upsert(inner.to_run(desired))).collect();
         let count = changes.len();
         if count > 0 {
@@ -487,18 +523,13 @@ impl Inner {
     /// An assigned Pod as the runtime shall have it.
     fn to_run(&self, desired: &Arc<Desired>) -> Arc<Desired> {
         let given = self.allocations.given(desired);
-        let (fenced, unconfirmed) = (self.assignments.fenced, self.unconfirmed);
-        if (fenced || unconfirmed) && must_be_unique(&given) {
+        let fenced = self.assignments.fenced && has_identity(&given);
+        let unconfirmed = self.holds.contains_key(given.uid()) || (self.unconfirmed && self.may_be_replaced(&given));
+        if fenced || unconfirmed {
             return Arc::new(Desired { fenced, unconfirmed, ..Desired::clone(&given) });
         }
         given
     }
-}
-
-/// Pods of a StatefulSet have an identity that must not exist twice.
-fn must_be_unique(desired: &Desired) -> bool {
-    let owners = desired.pod.metadata.owner_references.iter().flatten();
-    owners.into_iter().any(|owner| owner.controller == Some(true) && owner.kind == "StatefulSet")
 }
 
 #[cfg(test)]

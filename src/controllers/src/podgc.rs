@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::world::format_time;
+use barque_runtime::fencing::{self, PodRef};
 use barque_runtime::{
     Batch, Controller, DeleteOptions, Event, EventKind, EventSource, ObjectName, Outline, Picture, Reconcile,
-    ReconcileContext, Record, Write, WriteKind,
+    ReconcileContext, Record, Write, WriteKind, twins,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -38,10 +39,14 @@ impl Default for PodGcOptions {
     }
 }
 
+/// A connected agent learns within this time that its Node was deleted.
+const AGENT_NOTICES_WITHIN: Duration = Duration::from_secs(10);
+/// Between two looks at a Pod that waits only for its fencing lease.
+const LEASE_POLL: Duration = Duration::from_secs(1);
 /// Key of the look for ended Pods.
 const ENDED: &str = ":ended";
 /// Taint by which a node is declared dead.
-pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+pub const OUT_OF_SERVICE: &str = barque_runtime::epoch::OUT_OF_SERVICE;
 /// Prefix of the keys of nodes that may be gone.
 const NODE: &str = ":node/";
 
@@ -102,10 +107,15 @@ impl PodGarbageCollector {
         }
         let since = *missing.entry(node.to_owned()).or_insert(context.running_for);
         let waited = context.running_for.saturating_sub(since);
-        if let Some(rest) = self.options.orphan_grace.checked_sub(waited).filter(|rest| !rest.is_zero()) {
-            return Reconcile { requeue_after: Some(rest), ..Reconcile::default() };
-        }
-        fail_and_delete(&orphans, Some("PodGC: node no longer exists"), context)
+        let timed = fencing::timed_pods(&context.snapshot, node);
+        let rest = |pod: &Typed<Pod>| {
+            let is_leased = timed.as_ref().is_none_or(|timed| timed.contains(&PodRef::of(&pod.record)));
+            let rest = self.options.orphan_grace.max(time_to_stop(pod, context)).saturating_sub(waited);
+            if is_leased { rest.max(LEASE_POLL) } else { rest }
+        };
+        let (due, waiting): (Vec<_>, Vec<_>) = orphans.into_iter().partition(|pod| rest(pod).is_zero());
+        let reconcile = fail_and_delete(&due, Some("PodGC: node no longer exists"), context);
+        Reconcile { requeue_after: waiting.iter().map(rest).min(), ..reconcile }
     }
 
     /// Somebody has said that a node will not come back: Pods that wait for it
@@ -178,6 +188,16 @@ impl Controller for PodGarbageCollector {
     }
 }
 
+/// How long a unique Pod may go on after its Node's deletion, if its agent is still connected.
+fn time_to_stop(pod: &Typed<Pod>, context: &ReconcileContext) -> Duration {
+    if !twins::may_be_writing(&context.snapshot, &pod.record) {
+        return Duration::ZERO;
+    }
+    let own = pod.value.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+    let grace = pod.value.metadata.deletion_grace_period_seconds.max(own).unwrap_or(0);
+    AGENT_NOTICES_WITHIN + Duration::from_secs(grace.clamp(0, i64::from(i32::MAX)).unsigned_abs())
+}
+
 fn node_key(node: &str) -> ObjectName {
     ObjectName::new("", format!("{NODE}{node}"))
 }
@@ -248,6 +268,32 @@ mod tests {
         let marked = marked.expect("it was marked before it was removed");
         let condition = &marked.get(&["status", "conditions"]).unwrap()[0];
         assert_eq!((&condition["reason"], &condition["observedGeneration"]), (&json!("DeletionByPodGC"), &json!(1)));
+    }
+
+    #[test]
+    fn the_unique_pods_of_a_deleted_node_get_their_grace_period_and_their_lease() {
+        let mut cluster = cluster(PodGcOptions::default());
+        for (name, grace) in [("plain", 600), ("slow", 120), ("leased", 5)] {
+            let annotations = (name != "plain").then(|| json!({barque_api::uniqueness::ANNOTATION: name}));
+            let metadata = json!({"name": name, "namespace": "default", "annotations": annotations});
+            let spec = json!({"nodeName": "gone", "terminationGracePeriodSeconds": grace});
+            cluster.create("pods", json!({"metadata": metadata, "spec": spec}));
+        }
+        let pods = [PodRef::of(cluster.snapshot().find("pods", "default", "leased").unwrap())].into();
+        let mut lease =
+            fencing::Lease { terms: fencing::Terms { pods, wait_ms: Some(1) }, ..fencing::Lease::default() };
+        cluster.put_lease("gone", &lease);
+        cluster.settle();
+        let left_after = |cluster: &mut Cluster, seconds| {
+            cluster.advance(Duration::from_secs(seconds));
+            cluster.settle();
+            cluster.objects("pods").iter().map(|pod| pod.name().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(left_after(&mut cluster, 125), ["leased", "slow"]);
+        assert_eq!(left_after(&mut cluster, 6), ["leased"]);
+        lease.terms.wait_ms = None;
+        cluster.put_lease("gone", &lease);
+        assert!(left_after(&mut cluster, 2).is_empty());
     }
 
     #[test]

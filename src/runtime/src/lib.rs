@@ -7,6 +7,7 @@
 pub mod client;
 pub mod controller;
 pub mod duty;
+pub mod epoch;
 pub mod events;
 pub mod fencing;
 pub mod index;
@@ -21,6 +22,7 @@ pub mod queue;
 pub mod runner;
 #[cfg(test)]
 mod settle_tests;
+pub mod twins;
 pub mod usage;
 
 pub use barque_store::{Event, EventKind, Key, ObjectName, Record, Revision, Snapshot, Term, View};

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use barque_api::json::{member, without_managed_fields};
 use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use barque_api::{fencing, uniqueness};
 use barque_store::Record;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,8 @@ pub struct Outline {
     pub node_name: String,
     /// Has volumes that are claims, ephemeral or not.
     pub mounts_claims: bool,
+    /// If false, [`barque_api::uniqueness::exclusives`] finds nothing.
+    pub may_be_unique: bool,
     /// Has claims for devices, its own or one for extended resources.
     pub claims_devices: bool,
     /// `status.phase`, "" if unset.
@@ -200,6 +203,12 @@ impl Outline {
         let restarts = most_restarts(status.container_statuses.iter().flatten());
         let init_statuses = status.init_container_statuses.iter().flatten();
         let sidecar_restarts = most_restarts(init_statuses.filter(|given| is_sidecar(given, &init_containers)));
+        let has_claims = volumes.iter().any(|volume| has(volume, "persistentVolumeClaim"));
+        let is_annotated =
+            |key: &str| metadata.annotations.is_some_and(|all| member(all.get().as_bytes(), key).is_some());
+        let may_be_unique = has_claims
+            || [uniqueness::ANNOTATION, fencing::ANNOTATION].into_iter().any(is_annotated)
+            || metadata.owner_references.iter().flatten().any(|owner| owner.kind == "StatefulSet");
         Ok(Self {
             metadata: ObjectMeta {
                 namespace: metadata.namespace,
@@ -212,7 +221,8 @@ impl Outline {
                 ..ObjectMeta::default()
             },
             node_name,
-            mounts_claims: ephemeral || volumes.iter().any(|volume| has(volume, "persistentVolumeClaim")),
+            mounts_claims: ephemeral || has_claims,
+            may_be_unique,
             claims_devices: !devices.is_empty() || status.extended_resource_claim_status.is_some(),
             phase: status.phase.unwrap_or_default(),
             conditions,

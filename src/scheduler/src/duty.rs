@@ -92,6 +92,12 @@ pub fn duty(options: SchedulerOptions) -> Arc<dyn Duty> {
     Arc::new(Scheduler::new(options, plan))
 }
 
+/// As [`duty`], but Pods that share a `ReadWriteOnce` claim are placed on one node.
+#[must_use]
+pub fn duty_enforcing_read_write_once(options: SchedulerOptions) -> Arc<dyn Duty> {
+    duty(SchedulerOptions { profiles: Arc::new(options.profiles.enforcing_read_write_once()), ..options })
+}
+
 /// The duty; tests put in a planning of their own.
 pub(crate) struct Scheduler {
     options: SchedulerOptions,

@@ -69,6 +69,10 @@ pub enum Rejection {
     DevicesElsewhere,
     /// A selector of devices fails, for this reason.
     DeviceSelector(Arc<str>),
+    /// A claim for one node only is in use on another.
+    ClaimOnOtherNode,
+    /// Another Pod with the same `barque.dev/unique` has not ended.
+    Twin,
 }
 
 impl Rejection {
@@ -87,7 +91,7 @@ impl Rejection {
             Self::PodAffinity | Self::PodAntiAffinity | Self::ExistingAntiAffinity => Plugin::InterPodAffinity,
             Self::VolumeAffinity | Self::NoVolume | Self::StorageFull | Self::VolumeGone => Plugin::VolumeBinding,
             Self::VolumeZone => Plugin::VolumeZone,
-            Self::ClaimInUse | Self::Disk => Plugin::VolumeRestrictions,
+            Self::ClaimInUse | Self::ClaimOnOtherNode | Self::Twin | Self::Disk => Plugin::VolumeRestrictions,
             Self::VolumeLimit => Plugin::NodeVolumeLimits,
             Self::NoDevices | Self::DevicesElsewhere | Self::DeviceSelector(_) => Plugin::DynamicResources,
         }
@@ -129,6 +133,8 @@ impl Rejection {
                  another pod"
                     .into()
             }
+            Self::ClaimOnOtherNode => "node(s) didn't have the other pods that use its ReadWriteOnce claim".into(),
+            Self::Twin => "node(s) unavailable until the other pod with the same barque.dev/unique has ended".into(),
             Self::Disk => "node(s) had no available disk".into(),
             Self::VolumeLimit => "node(s) exceed max volume count".into(),
             Self::NoDevices => "cannot allocate all claims".into(),
@@ -156,6 +162,7 @@ impl Rejection {
             | Self::PodAntiAffinity
             | Self::ExistingAntiAffinity
             | Self::ClaimInUse
+            | Self::Twin
             | Self::Disk
             | Self::VolumeLimit => true,
             Self::Insufficient { never, .. } => !never,
@@ -174,6 +181,7 @@ impl Rejection {
             | Self::NoVolume
             | Self::StorageFull
             | Self::VolumeGone
+            | Self::ClaimOnOtherNode
             | Self::NoDevices
             | Self::DevicesElsewhere
             | Self::DeviceSelector(_) => false,
@@ -189,7 +197,9 @@ impl Rejection {
             Self::VolumeAffinity | Self::VolumeZone | Self::NoVolume | Self::StorageFull | Self::VolumeGone => {
                 Causes::VOLUMES
             }
-            Self::ClaimInUse | Self::Disk | Self::VolumeLimit => Causes::ROOM.and(Causes::VOLUMES),
+            Self::ClaimInUse | Self::ClaimOnOtherNode | Self::Twin | Self::Disk | Self::VolumeLimit => {
+                Causes::ROOM.and(Causes::VOLUMES)
+            }
             Self::NoDevices | Self::DevicesElsewhere | Self::DeviceSelector(_) => Causes::DEVICES,
             _ => Causes::NODES,
         }

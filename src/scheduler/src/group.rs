@@ -10,6 +10,7 @@
 
 mod general;
 mod kept;
+mod rivals;
 mod shelves;
 mod simple;
 

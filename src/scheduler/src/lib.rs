@@ -57,7 +57,7 @@ mod sorted_tests;
 #[cfg(test)]
 mod volume_tests;
 
-pub use duty::{SchedulerOptions, duty};
+pub use duty::{SchedulerOptions, duty, duty_enforcing_read_write_once};
 pub use failure::Failure;
 pub use plan::{Bind, Plan, PlanOptions, plan};
 pub use state::ClusterState;

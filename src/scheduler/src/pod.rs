@@ -11,7 +11,8 @@ use barque_api::k8s_openapi::api::core::v1::{
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use barque_api::kinds::unsupported_fields;
 use barque_api::tolerations::{Operator, Rule};
-use barque_api::typed;
+use barque_api::{typed, uniqueness};
+use barque_faults::Bug;
 use barque_runtime::{Alike, ObjectName, Record};
 
 use crate::SCHEDULER_NAME;
@@ -250,7 +251,15 @@ pub struct Disk {
     pub read_only: bool,
 }
 
+/// Begins the id of the disk that stands for a value of [`uniqueness::ANNOTATION`]. No claim's name has a space.
+const UNIQUE: &str = "unique ";
+
 impl Disk {
+    /// Whether it stands for data that one Pod of its namespace may use, on whichever node.
+    pub(crate) fn is_unique(&self) -> bool {
+        self.id.starts_with(UNIQUE)
+    }
+
     /// Whether both cannot be mounted on one node.
     #[must_use]
     pub fn conflicts(&self, other: &Self) -> bool {
@@ -329,7 +338,7 @@ impl Shape {
             terms: affinity.and_then(|a| terms(namespace, a)).map(Arc::new),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
             claims: claims(pod_name, spec),
-            disks: disks(spec),
+            disks: disks(meta, spec),
             images: images(spec),
             survivors: survivors.unwrap_or(0),
             devices,
@@ -400,8 +409,10 @@ fn claims(pod_name: &str, spec: &PodSpec) -> Vec<ClaimRef> {
 }
 
 /// Source: upstream's `VolumeRestrictions`.
-fn disks(spec: &PodSpec) -> Vec<Disk> {
-    let mut disks = Vec::new();
+fn disks(meta: &ObjectMeta, spec: &PodSpec) -> Vec<Disk> {
+    let namespace = meta.namespace.as_deref().unwrap_or_default();
+    let key = uniqueness::key(meta.annotations.as_ref()).filter(|_| !barque_faults::bug(Bug::TwinStartsEarly));
+    let mut disks = Vec::from_iter(key.map(|key| Disk { id: format!("{UNIQUE}{namespace} {key}"), read_only: false }));
     for volume in spec.volumes.iter().flatten() {
         if let Some(disk) = &volume.gce_persistent_disk {
             disks.push(Disk { id: format!("gce {}", disk.pd_name), read_only: disk.read_only == Some(true) });

@@ -306,11 +306,14 @@ impl Profile {
 
 /// All profiles; there is at least one.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Profiles(Vec<Arc<Profile>>);
+pub struct Profiles {
+    all: Vec<Arc<Profile>>,
+    enforces_read_write_once: bool,
+}
 
 impl Default for Profiles {
     fn default() -> Self {
-        Self(vec![Arc::default()])
+        Self { all: vec![Arc::default()], enforces_read_write_once: false }
     }
 }
 
@@ -318,23 +321,36 @@ impl Profiles {
     /// Of a list; an empty one is that of the default profile.
     #[must_use]
     pub fn new(profiles: Vec<Profile>) -> Self {
-        if profiles.is_empty() { Self::default() } else { Self(profiles.into_iter().map(Arc::new).collect()) }
+        if profiles.is_empty() {
+            return Self::default();
+        }
+        Self { all: profiles.into_iter().map(Arc::new).collect(), enforces_read_write_once: false }
+    }
+
+    /// The same, but Pods that share a `ReadWriteOnce` claim are placed on one node.
+    #[must_use]
+    pub(crate) fn enforcing_read_write_once(&self) -> Self {
+        Self { enforces_read_write_once: true, ..self.clone() }
+    }
+
+    pub(crate) fn enforces_read_write_once(&self) -> bool {
+        self.enforces_read_write_once
     }
 
     /// The place of the profile for a `schedulerName`.
     #[must_use]
     pub fn position(&self, scheduler: &str) -> Option<usize> {
-        self.0.iter().position(|profile| *profile.name == *scheduler)
+        self.all.iter().position(|profile| *profile.name == *scheduler)
     }
 
     /// The profile at a place; the first one if there is none there.
     #[must_use]
     pub fn get(&self, position: usize) -> &Arc<Profile> {
-        self.0.get(position).unwrap_or(&self.0[0])
+        self.all.get(position).unwrap_or(&self.all[0])
     }
 
     /// All of them.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Profile>> {
-        self.0.iter()
+        self.all.iter()
     }
 }

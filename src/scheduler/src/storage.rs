@@ -16,6 +16,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
     CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
 };
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use barque_api::uniqueness::Access;
 use barque_api::volume_move::{Move, Phase};
 use barque_runtime::ObjectName;
 
@@ -69,8 +70,8 @@ pub struct Claim {
     lost: bool,
     terminating: bool,
     selected: Option<Arc<str>>,
-    /// Only one Pod may use it.
-    exclusive: bool,
+    /// Who may use it, if they only read.
+    access: Access,
     bytes: i128,
     modes: Vec<String>,
     block: bool,
@@ -107,7 +108,7 @@ impl Claim {
             lost: claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost"),
             terminating: meta.deletion_timestamp.is_some(),
             selected: annotation(SELECTED_NODE).map(|node| Arc::from(node.as_str())),
-            exclusive: modes.iter().any(|mode| mode == "ReadWriteOncePod"),
+            access: Access::of(&modes, true),
             bytes: bytes(requests.and_then(|requests| requests.get("storage"))),
             modes,
             block: spec.volume_mode.as_deref() == Some("Block"),
@@ -451,8 +452,10 @@ impl Storage {
             if *ephemeral && !claim.owners.contains(&pod.uid) {
                 return Err(missing(format!("PVC {key} was not created for pod {} (pod is not owner)", pod.name)));
             }
-            if claim.exclusive {
-                needs.exclusive.push(key);
+            match claim.access {
+                Access::OnePod => needs.exclusive.push(key),
+                Access::OneNode => needs.of_one_node.push(key),
+                _ => {}
             }
             if claim.bound {
                 match self.volume_of(claim) {
@@ -593,6 +596,8 @@ pub struct Needs {
     open: Vec<Open>,
     /// Claims that only one Pod may use.
     pub exclusive: Vec<ObjectName>,
+    /// Claims that only the Pods of one node may use.
+    pub(crate) of_one_node: Vec<ObjectName>,
 }
 
 impl Needs {

@@ -261,3 +261,35 @@ fn storage_that_is_full_is_left_out() {
     let message = message(&run(&state, [with_claims("p", &["new"])]));
     assert!(message.contains("3 node(s) did not have enough free storage."), "{message}");
 }
+
+fn nodes_of(plan: &Plan) -> Vec<&str> {
+    plan.binds.iter().map(|bind| &*bind.node).collect()
+}
+
+#[test]
+fn pods_with_one_read_write_once_claim_share_a_node_where_that_is_enforced() {
+    for (enforces, nodes) in [(false, 3), (true, 1)] {
+        let profiles = crate::profile::Profiles::default();
+        let mut state =
+            ClusterState::new(Arc::new(if enforces { profiles.enforcing_read_write_once() } else { profiles }));
+        for name in ["a", "b", "c"] {
+            state.set_node(node_in(name, "z1"));
+        }
+        claim_bound_to(&mut state, "data", "ReadWriteOnce", None);
+        let plan = run(&state, ["p", "q", "r"].map(|name| with_claims(name, &["data"])));
+        let used: std::collections::BTreeSet<_> = nodes_of(&plan).into_iter().collect();
+        assert_eq!((plan.binds.len(), used.len()), (3, nodes));
+    }
+}
+
+#[test]
+fn of_the_pods_with_one_unique_annotation_one_is_placed() {
+    let unique = |name: &str, value: &str| {
+        let mut pod = pod_json(name, json!({}));
+        merge(&mut pod, json!({"metadata": {"annotations": {"barque.dev/unique": value}}}));
+        pod_of(pod)
+    };
+    let plan = run(&three_nodes(), [unique("p", "db"), unique("q", "db"), unique("r", "cache")]);
+    assert_eq!(plan.binds.len(), 2);
+    assert!(message(&plan).contains("the other pod with the same barque.dev/unique"), "{}", message(&plan));
+}

@@ -38,6 +38,7 @@ pub struct Heard {
 /// When the scheduler's configuration makes no sense.
 pub fn all(
     config: &ServerConfig,
+    store: &RaftStore,
     pipeline: &Arc<Pipeline>,
     heard: Heard,
     certificates: &Certificates,
@@ -67,11 +68,16 @@ pub fn all(
         tokens.legacy(namespace, account, uid, secret)
     }));
     options.nodes.has_fence_command = !config.fencing.command.is_empty();
-    let fencing = crate::fencing::duty(config, options.nodes.clone(), Arc::clone(&options.liveness));
+    let fencing = crate::fencing::duty(config, store, options.nodes.clone(), Arc::clone(&options.liveness));
     let mut duties = barque_controllers::duties_with_defaults(options, config.defaults);
     // They begin in this order, each with a look at all that concerns it, and
     // Pods wait for this one.
-    duties.insert(0, barque_scheduler::duty(config.scheduler.options()?));
+    let scheduler = if config.failover.enforces_read_write_once(config.defaults) {
+        barque_scheduler::duty_enforcing_read_write_once
+    } else {
+        barque_scheduler::duty
+    };
+    duties.insert(0, scheduler(config.scheduler.options()?));
     duties.push(fencing);
     duties.push(crate::acme::duty(config));
     duties.push(Arc::new(Bootstrap {

@@ -3,42 +3,75 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_config::ServerConfig;
 use barque_controllers::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};
-use barque_raft::Epoch;
+use barque_raft::{MemberStatus, RaftStore, majority};
 use barque_runtime::{Duty, Liveness};
 use barque_sessions::SessionOptions;
+use barque_store::Term;
 use tracing::warn;
 
 use crate::program::{Failure, Program, ProgramError};
 
 /// The duty, with this master's fence command if it has one.
-pub fn duty(config: &ServerConfig, nodes: NodeLifecycleOptions, liveness: Arc<dyn Liveness>) -> Arc<dyn Duty> {
+pub fn duty(
+    config: &ServerConfig,
+    store: &RaftStore,
+    nodes: NodeLifecycleOptions,
+    liveness: Arc<dyn Liveness>,
+) -> Arc<dyn Duty> {
     let sessions = SessionOptions { max_heartbeat_period: nodes.monitor_grace / 2, ..SessionOptions::default() };
     let command = Program::new(&config.fencing.command, config.fencing.command_timeout())
-        .map(|program| Arc::new(program) as Arc<dyn FenceCommand>);
+        .map(|program| Arc::new(PowerSwitch { program, store: store.clone() }) as Arc<dyn FenceCommand>);
     let options = FencingOptions {
         heartbeat_period: Box::new(move |count| sessions.heartbeat_period(count)),
-        epoch_of: |term| Epoch::of(term.0).0,
+        epoch_of: Term::epoch,
         command,
     };
     Arc::new(Fencing::new(options, nodes, liveness))
 }
 
+struct PowerSwitch {
+    program: Program,
+    store: RaftStore,
+}
+
 #[async_trait]
-impl FenceCommand for Program {
+impl FenceCommand for PowerSwitch {
     async fn fence(&self, node: &str, address: &str) -> Result<(), FenceError> {
-        let environment = [("BARQUE_NODE", node), ("BARQUE_NODE_ADDRESS", address)];
-        let Err(Failure { error, stderr }) = self.run(&[], &environment).await else { return Ok(()) };
-        if !stderr.is_empty() {
-            warn!(node, %stderr, "output of the failed fence command");
-        }
-        Err(match error {
-            ProgramError::Io(kind) => FenceError::Io(kind),
-            ProgramError::Failed(status) => FenceError::Failed(status),
-            ProgramError::Timeout(after) => FenceError::Timeout(after),
-        })
+        power_off(&self.program, node, address).await
     }
+
+    fn would_cost_quorum(&self, node: &Node) -> bool {
+        is_needed(node, &self.store.status().members)
+    }
+}
+
+/// Whether too few voters would be left without those on a node's machine, which have its name or one of its addresses.
+fn is_needed(node: &Node, members: &[MemberStatus]) -> bool {
+    let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let names: Vec<&str> = addresses.map(|it| it.address.as_str()).chain(node.metadata.name.as_deref()).collect();
+    let is_there = |status: &MemberStatus| {
+        let host = status.member.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        names.contains(&host) || names.contains(&status.member.name.as_str())
+    };
+    let voters = || members.iter().filter(|status| status.voter);
+    let (there, elsewhere): (Vec<_>, Vec<_>) = voters().filter(|status| status.connected).partition(|it| is_there(it));
+    !there.is_empty() && elsewhere.len() < majority(voters().count())
+}
+
+async fn power_off(program: &Program, node: &str, address: &str) -> Result<(), FenceError> {
+    let environment = [("BARQUE_NODE", node), ("BARQUE_NODE_ADDRESS", address)];
+    let Err(Failure { error, stderr }) = program.run(&[], &environment).await else { return Ok(()) };
+    if !stderr.is_empty() {
+        warn!(node, %stderr, "output of the failed fence command");
+    }
+    Err(match error {
+        ProgramError::Io(kind) => FenceError::Io(kind),
+        ProgramError::Failed(status) => FenceError::Failed(status),
+        ProgramError::Timeout(after) => FenceError::Timeout(after),
+    })
 }
 
 #[cfg(test)]
@@ -49,7 +82,30 @@ mod tests {
 
     async fn run(words: &[&str], timeout: Duration) -> Result<(), FenceError> {
         let command: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        Program::new(&command, timeout).unwrap().fence("n1", "192.0.2.1").await
+        power_off(&Program::new(&command, timeout).unwrap(), "n1", "192.0.2.1").await
+    }
+
+    #[test]
+    fn a_machine_is_spared_only_while_the_quorum_needs_its_master() {
+        let status = serde_json::json!({"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]});
+        let node: Node =
+            barque_api::typed::from_value(serde_json::json!({"metadata": {"name": "n"}, "status": status})).unwrap();
+        for (connected, expected) in [
+            (&[true, true, true][..], false),
+            (&[true, true, false], true),
+            (&[false, true, true], false),
+            (&[true], true),
+            (&[true, true, true, false, false], true),
+        ] {
+            let member = |(index, connected): (usize, &bool)| MemberStatus {
+                member: barque_raft::Member { address: format!("192.0.2.{}:6444", index + 1), ..Default::default() },
+                voter: true,
+                connected: *connected,
+                lag: None,
+            };
+            let members: Vec<_> = connected.iter().enumerate().map(member).collect();
+            assert_eq!(is_needed(&node, &members), expected, "{connected:?}");
+        }
     }
 
     #[tokio::test]

@@ -42,6 +42,7 @@ mod sessions;
 mod signers;
 mod threads;
 mod tokens;
+mod unique_pods;
 mod upgrades;
 mod usage;
 mod vip;

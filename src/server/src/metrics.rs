@@ -62,6 +62,7 @@ pub fn register(
     registry.register_collector(Box::new(Objects(store.clone())));
     registry.register_collector(Box::new(Sessions(sessions)));
     registry.register_collector(Box::new(crate::cluster_settings::metrics::Differences(store.clone())));
+    registry.register_collector(Box::new(crate::unique_pods::Metrics(store.clone())));
     registry.register_collector(Box::new(Expirations(config.clone())));
 }
 

@@ -165,6 +165,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         warn!(%error, "pod network check failed");
     }
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
+    if config.failover.enforces_read_write_once(config.defaults) {
+        agents.enforce_read_write_once();
+    }
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
@@ -205,7 +208,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
-    let mut all = duties::all(&config, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
+    let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
     all.push(Arc::new(crate::publish::Publisher::new(&config, store.clone(), machines.clone())));
     all.push(duties::load_balancers(&config, store.clone(), machines));

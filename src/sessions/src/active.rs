@@ -6,18 +6,24 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use barque_api::uniqueness::HOLDS;
 use barque_network::records::Settings;
+use barque_proto::v1::Settled;
 use barque_runtime::events::EventFilter;
-use barque_runtime::{DutyContext, Event, EventKind, Key, Revision, Snapshot, Term};
+use barque_runtime::twins::Twins;
+use barque_runtime::{DutyContext, Event, EventKind, Key, Picture, Record, Revision, Snapshot, Term, epoch};
 use barque_store::aside;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::duplicates::Duplicates;
 use crate::index::{AssignmentIndex, PODS};
 use crate::liveness::LivenessTable;
+use crate::machine_claims::Process;
 use crate::metrics::{SessionMetrics, count};
-use crate::network::NetworkIndex;
+use crate::network::{NetworkIndex, derived};
 use crate::sent::{Common, Wanted};
 use crate::usage::UsageTable;
 
@@ -30,13 +36,17 @@ const SERVICES: [&str; 2] = ["services", "endpointslices.discovery.k8s.io"];
 
 /// A session as others see it.
 pub struct Handle {
-    id: u64,
+    pub id: u64,
     /// Something about the node's assignment may have changed.
     pub wake: Notify,
     /// The node has opened another session.
     pub replaced: CancellationToken,
     /// The node leads traffic to Services.
     serves_services: bool,
+    /// Its agent as of its last heartbeat, and when that came.
+    pub last_heartbeat: Mutex<(Process, Instant)>,
+    /// Set once the node runs nothing of an earlier epoch.
+    pub settled: Mutex<Option<Arc<Settled>>>,
 }
 
 /// See the module's documentation.
@@ -47,6 +57,15 @@ pub struct Active {
     pub events: EventFilter,
     /// Leadership has ended.
     pub closed: CancellationToken,
+    /// Machines that claim a node which another one has.
+    pub duplicates: Duplicates,
+    /// A session has settled.
+    pub settled: Notify,
+    twins: Twins,
+    /// The nodes with Pods that wait for other Pods or Nodes.
+    holding: Mutex<BTreeSet<Arc<str>>>,
+    /// [`epoch::awaited`], as of a change of the Nodes.
+    awaited: Mutex<Option<(Revision, Arc<[String]>)>>,
     index: Mutex<AssignmentIndex>,
     network: Mutex<NetworkIndex>,
     sessions: Mutex<HashMap<Arc<str>, Arc<Handle>>>,
@@ -56,12 +75,22 @@ pub struct Active {
 
 impl Active {
     /// Starts to lead; gives the revision up to which the index is complete.
-    pub fn start(context: DutyContext, network: Settings, metrics: Arc<SessionMetrics>) -> (Self, Revision) {
+    pub fn start(
+        context: DutyContext,
+        network: Settings,
+        twins: Twins,
+        metrics: Arc<SessionMetrics>,
+    ) -> (Self, Revision) {
         let snapshot = context.store.view().snapshot();
         let active = Self {
             context,
             events: EventFilter::default(),
             closed: CancellationToken::new(),
+            duplicates: Duplicates::default(),
+            settled: Notify::new(),
+            twins,
+            holding: Mutex::default(),
+            awaited: Mutex::default(),
             index: Mutex::new(aside(|| AssignmentIndex::from_snapshot(&snapshot))),
             network: Mutex::new(NetworkIndex::new(network)),
             sessions: Mutex::default(),
@@ -81,10 +110,22 @@ impl Active {
         self.sessions.lock().len()
     }
 
+    /// The session of a node.
+    pub fn session_of(&self, node: &str) -> Option<Arc<Handle>> {
+        self.sessions.lock().get(node).cloned()
+    }
+
     /// Makes a session the one of its node; an older one ends.
-    pub fn register(self: &Arc<Self>, node: &Arc<str>, serves_services: bool) -> Registered {
+    pub fn register(self: &Arc<Self>, node: &Arc<str>, serves_services: bool, process: Process) -> Registered {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let handle = Arc::new(Handle { id, wake: Notify::new(), replaced: CancellationToken::new(), serves_services });
+        let handle = Arc::new(Handle {
+            id,
+            wake: Notify::new(),
+            replaced: CancellationToken::new(),
+            serves_services,
+            last_heartbeat: Mutex::new((process, Instant::now())),
+            settled: Mutex::default(),
+        });
         let older = self.sessions.lock().insert(Arc::clone(node), Arc::clone(&handle));
         if let Some(older) = older {
             older.replaced.cancel();
@@ -95,16 +136,40 @@ impl Active {
         Registered { active: Arc::clone(self), node: Arc::clone(node), handle }
     }
 
-    /// What the node of a session shall have. It knows all changes of common
-    /// objects up to `known`.
-    pub fn wanted(&self, node: &str, session: &Handle, known: Option<Revision>) -> Wanted {
+    /// A node's Pods and the objects that they need, with the snapshot that they are of.
+    pub fn objects_of(&self, node: &str) -> (Arc<Snapshot>, Vec<Arc<Record>>) {
         // The index first: the snapshot is then at least as new.
         let mut index = self.index.lock();
         let snapshot = self.context.store.view().snapshot();
         // Without the history the Pods are looked up, until the index is rebuilt.
         let _ = self.catch_up_pods(&mut index, &snapshot);
-        let mut own = index.wanted(node, &snapshot);
-        drop(index);
+        let own = index.wanted(node, &snapshot);
+        (snapshot, own)
+    }
+
+    /// The record that says which of a node's Pods must not start, if any must not.
+    fn holds(&self, snapshot: &Arc<Snapshot>, own: &[Arc<Record>]) -> Option<Arc<Record>> {
+        let awaited = || {
+            let (mut cache, stamp) = (self.awaited.lock(), snapshot.changed(NODES));
+            cache.take_if(|(judged, _)| *judged != stamp);
+            Arc::clone(&cache.get_or_insert_with(|| (stamp, epoch::awaited(snapshot, self.term().epoch()).into())).1)
+        };
+        let picture = Picture { snapshot: Arc::clone(snapshot), view: Arc::clone(self.context.store.view()) };
+        let holds = self.twins.holds(&picture, own.iter().filter(|it| &*it.key().resource == PODS), awaited);
+        (!holds.is_empty()).then(|| derived(Key::new(HOLDS, "", "holds"), &holds))
+    }
+
+    /// What the node of a session shall have. It knows all changes of common
+    /// objects up to `known`.
+    pub fn wanted(&self, node: &str, session: &Handle, known: Option<Revision>) -> Wanted {
+        let (snapshot, mut own) = self.objects_of(node);
+        let holds = self.holds(&snapshot, &own);
+        if holds.is_none() {
+            self.holding.lock().remove(node);
+        } else if self.holding.lock().insert(Arc::from(node)) {
+            // What they wait for may have happened since the snapshot.
+            session.wake.notify_one();
+        }
         let common = if session.serves_services {
             let mut network = self.network.lock();
             self.catch_up_network(&mut network, &snapshot);
@@ -116,6 +181,7 @@ impl Active {
         } else {
             Common::Changes(Vec::new())
         };
+        own.extend(holds);
         Wanted { at: snapshot.revision(), own, common }
     }
 
@@ -179,10 +245,14 @@ impl Active {
         }
         self.each_change(NODES, seen, target, |event| {
             if event.kind == EventKind::Deleted {
+                self.holding.lock().remove(&event.record.key().object.name);
                 liveness.forget(&event.record.key().object.name);
                 usage.forget(&event.record.key().object.name);
             }
         })?;
+        if snapshot.changed(PODS).max(snapshot.changed(NODES)) > seen {
+            self.wake_holding();
+        }
         Some(target.max(seen))
     }
 
@@ -209,6 +279,11 @@ impl Active {
         if network.refresh(snapshot, &history) {
             self.wake_networked();
         }
+    }
+
+    fn wake_holding(&self) {
+        let holding = self.holding.lock().clone();
+        self.wake(&holding);
     }
 
     fn wake_networked(&self) {

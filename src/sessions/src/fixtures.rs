@@ -196,10 +196,14 @@ impl Master {
     }
 
     pub fn lead(&self) {
+        self.lead_in(Term(1));
+    }
+
+    pub fn lead_in(&self, term: Term) {
         let context = DutyContext {
             store: Arc::clone(&self.client.store) as Arc<dyn Store>,
             client: Arc::clone(&self.client) as Arc<dyn Client>,
-            token: LeaderToken::new(Term(1), self.revoke.clone()),
+            token: LeaderToken::new(term, self.revoke.clone()),
             world: self.world.clone(),
         };
         let duty = self.server.duty();

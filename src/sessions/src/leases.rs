@@ -6,10 +6,12 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_proto::v1::{LeaseRequest, LeaseResponse, ObjectRef, lease_response};
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, Outcome, PodRef, Renewal, Terms};
-use barque_store::{RequestId, Snapshot, Store, StoreError, Txn, TxnOutcome};
+use barque_store::{RequestId, Snapshot, Store, StoreError, Term, Txn, TxnOutcome};
 use tonic::Status;
 
+use crate::active::NODES;
 use crate::identity::Identity;
+use crate::node;
 use crate::revocation::{self, Peer};
 use crate::server::Masters;
 
@@ -27,6 +29,10 @@ pub struct Checked {
     node: String,
     generation: u64,
     terms: Terms,
+    /// Empty if the agent does not say.
+    instance: String,
+    /// The epoch of the assignment that the node obeys, if it has had one since its start.
+    epoch: Option<u32>,
 }
 
 /// Checks what needs no read.
@@ -53,7 +59,8 @@ pub fn check(identity: &Identity, cluster_id: &str, request: LeaseRequest) -> Re
     }
     let pods = request.pods.into_iter().map(|pod| PodRef { namespace: pod.namespace, name: pod.name, uid: pod.uid });
     let terms = Terms { pods: pods.collect(), wait_ms: request.wait_ms };
-    Ok(Checked { node: request.node_name, generation: request.generation, terms })
+    let epoch = request.obeyed_term.map(|term| Term(term).epoch());
+    Ok(Checked { node: request.node_name, generation: request.generation, terms, instance: request.instance, epoch })
 }
 
 fn unavailable(error: StoreError) -> Status {
@@ -90,6 +97,14 @@ pub async fn renew(
 }
 
 fn decide(snapshot: &Snapshot, epoch: u32, request: &Checked) -> Result<Renewal, Status> {
+    // A grant would start Pods that this epoch holds back.
+    if request.epoch.is_some_and(|obeyed| obeyed != epoch) {
+        return Err(Status::failed_precondition("the node has not had its assignment since the cluster was restored"));
+    }
+    let machine = snapshot.find(NODES, "", &request.node).and_then(|record| node::machine(record));
+    if !request.instance.is_empty() && machine.is_some_and(|machine| machine.instance != request.instance) {
+        return Err(Status::failed_precondition("the leader has not admitted this machine since its boot"));
+    }
     let current = snapshot
         .find(LEASES, "", &request.node)
         .map(|record| Lease::of(record).ok_or_else(|| Status::internal("the stored fencing lease cannot be decoded")))
@@ -143,6 +158,7 @@ mod tests {
             generation: 1,
             pods: pods.iter().map(reference).collect(),
             wait_ms: Some(35_000),
+            ..LeaseRequest::default()
         }
     }
 
@@ -177,6 +193,24 @@ mod tests {
             assert_eq!(response.outcome(), lease_response::Outcome::Granted);
             assert_eq!(response.revoked, ["uid-foreign", "uid-gone"]);
             assert_eq!(store.view().revision(), before.next());
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_admitted_machine_of_the_current_epoch_is_heard() {
+        let master = Master::new(SessionOptions::default()).await;
+        let annotations = json!({barque_api::machine::ANNOTATION: r#"{"instance": "first"}"#});
+        master.client.put("nodes", json!({"metadata": {"name": "n", "uid": "node", "annotations": annotations}})).await;
+        let snapshot = master.client.store.view().snapshot();
+        let restored = 7 << Term::ELECTION_BITS;
+        for (instance, obeyed_term, is_heard) in [
+            ("first", Some(restored), true),
+            ("", None, true),
+            ("clone", Some(restored), false),
+            ("first", Some(9), false),
+        ] {
+            let request = checked(LeaseRequest { instance: instance.to_owned(), obeyed_term, ..request(&[]) }).unwrap();
+            assert_eq!(decide(&snapshot, 7, &request).is_ok(), is_heard, "{instance} {obeyed_term:?}");
         }
     }
 }

@@ -13,10 +13,12 @@ mod active;
 mod callbacks;
 mod certificates;
 mod deleted_node;
+mod duplicates;
 mod identity;
 mod index;
 mod leases;
 mod liveness;
+mod machine_claims;
 mod machines;
 mod metrics;
 mod network;
@@ -30,6 +32,7 @@ mod revocation;
 mod sent;
 mod server;
 mod session;
+mod settling;
 pub mod status;
 mod tokens;
 mod usage;
@@ -38,6 +41,8 @@ mod usage;
 mod fixtures;
 #[cfg(test)]
 mod server_tests;
+#[cfg(test)]
+mod uniqueness_tests;
 
 pub use callbacks::CallbackService;
 pub use certificates::{CertificateIssuer, ShownCertificate};

@@ -15,7 +15,7 @@ use barque_network::addresses::NodeAddresses;
 use barque_network::reachability::{Detector, PROBE_TIMEOUT, Target, answers};
 use barque_network::records::CONDITION;
 use barque_runtime::Liveness;
-use barque_store::View;
+use barque_store::{Record, View};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -107,9 +107,6 @@ impl MachineMonitor {
 
     /// Probes for ever. Simulated nodes have no machine, and report no network.
     pub async fn run(self: Arc<Self>, view: Arc<View>) {
-        let has_machine = |node: &Node| {
-            node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == CONDITION)
-        };
         Arc::clone(&self).run_with(view, has_machine, |address| self.probe(address)).await;
     }
 
@@ -198,6 +195,19 @@ impl MachineMonitor {
         for node in down.keys().filter(|node| !before.contains_key(*node)) {
             tracing::warn!(node, "machine is down: heartbeats and TCP probes timed out");
         }
+    }
+}
+
+fn has_machine(node: &Node) -> bool {
+    node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == CONDITION)
+}
+
+/// Whether a machine responds now at the internal address of a Node.
+pub(crate) async fn responds(record: &Record) -> bool {
+    let node = record.typed::<Node>().ok().filter(|node| has_machine(node));
+    match node.and_then(|node| Machine::of(&record.key().object.name, &node)) {
+        Some(machine) => answers(machine.address, PROBE_TIMEOUT).await,
+        None => false,
     }
 }
 

@@ -240,7 +240,7 @@ fn field<T: DeserializeOwned>(object: &[u8], name: &str) -> Option<T> {
 
 /// The digest of its content serves as a record's uid. It is the same under every
 /// leader, so a failover sends nothing again.
-fn derived(key: Key, content: &impl Serialize) -> Arc<Record> {
+pub(crate) fn derived(key: Key, content: &impl Serialize) -> Arc<Record> {
     let json = serde_json::to_vec(content).expect("records have only string keys");
     Arc::new(Record::from_parts(key, format!("{:032x}", digest(&json)), json.into(), 0, Revision(0)))
 }

@@ -8,11 +8,13 @@
 use barque_api::Object;
 use barque_api::json::member;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::MachineIdentity;
 use barque_api::world::format_time;
+use barque_runtime::Record;
 use serde_json::{Map, Value, json};
 
 /// Annotation with the labels that the agent asked for last.
-pub const AGENT_LABELS: &str = "barque.dev/agent-labels";
+pub const AGENT_LABELS: &str = barque_runtime::epoch::AGENT_LABELS;
 /// Labels that describe the machine: always as the agent says.
 const MACHINE_LABELS: [&str; 6] = [
     "kubernetes.io/hostname",
@@ -54,6 +56,12 @@ pub fn parse(json: &[u8], node: &str) -> Result<Object, NodeError> {
         return Err(NodeError::RestrictedLabel(label.clone()));
     }
     Ok(object)
+}
+
+/// The machine that a stored Node was last given to. One that cannot be decoded is like no other machine.
+pub(crate) fn machine(node: &Record) -> Option<MachineIdentity> {
+    let node = node.excerpt(|_, field| field == "annotations").object;
+    MachineIdentity::of(&node).unwrap_or_else(|_| Some(MachineIdentity::default()))
 }
 
 /// The object to create for a node that is not known yet.

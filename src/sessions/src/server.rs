@@ -1,6 +1,7 @@
 //! The session server of a master: the gRPC service, which every master
 //! mounts, and the duty, which makes it work while the master leads.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use barque_proto::v1::{
     AgentMessage, LeaseRequest, LeaseResponse, MasterMessage, NodeUsage, PodToken, PodTokenRequest, RenewReply,
     RenewRequest, UsageRequest,
 };
+use barque_runtime::twins::Twins;
 use barque_runtime::{Client, Duty, DutyContext, Liveness};
 use barque_store::Store;
 use parking_lot::Mutex;
@@ -27,15 +29,14 @@ use tracing::info;
 use crate::active::{Active, NODES};
 use crate::certificates::{CertificateIssuer, ShownCertificate, ShownCertificates};
 use crate::identity::{self, Identity};
-use crate::leases;
 use crate::liveness::LivenessTable;
 use crate::metrics::SessionMetrics;
 use crate::node::AGENT_LABELS;
 use crate::options::SessionOptions;
 use crate::revocation::{self, Peer};
-use crate::session;
 use crate::tokens::{self, TokenIssuer};
 use crate::usage::UsageTable;
+use crate::{duplicates, leases, session, settling};
 
 /// Where masters serve sessions.
 pub trait Masters: Send + Sync + 'static {
@@ -69,6 +70,7 @@ pub struct Inner {
     asking: ShownCertificates,
     active: Mutex<Option<Arc<Active>>>,
     places: Arc<Semaphore>,
+    enforces_read_write_once: AtomicBool,
 }
 
 impl Inner {
@@ -110,6 +112,7 @@ impl SessionServer {
             asking: ShownCertificates::default(),
             active: Mutex::default(),
             places,
+            enforces_read_write_once: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner), store, client, world }
     }
@@ -131,6 +134,11 @@ impl SessionServer {
         })
         .max_decoding_message_size(self.inner.options.max_agent_message_bytes)
         .max_encoding_message_size(self.inner.options.max_master_message_bytes)
+    }
+
+    /// From the next term on, a Pod does not start while a Pod on another node has its `ReadWriteOnce` claim.
+    pub fn enforce_read_write_once(&self) {
+        self.inner.enforces_read_write_once.store(true, Ordering::Relaxed);
     }
 
     /// Says who makes tokens for Pods; only the first word counts. Until then
@@ -344,7 +352,8 @@ impl Duty for SessionDuty {
         };
         barque_faults::reach(Place::SessionTakeOver);
         let term = context.token.term();
-        let (active, seen) = Active::start(context, inner.options.network.clone(), Arc::clone(&inner.metrics));
+        let twins = Twins::new(inner.enforces_read_write_once.load(Ordering::Relaxed));
+        let (active, seen) = Active::start(context, inner.options.network.clone(), twins, Arc::clone(&inner.metrics));
         let active = Arc::new(active);
         let spell = Spell { inner, active: Arc::clone(&active) };
         inner.liveness.lead(true);
@@ -352,7 +361,12 @@ impl Duty for SessionDuty {
         inner.usage.clear();
         *inner.active.lock() = Some(Arc::clone(&active));
         info!(%term, nodes = active.context.store.view().snapshot().count(NODES), "accepting agent sessions");
-        active.follow(seen, &inner.liveness, &inner.usage).await;
+        tokio::select! {
+            biased;
+            () = active.follow(seen, &inner.liveness, &inner.usage) => {}
+            () = settling::run(&active) => {}
+            () = duplicates::report(&active) => {}
+        }
         drop(spell);
     }
 }

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use barque_api::machine::{DUPLICATE, MachineIdentity};
 use barque_faults::Place;
 use barque_proto::fingerprint;
 use barque_proto::v1::agent_message::Body as Said;
 use barque_proto::v1::master_message::Body;
 use barque_proto::v1::{
-    AgentMessage, Heartbeat, HeartbeatReply, Hello, MasterMessage, Redirect, Refusal, StatusBatch, Welcome,
+    AgentMessage, Heartbeat, HeartbeatReply, Hello, MasterMessage, Redirect, Refusal, Settled, StatusBatch, Welcome,
 };
+use barque_runtime::epoch::Standing;
 use barque_runtime::{Record, Revision};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -26,7 +28,9 @@ use tracing::{debug, info, warn};
 
 use crate::active::{Active, Handle, NODES};
 use crate::deleted_node;
+use crate::duplicates::{self, Denial};
 use crate::identity::Identity;
+use crate::machine_claims::Process;
 use crate::metrics::count;
 use crate::node;
 use crate::reports::{refresh_node, take_batch, take_node_status};
@@ -118,6 +122,18 @@ async fn converse(
         Ok(agent) => agent,
         Err(error) => return End::Refused("InvalidNode", error.to_string()),
     };
+    let process = Process { id: hello.process, heartbeat: hello.last_heartbeat };
+    let entry = match MachineIdentity::of(&agent) {
+        Ok(None) => None,
+        Ok(Some(machine)) => match duplicates::admit(inner, &active, &hello.node_name, &machine, process).await {
+            Ok(entry) => Some(entry),
+            Err(Denial::Retry) => {
+                return End::Refused("Contested", "another process was this node a moment ago; try again".to_owned());
+            }
+            Err(Denial::Duplicate(message)) => return End::Refused(DUPLICATE, message),
+        },
+        Err(error) => return End::Refused("InvalidNode", format!("the machine's identity cannot be decoded: {error}")),
+    };
     match timeout(inner.options.node_timeout, refresh_node(&active, &peer, &agent, &inner.metrics)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) if error.message.contains(barque_runtime::client::STALE_TERM) => return End::Redirect,
@@ -126,7 +142,12 @@ async fn converse(
     }
     let name: Arc<str> = Arc::from(hello.node_name.as_str());
     inner.liveness.arrive(&name);
-    let registered = active.register(&name, hello.serves_services);
+    let registered = active.register(&name, hello.serves_services, process);
+    drop(entry);
+    let is_settled = |node: &Arc<Record>| Standing::of(node, active.term().epoch()) == Standing::Settled;
+    if active.context.store.view().snapshot().find(NODES, "", &name).is_some_and(is_settled) {
+        *registered.handle.settled.lock() = Some(Arc::default());
+    }
     let mut byte = [0u8; 1];
     active.context.world.entropy.fill(&mut byte);
     let session = Arc::new(Session {
@@ -231,6 +252,7 @@ impl Session {
             heartbeat_period_ms: self.period_ms(),
             masters: self.masters_told.lock().clone(),
             master_ids: self.ids_told.lock().clone(),
+            awaits_settled: self.handle.settled.lock().is_none(),
         };
         if self.send(Body::Welcome(welcome)).await.is_err() {
             return End::Gone;
@@ -282,6 +304,7 @@ impl Session {
                     if let Some(usage) = heartbeat.usage.take() {
                         self.inner.usage.take(&self.name, usage);
                     }
+                    self.follow_process(heartbeat.sequence, heartbeat.settled.take());
                     if let Err(end) = self.heard(&heartbeat, &mut known_at) {
                         return end;
                     }
@@ -298,6 +321,18 @@ impl Session {
                 Some(Said::Hello(_)) => return End::Refused("Protocol", "unexpected second Hello".to_owned()),
                 None => return End::Refused("Protocol", "empty message".to_owned()),
             }
+        }
+    }
+
+    fn follow_process(&self, sequence: u64, settled: Option<Settled>) {
+        let mut last = self.handle.last_heartbeat.lock();
+        *last = (Process { heartbeat: sequence, ..last.0 }, Instant::now());
+        // An agent of 0.2.0 or earlier never says so.
+        let Some(settled) = settled.or_else(|| (last.0.id == 0).then(Settled::default)) else { return };
+        let mut known = self.handle.settled.lock();
+        if known.is_none() {
+            *known = Some(Arc::new(settled));
+            self.active.settled.notify_one();
         }
     }
 

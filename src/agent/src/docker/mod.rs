@@ -70,6 +70,7 @@ use crate::assignments::{Assignments, PodChange, Views};
 use crate::network::Network;
 use crate::options::Options;
 use crate::outbox::Outbox;
+use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
@@ -347,10 +348,13 @@ impl DockerRuntime {
     }
 
     async fn remove_orphan(&self, uid: &str, grace: Duration) {
-        if let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
-            // The next complete assignment tries again.
+        while let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
             tracing::warn!(pod.uid = uid, error = message(&error), "cannot remove orphaned containers");
-            return;
+            if self.workers.lock().contains_key(uid) {
+                // It is assigned again, and its worker waits for this to end.
+                return;
+            }
+            tokio::time::sleep(ORPHAN_PAUSE).await;
         }
         self.shared.unmount_csi(uid);
     }
@@ -419,6 +423,25 @@ impl PodRuntime for DockerRuntime {
             });
             *self.orphan_search.lock() = Some(AbortOnDropHandle::new(search));
         }
+    }
+
+    fn obeys(&self, _node: &str, term: u64) {
+        if let Some(fencing) = self.shared.fencing.get() {
+            *fencing.obeyed_term.lock() = Some(term);
+        }
+    }
+
+    fn has_leftovers(&self, _node: &str) -> bool {
+        let is_leftover = |(uid, worker): (&String, &Handle)| {
+            let desired = worker.desired.borrow();
+            (desired.removed || already_terminal(&desired)) && !self.shared.pressure.has_ended(uid)
+        };
+        // In this order: the search notes the orphans before it ends.
+        if !self.orphan_search.lock().as_ref().is_some_and(AbortOnDropHandle::is_finished) {
+            return true;
+        }
+        let has_orphans = self.orphans.lock().values().any(|ended| !ended.is_cancelled());
+        has_orphans || self.workers.lock().iter().any(is_leftover)
     }
 
     fn serves_services(&self) -> bool {

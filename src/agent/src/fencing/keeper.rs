@@ -245,6 +245,8 @@ impl Task {
             generation: terms.generation,
             pods: pods.collect(),
             wait_ms: terms.wait.map(|wait| wait.as_millis() as u64),
+            instance: self.fencing.instance.lock().clone(),
+            obeyed_term: *self.fencing.obeyed_term.lock(),
         })
     }
 

@@ -10,6 +10,8 @@ mod renewal;
 use std::sync::Arc;
 
 use barque_api::fencing::opts_in;
+use barque_api::machine::MachineIdentity;
+use barque_api::uniqueness::{self, Tie};
 use barque_watchdog::now;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -30,6 +32,10 @@ pub const LOST: &str = "FencingLeaseLost";
 pub struct Fencing {
     pub lease: Mutex<Lease>,
     pub cluster_id: Mutex<String>,
+    /// See `LeaseRequest.instance`.
+    instance: Mutex<String>,
+    /// See `LeaseRequest.obeyed_term`. Until there is one, every Pod that could fail over is `unconfirmed`.
+    pub obeyed_term: Mutex<Option<u64>>,
     /// Why the watchdog is usable or not; `None` until it has been checked.
     pub watchdog: watch::Sender<Option<Result<String, String>>>,
     /// Why the last renewal granted nothing.
@@ -60,12 +66,19 @@ impl Fencing {
         Self {
             lease: Mutex::new(lease),
             cluster_id: Mutex::new(cluster_id),
+            instance: Mutex::default(),
+            obeyed_term: Mutex::default(),
             watchdog: watch::Sender::new(None),
             problem: Mutex::default(),
             permits: Arc::default(),
             wake_keeper: Notify::new(),
             wake_enforcer: Notify::new(),
         }
+    }
+
+    /// Says in whose name the lease is renewed. A copy of a machine's memory must not speak for its original.
+    pub fn identify(&self, machine: &MachineIdentity) {
+        *self.instance.lock() = if machine.is_copy { "copy".to_owned() } else { machine.instance.clone() };
     }
 
     /// Changes the lease, and has keeper and runtime follow at once.
@@ -112,21 +125,16 @@ impl Fencing {
 pub fn intent(desired: &Desired) -> Intent {
     if desired.removed || already_terminal(desired) {
         Intent::End
-    } else if opts_in(desired.pod.metadata.annotations.as_ref()) && pinning_claim(desired).is_none() {
+    } else if opts_in(desired.pod.metadata.annotations.as_ref()) && tie(desired).is_none() {
         Intent::Cover
     } else {
         Intent::OptOut
     }
 }
 
-/// The claim that ties an opted-in Pod to this node, so that it could not fail over anyway.
-pub fn pinning_claim(desired: &Desired) -> Option<&str> {
-    if !opts_in(desired.pod.metadata.annotations.as_ref()) {
-        return None;
-    }
-    let mut volumes = desired.volumes.iter();
-    let local = volumes.find(|(_, volume)| volume.spec.as_ref().is_some_and(|spec| spec.local.is_some()));
-    local.map(|(claim, _)| claim.as_str())
+/// What keeps an opted-in Pod on this node, so that it could not fail over anyway.
+pub fn tie(desired: &Desired) -> Option<Tie> {
+    opts_in(desired.pod.metadata.annotations.as_ref()).then(|| uniqueness::tie(desired.spec(), desired.claims()))?
 }
 
 #[cfg(test)]
@@ -151,7 +159,7 @@ mod tests {
             pod.volumes.insert("data".to_owned(), Arc::new(volume));
             assert_eq!(intent(&pod), expected);
         }
-        assert_eq!(pinning_claim(&pod), Some("data"));
+        assert_eq!(tie(&pod), Some(Tie::Claim("data".to_owned())));
         assert_eq!(intent(&Desired { removed: true, ..pod }), Intent::End);
     }
 }

@@ -132,7 +132,9 @@ pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestam
         return decision;
     }
     if desired.unconfirmed && seen.live_sandbox().is_none() {
-        // Perhaps the machine was off, and another one has its place by now.
+        let message = "another copy of the Pod may still be running; see its events".to_owned();
+        let waiting = Waiting { reason: barque_api::uniqueness::WAITING.to_owned(), message };
+        decision.waiting.extend(desired.containers().map(|(_, container)| (container.name.clone(), waiting.clone())));
         return decision;
     }
     run(desired, seen, memory, now, &mut decision);

@@ -46,9 +46,8 @@ pub struct Desired {
     pub removed: bool,
     /// The node is cut off and this Pod must be unique: keep it stopped.
     pub fenced: bool,
-    /// The agent knows this Pod only from before its start, and it must be
-    /// unique: what runs of it goes on, but it does not begin here again before a
-    /// leader has said that it still belongs here.
+    /// The Pod must be unique, and a twin may be running: the leader says so, or has
+    /// not spoken since the agent's start. What runs of it goes on, but it gets no new sandbox.
     pub unconfirmed: bool,
     /// Why it has other resources than its object asks for.
     pub resize_pending: Option<Waiting>,
@@ -80,6 +79,11 @@ impl Desired {
     /// `name_namespace(uid)`, as Kubernetes names a Pod in messages.
     pub fn full_name(&self) -> String {
         format!("{}_{}({})", self.name(), self.namespace(), self.uid())
+    }
+
+    /// [`Self::volumes`], as the rules of uniqueness take them.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = (&str, &PersistentVolume)> {
+        self.volumes.iter().map(|(claim, volume)| (claim.as_str(), &**volume))
     }
 
     /// Whether the Pod is marked for deletion.

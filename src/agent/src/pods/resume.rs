@@ -1,10 +1,12 @@
 //! Which Pods start again after a graceful shutdown, if their node boots without a
 //! leader. The cluster may have replaced them by then, so only those qualify that
-//! can run beside a replacement on another node.
+//! can run beside a replacement on another node. A Pod that must be unique and
+//! can move is `unconfirmed` after a boot, and never does.
 
 use std::collections::BTreeSet;
 
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_api::uniqueness::Access;
 
 use super::decide::already_terminal;
 use super::model::{Desired, claims};
@@ -21,7 +23,7 @@ pub(crate) fn controller(pod: &Desired) -> Option<&str> {
 
 /// Whether a Pod that a shutdown stops may start again without a leader.
 pub(crate) fn is_resumable(pod: &Desired) -> bool {
-    !pod.deleting() && !is_given_up(pod) && tolerates_a_replacement(pod)
+    !pod.deleting() && !pod.unconfirmed && !is_given_up(pod) && tolerates_a_replacement(pod)
 }
 
 /// Whether a new Pod must wait until `other` has stopped. The cluster takes `other`
@@ -49,8 +51,7 @@ fn tolerates_a_replacement(pod: &Desired) -> bool {
 /// A CSI or iSCSI volume may have been detached, whatever its access modes.
 fn stays_usable(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
-        let modes = spec.access_modes.as_deref().unwrap_or_default();
-        let is_shared = modes.iter().any(|it| it == "ReadWriteMany") || modes.iter().all(|it| it == "ReadOnlyMany");
+        let is_shared = Access::of(spec.access_modes.as_deref().unwrap_or_default(), false) == Access::Shared;
         spec.local.is_some() || spec.host_path.is_some() || (spec.nfs.is_some() && is_shared)
     })
 }

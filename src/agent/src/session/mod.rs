@@ -5,8 +5,10 @@
 mod echo;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use barque_api::machine::DUPLICATE;
 use barque_api::world::World;
 use barque_model::backoff::Backoff;
 pub use barque_node::masters;
@@ -205,6 +207,7 @@ impl Session {
         let mut absence = Duration::ZERO;
         let end = self.converse(&lease, leave, past, &mut absence).await;
         self.member.outbox.reset();
+        self.member.end_session();
         let end = match end {
             End::Redirected(Some(leader)) if leader == address => End::Redirected(None),
             end => end,
@@ -243,6 +246,8 @@ impl Session {
             assignment_version: introduction.assignment_version,
             serves_services: introduction.serves_services,
             held: introduction.held.into(),
+            process: self.member.process,
+            last_heartbeat: self.member.heartbeats.load(Ordering::Relaxed),
         };
         if say.try_send(Box::new(Say::Hello(hello))).is_err() {
             return End::Failed;
@@ -290,6 +295,9 @@ impl Session {
                 if revision > 0 {
                     self.aside(move |member| member.node_deleted(revision)).await;
                 }
+                if refusal.code == DUPLICATE {
+                    self.aside(Member::duplicate).await;
+                }
                 return refused(&refusal.code);
             }
             _ => return End::Failed,
@@ -298,8 +306,10 @@ impl Session {
         let (period, heard_period) = watch::channel(period_of(welcome.heartbeat_period_ms));
         let beats = heartbeats(Arc::clone(&self.member), say.clone(), heard_period, echo.clone());
         let beats = AbortOnDropHandle::new(tokio::spawn(beats));
-        let (cluster_id, term) = (welcome.cluster_id, welcome.term);
-        match self.aside(move |member| member.welcomed(&cluster_id, term)).await {
+        let (cluster_id, term, is_awaited) = (welcome.cluster_id, welcome.term, welcome.awaits_settled);
+        let welcomed =
+            move |member: &Member| member.welcomed(&cluster_id, term).map(|()| member.await_settling(is_awaited));
+        match self.aside(welcomed).await {
             Ok(()) => {}
             Err(error @ Foreign::Cluster { .. }) => {
                 tracing::error!(node = self.member.name, master = lease.address, %error, "rejecting this master");
@@ -466,7 +476,7 @@ impl Session {
 /// Some reasons of a refusal pass soon, others do not.
 fn refused(code: &str) -> End {
     match code {
-        "InvalidNode" | "Forbidden" | "OtherCluster" | "Protocol" | "TooLarge" => End::Refused,
+        "InvalidNode" | "Forbidden" | "OtherCluster" | "Protocol" | "TooLarge" | DUPLICATE => End::Refused,
         _ => End::Failed,
     }
 }
@@ -485,7 +495,6 @@ fn until_tick(pause: Duration, now_ms: i64) -> Duration {
 /// Sends heartbeats on time, whatever else the node is busy with.
 async fn heartbeats(member: Arc<Member>, say: Out, mut period: watch::Receiver<Duration>, echo: Echo) {
     let world = World::system();
-    let mut sequence = 0;
     loop {
         let full = *period.borrow_and_update();
         // Early rather than late: the leader's patience is counted in periods.
@@ -499,9 +508,9 @@ async fn heartbeats(member: Arc<Member>, say: Out, mut period: watch::Receiver<D
                 Err(_) => return,
             },
         }
-        sequence += 1;
         let beat = Heartbeat {
-            sequence,
+            sequence: member.heartbeats.fetch_add(1, Ordering::Relaxed) + 1,
+            settled: member.settled(),
             assignment_version: member.assignment_version(),
             node_status: member.node_status_change().map(Into::into),
             usage: member.usage((full * USAGE_BEATS).clamp(USAGE_EVERY, USAGE_AT_LEAST)),

@@ -94,8 +94,7 @@ impl Conversation {
     }
 
     async fn welcome(&self, term: u64) {
-        let welcome =
-            Welcome { term, cluster_id: "c".into(), heartbeat_period_ms: 50, masters: vec![], master_ids: vec![] };
+        let welcome = Welcome { term, cluster_id: "c".into(), heartbeat_period_ms: 50, ..Welcome::default() };
         self.say(Heard::Welcome(welcome)).await;
     }
 }
@@ -363,7 +362,7 @@ async fn a_dead_leader_is_replaced_and_a_restarted_agent_remembers() {
         cluster_id: "c".into(),
         heartbeat_period_ms: 50,
         masters: vec![second.to_string()],
-        master_ids: vec![],
+        ..Welcome::default()
     };
     talk.say(Heard::Welcome(welcome)).await;
     talk.say(complete(3, 1, vec![pod("p1", "ReplicaSet")])).await;

@@ -8,7 +8,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::mobility::{Tie, is_tied, tie};
@@ -18,6 +18,9 @@ use crate::fencing::opts_in;
 pub const ANNOTATION: &str = "barque.dev/unique";
 /// The reason of the event and of the container state of a Pod that must not start yet.
 pub const WAITING: &str = "WaitingForTwin";
+/// The resource name of the record in a node's assignment that says which of its Pods must not start: a JSON map
+/// from UID to reason. What runs of them goes on. Agents that do not know the record ignore it.
+pub const HOLDS: &str = "uniqueness.barque.io/holds";
 /// The label whose value ends the name of a Deployment's ReplicaSet.
 const TEMPLATE_HASH: &str = "pod-template-hash";
 
@@ -89,7 +92,8 @@ pub fn forbids_surge(annotations: Option<&BTreeMap<String, String>>) -> bool {
 pub fn by_metadata(metadata: &ObjectMeta) -> Vec<Exclusive> {
     let name = metadata.name.as_deref().unwrap_or_default();
     let owner = metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
-    let mut held: Vec<Exclusive> = key(metadata.annotations.as_ref()).map(str::to_owned).map(Exclusive::Key).into_iter().collect();
+    let mut held: Vec<Exclusive> =
+        key(metadata.annotations.as_ref()).map(str::to_owned).map(Exclusive::Key).into_iter().collect();
     if owner.is_some_and(|owner| owner.kind == "StatefulSet") {
         held.push(Exclusive::Identity(name.to_owned()));
     } else if opts_in(metadata.annotations.as_ref()) {
@@ -154,13 +158,19 @@ impl Exclusive {
             Self::Replica(_) => !pod.has_started && other.is_ending,
         }
     }
+}
 
-    /// Whether a twin on another machine could write to the same data. `tied` are the Pod's claims for which [`is_tied`] holds.
-    pub fn reaches_other_nodes(&self, tied: &[&str]) -> bool {
-        match self {
-            Self::Identity(_) => true,
-            Self::Key(_) | Self::Replica(_) => tied.is_empty(),
-            Self::Claim(name) | Self::NodeClaim(name) => !tied.contains(&name.as_str()),
-        }
-    }
+/// Whether a Pod on `node` that holds `held` can have a twin on another machine that writes to the same data.
+/// `volumes` are those of its claims, by the claims' names.
+pub fn can_have_twin_elsewhere<'a>(
+    held: &[Exclusive],
+    node: &str,
+    volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>,
+) -> bool {
+    let tied: Vec<&str> = volumes.into_iter().filter(|(_, volume)| is_tied(volume, node)).map(|it| it.0).collect();
+    held.iter().any(|held| match held {
+        Exclusive::Identity(_) => true,
+        Exclusive::Key(_) | Exclusive::Replica(_) => tied.is_empty(),
+        Exclusive::Claim(name) | Exclusive::NodeClaim(name) => !tied.contains(&name.as_str()),
+    })
 }

@@ -37,9 +37,9 @@ fn each_kind_of_unique_pod_holds_something() {
         ("Job", json!({}), "ReadWriteOnce", vec![Exclusive::NodeClaim("data".to_owned())]),
     ] {
         let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": "db-7f", "uid": "o", "controller": true});
-        let metadata =
-            json!({"name": "p", "labels": {TEMPLATE_HASH: "7f"}, "annotations": annotations, "ownerReferences": [owner]});
-        let spec = json!({"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]});
+        let metadata = json!({"name": "p", "labels": {TEMPLATE_HASH: "7f"}, "annotations": annotations, "ownerReferences": [owner]});
+        let spec =
+            json!({"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]});
         let pod: Pod = typed::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
         assert_eq!(exclusives(&pod, |_| Some(modes(claim))), expected, "{kind} {annotations} {claim}");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::validation::Fields as _;
-use barque_runtime::fencing::Lease;
+use barque_runtime::fencing::{Lease, timed_pods};
 use barque_runtime::{Batch, EventNote, EventType, Reconcile, ReconcileContext, Record, Write, WriteKind};
 use serde_json::{Value, json};
 
@@ -80,7 +80,11 @@ impl Pass<'_> {
                 if self.node.is_some_and(|node| node.object().has_condition("Ready", "True")) {
                     continue;
                 }
-                let left = UNMOUNT_GRACE.saturating_sub(now.saturating_sub(since));
+                let mut left = UNMOUNT_GRACE.saturating_sub(now.saturating_sub(since));
+                let node = attachment.object().text(&["spec", "nodeName"]);
+                if timed_pods(&self.context.snapshot, node).is_none_or(|pods| !pods.is_empty()) {
+                    left = left.max(RETRY);
+                }
                 if !left.is_zero() && !self.is_fenced(attachment) {
                     wait = Some(wait.map_or(left, |other: Duration| other.min(left)));
                     continue;

@@ -2,6 +2,7 @@
 
 use barque_api::k8s_openapi::api::apps::v1::Deployment;
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use barque_api::uniqueness::forbids_surge;
 
 /// The parts of a Deployment's spec that decide about sizes, with defaults
 /// filled in.
@@ -11,6 +12,8 @@ pub struct Spec {
     pub min_ready_seconds: i32,
     pub paused: bool,
     pub recreate: bool,
+    /// Its Pods must be unique, so a new one takes the place of an old one only once that is being deleted.
+    pub stops_first: bool,
     /// `None` if old ReplicaSets are kept for ever.
     pub revision_history_limit: Option<i32>,
     /// `None` if progress is not watched.
@@ -29,12 +32,14 @@ impl Spec {
         let recreate = strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
         let default = IntOrString::String("25%".to_owned());
+        let stops_first = forbids_surge(spec.template.metadata.as_ref().and_then(|it| it.annotations.as_ref()));
         let (max_surge, max_unavailable) = if recreate {
             (0, 0)
         } else {
             let surge = rolling.and_then(|rolling| rolling.max_surge.as_ref()).unwrap_or(&default);
             let unavailable = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()).unwrap_or(&default);
             let (surge, unavailable) = resolve_fenceposts(surge, unavailable, replicas);
+            let (surge, unavailable) = if stops_first { (0, unavailable.max(1)) } else { (surge, unavailable) };
             (surge, if replicas == 0 { 0 } else { unavailable.min(replicas) })
         };
         let bounded = |value: Option<i32>, default| Some(value.unwrap_or(default)).filter(|value| *value != i32::MAX);
@@ -43,6 +48,7 @@ impl Spec {
             min_ready_seconds: spec.min_ready_seconds.unwrap_or(0),
             paused: spec.paused.unwrap_or(false),
             recreate,
+            stops_first,
             revision_history_limit: bounded(spec.revision_history_limit, 10),
             progress_deadline_seconds: bounded(spec.progress_deadline_seconds, 600),
             max_surge,

@@ -69,7 +69,7 @@ impl Pass<'_> {
         let size = if new.replicas > self.spec.replicas {
             self.spec.replicas
         } else {
-            self.spec.new_set_size(self.total(), new.replicas)
+            self.spec.new_set_size(self.occupied(), new.replicas)
         };
         self.resize_if_different(Which::New, size)
     }
@@ -175,7 +175,7 @@ impl Pass<'_> {
             object["spec"]["minReadySeconds"] = json!(self.spec.min_ready_seconds);
         }
         let Ok(object) = Object::from_value(object) else { return false };
-        let size = self.spec.new_set_size(self.total(), 0);
+        let size = self.spec.new_set_size(self.occupied(), 0);
         let mut set = Set {
             existing: None,
             name: name.clone(),

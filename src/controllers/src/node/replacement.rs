@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::apps::v1::ReplicaSet;
 use barque_api::k8s_openapi::api::batch::v1::Job;
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec, ReplicationController, Taint};
+use barque_api::k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ReplicationController, Taint};
 use barque_api::tolerations::tolerates;
-use barque_runtime::Snapshot;
+use barque_runtime::{Record, Snapshot, twins};
 
 use super::taints::{Patience, patience};
-use crate::indexes::decode;
+use crate::indexes::{Typed, decode};
 use crate::job::policy::replaces_only_failed;
 use crate::owners::controller_of;
 
@@ -20,29 +20,33 @@ const DEFAULT_TOLERATION: Duration = Duration::from_mins(5);
 
 /// Whether a Pod may leave a node with the `unreachable` taint early.
 pub fn is_replaceable(pod: &Pod, taint: &Taint, snapshot: &Snapshot) -> bool {
+    let spec = template(pod, snapshot).and_then(|template| template.spec);
     // Only the template tells a toleration of 300 s that was chosen from the default.
     patience(pod, taint) == Patience::For(DEFAULT_TOLERATION)
-        && template(pod, snapshot).is_some_and(|spec| !spec.tolerations.iter().flatten().any(|it| tolerates(it, taint)))
-        && !has_exclusive_volume(pod, snapshot)
+        && spec.is_some_and(|spec| !spec.tolerations.iter().flatten().any(|it| tolerates(it, taint)))
+        && job(pod, snapshot).is_none_or(|job| survives_eviction(&job.value))
+        && twins::exclusives(snapshot, pod).is_empty()
+}
+
+fn owner(pod: &Pod, kind: &str, resource: &str, snapshot: &Snapshot) -> Option<Arc<Record>> {
+    let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == kind)?;
+    snapshot.find(resource, pod.metadata.namespace.as_deref()?, &owner.name).filter(|it| it.uid() == owner.uid).cloned()
+}
+
+fn job(pod: &Pod, snapshot: &Snapshot) -> Option<Typed<Job>> {
+    decode(owner(pod, "Job", "jobs.batch", snapshot)?)
 }
 
 /// `None` for other owners. A StatefulSet waits until its Pod is known to have
 /// stopped, and a Pod without an owner would be lost to a mere reboot.
-fn template(pod: &Pod, snapshot: &Snapshot) -> Option<PodSpec> {
-    let (owner, namespace) = (controller_of(&pod.metadata)?, pod.metadata.namespace.as_deref()?);
-    let find = |resource| snapshot.find(resource, namespace, &owner.name).filter(|it| it.uid() == owner.uid).cloned();
-    let template = match owner.kind.as_str() {
-        "ReplicaSet" => decode::<ReplicaSet>(find("replicasets.apps")?)?.value.spec.clone()?.template?,
-        "ReplicationController" => {
-            decode::<ReplicationController>(find("replicationcontrollers")?)?.value.spec.clone()?.template?
-        }
-        "Job" => {
-            let job = decode::<Job>(find("jobs.batch")?).filter(|job| survives_eviction(&job.value))?;
-            job.value.spec.clone()?.template
-        }
-        _ => return None,
-    };
-    template.spec
+pub(super) fn template(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
+    if let Some(set) = owner(pod, "ReplicaSet", "replicasets.apps", snapshot) {
+        decode::<ReplicaSet>(set)?.value.spec.clone()?.template
+    } else if let Some(controller) = owner(pod, "ReplicationController", "replicationcontrollers", snapshot) {
+        decode::<ReplicationController>(controller)?.value.spec.clone()?.template
+    } else {
+        Some(job(pod, snapshot)?.value.spec.clone()?.template)
+    }
 }
 
 /// An evicted Pod counts as a failure, and a short partition must not fail a Job for good.
@@ -54,22 +58,6 @@ fn survives_eviction(job: &Job) -> bool {
             && spec.backoff_limit_per_index.is_none()
             && spec.backoff_limit.is_some_and(|limit| failures <= limit)
     })
-}
-
-/// `ReadOnlyMany` beside `ReadWriteOnce` still allows only one writer.
-fn allows_sharing(modes: &[String]) -> bool {
-    modes.iter().any(|mode| mode == "ReadWriteMany") || modes.iter().all(|mode| mode == "ReadOnlyMany")
-}
-
-/// A replacement could not use such a volume while the old Pod may still write to it.
-fn has_exclusive_volume(pod: &Pod, snapshot: &Snapshot) -> bool {
-    let is_shared = |name: &str| {
-        let record = snapshot.find("persistentvolumeclaims", pod.metadata.namespace.as_deref()?, name)?;
-        let claim = decode::<PersistentVolumeClaim>(Arc::clone(record))?;
-        Some(allows_sharing(claim.value.spec.as_ref()?.access_modes.as_ref()?))
-    };
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|it| it.persistent_volume_claim.as_ref()).any(|it| is_shared(&it.claim_name) != Some(true))
 }
 
 #[cfg(test)]
@@ -92,19 +80,6 @@ mod tests {
             let object = json!({"metadata": {}, "spec": spec, "status": {"failed": failed, "active": active}});
             let job: Job = barque_api::typed::from_value(object.clone()).unwrap();
             assert_eq!(survives_eviction(&job), expected, "{object}");
-        }
-    }
-
-    #[test]
-    fn a_claim_with_one_writer_is_not_shared() {
-        for (text, expected) in [
-            ("ReadWriteOnce ReadOnlyMany", false),
-            ("ReadWriteOncePod", false),
-            ("ReadWriteOnce ReadWriteMany", true),
-            ("ReadOnlyMany", true),
-        ] {
-            let modes: Vec<String> = text.split(' ').map(str::to_owned).collect();
-            assert_eq!(allows_sharing(&modes), expected, "{text}");
         }
     }
 }

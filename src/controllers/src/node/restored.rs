@@ -5,14 +5,13 @@
 //! and the absent ones lose the Pods that a dead machine loses early. Their other Pods stay bound,
 //! because an absent machine may only be partitioned.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
-use barque_runtime::fencing::{LEASES, Lease, PodRef};
 use barque_store::{Draft, Op, Snapshot};
 use serde_json::{Value, json};
 
@@ -51,8 +50,6 @@ pub fn nodes_after_restore(snapshot: &Snapshot, survivors: &BTreeSet<String>, no
         ops.push(Op::Put(record.key().clone(), Draft::encode(&node)));
     }
 
-    let leases = snapshot.list(LEASES, None).filter_map(|record| Lease::of(record));
-    let fenced: HashSet<String> = leases.flat_map(|lease| uids(&lease)).collect();
     let unreachable = taints::new(UNREACHABLE, "NoExecute", now);
     for pod in snapshot.list("pods", None).filter_map(|record| decode::<Pod>(Arc::clone(record))) {
         let (record, pod) = (&pod.record, &*pod.value);
@@ -62,7 +59,7 @@ pub fn nodes_after_restore(snapshot: &Snapshot, survivors: &BTreeSet<String>, no
         }
         // A finalizer, such as a Job's, is owed the ordinary way of deletion.
         let has_finalizers = pod.metadata.finalizers.as_ref().is_some_and(|it| !it.is_empty());
-        if !has_finalizers && !fenced.contains(record.uid()) && is_replaceable(pod, &unreachable, snapshot) {
+        if !has_finalizers && is_replaceable(pod, &unreachable, snapshot) {
             ops.push(Op::Delete(record.key().clone()));
         } else if pods::is_ready(pod) {
             let mut object = Object::clone(record.object());
@@ -71,10 +68,6 @@ pub fn nodes_after_restore(snapshot: &Snapshot, survivors: &BTreeSet<String>, no
         }
     }
     ops
-}
-
-fn uids(lease: &Lease) -> Vec<String> {
-    lease.pods().map(|PodRef { uid, .. }| uid.clone()).collect()
 }
 
 fn list(object: &Object, path: &[&str]) -> Vec<Value> {
@@ -92,7 +85,6 @@ fn set_ready(object: &mut Object, mut condition: Value, now: Timestamp) {
 
 #[cfg(test)]
 mod tests {
-    use barque_runtime::fencing::Terms;
     use barque_store::Key;
 
     use super::*;
@@ -125,11 +117,10 @@ mod tests {
             let toleration =
                 json!({"key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300});
             let spec = json!({"nodeName": node, "containers": [], "tolerations": [toleration]});
-            let pod = json!({"metadata": {"ownerReferences": [owner]}, "spec": spec, "status": ready});
+            let annotations = json!({"barque.dev/failover": if name == "fenced" { "fence" } else { "" }});
+            let pod = json!({"metadata": {"ownerReferences": [owner], "annotations": annotations}, "spec": spec, "status": ready});
             put(&mut snapshot, "pods", "default", name, pod);
         }
-        let covered = BTreeSet::from([PodRef::of(snapshot.find("pods", "default", "fenced").unwrap())]);
-        snapshot.stage(&Lease { terms: Terms { pods: covered, wait_ms: None }, ..Lease::default() }.put("absent"));
 
         for op in nodes_after_restore(&snapshot, &BTreeSet::from(["alive".to_owned()]), Timestamp::UNIX_EPOCH) {
             snapshot.stage(&op);

@@ -313,9 +313,12 @@ fn pod_grace(pod: &Object, options: &DeleteOptions) -> i64 {
     }
     let seconds =
         options.grace_period_seconds.or_else(|| pod.integer(&["spec", "terminationGracePeriodSeconds"])).unwrap_or(30);
-    // Removing a StatefulSet's Pod frees its identity. Unless the request forces that, its node must first confirm
+    // Removing a unique Pod lets its twin start. Unless the request forces that, its node must first confirm
     // that it has stopped. Kubernetes removes it at once, and so runs it twice across a partition.
-    let is_unique = || pod.controller().is_some_and(|owner| owner.kind == "StatefulSet");
+    let is_unique = || {
+        let pod = barque_api::typed::from_value(serde_json::Value::Object(pod.0.clone()));
+        !pod.is_ok_and(|pod| barque_api::uniqueness::exclusives(&pod, |_| None).is_empty())
+    };
     let needs_confirmation = seconds == 0 && options.grace_period_seconds.is_none() && is_unique();
     if seconds < 0 || needs_confirmation { 1 } else { seconds.min(MAX_GRACE) }
 }
@@ -417,6 +420,9 @@ mod tests {
         assert_eq!(decide("pods", &waiting, &grace(0), now()), Deletion::Remove);
         assert_eq!(decide("pods", &pod("StatefulSet"), &grace(0), now()), Deletion::Remove);
         assert_eq!(decide("pods", &pod("ReplicaSet"), &DeleteOptions::default(), now()), Deletion::Remove);
+        let mut writer = pod("ReplicaSet");
+        writer.set(&["metadata", "annotations"], json!({barque_api::uniqueness::ANNOTATION: "db"}));
+        assert_ne!(decide("pods", &writer, &DeleteOptions::default(), now()), Deletion::Remove);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use serde_json::json;
 
 use crate::outline::Outline;
 
-pub use release::{Observations, Step, next_step};
+pub use release::{Observations, Step, next_step, release_unleased};
 pub use renewal::{Outcome, Refusal, Renewal, renew};
 
 /// [`Lease`]s by node name. The API does not serve them, and the storage quota exempts them.
@@ -120,6 +120,15 @@ impl Lease {
         value["metadata"] = json!({"name": node, "uid": format!("fencing-{node}")});
         Op::Put(key(node), Draft::encode(&Object::from_value(value).unwrap_or_default()))
     }
+}
+
+/// The Pods that a node's lease may still let run, until its wait has passed. No other timer may release them.
+/// `None` if the record cannot be decoded, and so may cover any.
+pub fn timed_pods(snapshot: &Snapshot, node: &str) -> Option<Vec<PodRef>> {
+    let Some(record) = snapshot.find(LEASES, "", node) else { return Some(Vec::new()) };
+    let lease = Lease::of(record)?;
+    let running = lease.running(&Facts::read(snapshot, node, lease.epoch, lease.pods()));
+    Some(if lease.terms.wait_ms.is_some() { running } else { Vec::new() })
 }
 
 /// The key of a node's lease.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use barque_faults::Bug;
 
-use super::{Facts, Lease};
+use super::{Facts, Lease, PodRef};
 
 /// The wait grows by one part in so many, because the rates of clocks may differ by 2 %.
 const CLOCK_DRIFT_DIVISOR: u32 = 50;
@@ -66,4 +66,21 @@ pub fn next_step(lease: &Lease, facts: &Facts, observed: &Observations) -> Optio
     next.fenced.retain(|pod| facts.bound.contains(pod));
     next.fenced.extend(running);
     Some(Step::Release(next))
+}
+
+/// The record that marks as fenced those of `pods` which it does not name, and how many they are.
+/// `pods` must be known to start only under a lease, and `facts` must know them too.
+pub fn release_unleased(current: Option<&Lease>, facts: &Facts, pods: &[PodRef]) -> Option<(Lease, usize)> {
+    let none = Lease { node_uid: facts.node_uid.clone()?, epoch: facts.epoch, ..Lease::default() };
+    let lease = current.unwrap_or(&none);
+    // A write would start the wait of the other Pods again.
+    let is_waiting = lease.terms.wait_ms.is_some() && !lease.running(facts).is_empty();
+    let unleased: Vec<&PodRef> = pods.iter().filter(|pod| lease.pods().all(|named| named != *pod)).collect();
+    if facts.is_ready || is_waiting || !lease.belongs_to(facts) || unleased.is_empty() {
+        return None;
+    }
+    let mut next = lease.clone();
+    next.fenced.retain(|pod| facts.bound.contains(pod));
+    next.fenced.extend(unleased.iter().copied().cloned());
+    Some((next, unleased.len()))
 }

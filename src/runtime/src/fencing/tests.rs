@@ -132,3 +132,16 @@ fn the_record_of_a_deleted_node_goes_with_its_last_pod() {
     assert_eq!(next_step(&released(), &deleted, &after(0)), None);
     assert_eq!(next_step(&released(), &Facts::default(), &after(0)), Some(Step::Remove));
 }
+
+#[test]
+fn a_pod_in_no_lease_is_released_at_once_and_never_covered() {
+    let db = [pod("db")];
+    let (released, count) = release_unleased(None, &facts(false), &db).unwrap();
+    let late = renew(Some(&released), 1, &terms(&["db"], None), &facts(true)).unwrap();
+    assert_eq!((count, late.revoked), (1, vec!["uid-db".to_owned()]));
+    assert_eq!(release_unleased(Some(&released), &facts(false), &db), None);
+    assert_eq!(release_unleased(None, &facts(true), &db), None);
+    let without_wait = Lease { terms: terms(&["db"], None), ..lease(true) };
+    assert_eq!(release_unleased(Some(&without_wait), &facts(false), &db), None, "it may have started");
+    assert_eq!(release_unleased(Some(&lease(true)), &facts(false), &[pod("new")]), None, "the wait goes on");
+}

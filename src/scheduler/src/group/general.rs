@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use barque_runtime::ObjectName;
 
 use super::kept::Change;
+use super::rivals::Rivals;
 use super::shelves::{Reach, Shelves};
 use super::{Candidate, Refusal, candidates, position, refuse};
 use crate::affinity::Neighbours;
@@ -18,7 +19,7 @@ use crate::profile::{Plugin, Profile};
 use crate::room::{has_room, reject_room};
 use crate::score::{self, Crowd, Marks, Scale};
 use crate::spread::{Domains, Siblings};
-use crate::state::{Slot, claims_of};
+use crate::state::Slot;
 use crate::storage::{Needs, Step, has_slots};
 use crate::topology::{Counts, Topology};
 use crate::work::Work;
@@ -38,8 +39,7 @@ pub struct GeneralGroup {
     kin: i64,
     needs: Option<Needs>,
     devices: Option<devices::Needs>,
-    /// Other Pods that use claims which only one may use.
-    rivals: i64,
+    rivals: Rivals,
     /// Placements of the plan that are counted here.
     seen: usize,
     /// The last refusal, and when that was.
@@ -82,7 +82,6 @@ impl GeneralGroup {
         };
         let (candidates, failed) = candidates(work, profile, pod, missing.as_ref());
         let explicit = !pod.shape.hard_spread.is_empty() || !pod.shape.soft_spread.is_empty();
-        let rivals = needs.iter().flat_map(|needs| &needs.exclusive).map(|claim| i64::from(state.users_of(claim)));
         let indifferent = profile.ignore_preferred_of_existing
             && pod.shape.terms.as_ref().is_none_or(|terms| terms.preferred.is_empty());
         Self {
@@ -95,7 +94,7 @@ impl GeneralGroup {
             siblings: (!explicit && profile.spreads_siblings).then(|| Siblings::new(state, pod.owner.as_ref())),
             zones: Siblings::new(state, pod.owner.as_ref().filter(|_| pod.shape.survivors > 0)),
             kin: kin(work, pod),
-            rivals: rivals.sum(),
+            rivals: Rivals::new(state, pod, needs.as_ref()),
             scans: scans || needs.is_some() || devices.is_some() || !pod.shape.disks.is_empty(),
             needs,
             devices,
@@ -196,12 +195,7 @@ impl GeneralGroup {
             differs |= self.soft.shift(namespace, labels, slot, by);
         }
         differs |= self.neighbours.shift(work.state, namespace, labels, terms, slot, by);
-        if let Some(needs) = &self.needs
-            && !needs.exclusive.is_empty()
-        {
-            let shared = claims_of(other).filter(|claim| needs.exclusive.contains(claim)).count();
-            self.rivals += by * i64::try_from(shared).unwrap_or(i64::MAX);
-        }
+        self.rivals.shift(other, slot, by);
         differs
     }
 
@@ -233,8 +227,8 @@ impl GeneralGroup {
         let expected = || work.expected_on(slot, pod.priority);
         match plugin {
             Plugin::VolumeRestrictions => {
-                if self.rivals > 0 {
-                    return Some(Rejection::ClaimInUse);
+                if let Some(rejection) = self.rivals.reject(slot) {
+                    return Some(rejection);
                 }
                 let disks = &pod.shape.disks;
                 let taken = !disks.is_empty()

@@ -6,7 +6,7 @@ use barque_admin::status::{BrokenLink, ClusterStatus, MemberView, StorageView, T
 use barque_api::{Reason, StatusError};
 use barque_apiserver::OwnAnswer;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
-use barque_store::{MasterId, Store, StoreError};
+use barque_store::{MasterId, Store, StoreError, Term};
 
 use super::orders::report;
 use super::{ClusterPaths, links};
@@ -190,6 +190,7 @@ impl ClusterPaths {
         let members: Vec<Description> = self.store.descriptions().into_values().collect();
         let broken_links = links::broken(&members, status.leader.as_deref());
         status.problems.extend(links::problems(&broken_links));
+        status.problems.extend(crate::unique_pods::problems(&self.store.view().snapshot(), Term(status.term)));
         status.problems.extend(crate::cluster_settings::reports::problems(&self.store));
         report(&Response { status, storage, broken_links })
     }

@@ -1,11 +1,12 @@
 //! Which stateful Pods fail over by themselves when their machine dies, and why the others do not.
 
 use barque_admin::survival::{FailoverObstacle, StatefulPodReport};
-use barque_api::Object;
-use barque_api::fencing::{ANNOTATION, FENCE, WATCHDOG_CONDITION};
-use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use barque_api::fencing::{ANNOTATION, FENCE, WATCHDOG_CONDITION, opts_in};
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use barque_api::uniqueness::Tie;
 use barque_api::validation::Fields as _;
 use barque_runtime::fencing::{Lease, PodRef};
+use barque_runtime::twins;
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::NodeTerm;
 use barque_store::{Record, Snapshot};
@@ -18,7 +19,7 @@ struct Cluster<'a> {
     has_fence_command: bool,
 }
 
-/// The bound Pods that belong to a StatefulSet or have opted in; those that wait come first.
+/// The bound Pods that must be unique; those that wait come first.
 pub(super) fn stateful_pods(snapshot: &Snapshot, epoch: u32, has_fence_command: bool) -> Vec<StatefulPodReport> {
     let nodes = snapshot.list("nodes", None).filter_map(|node| Some(NodeInfo::of(node.typed::<Node>().ok()?.as_ref())));
     let cluster = Cluster { snapshot, nodes: nodes.collect(), epoch, has_fence_command };
@@ -27,22 +28,14 @@ pub(super) fn stateful_pods(snapshot: &Snapshot, epoch: u32, has_fence_command: 
     reports
 }
 
-fn opts_in(pod: &Object) -> bool {
-    pod.annotation(ANNOTATION) == Some(FENCE)
-}
-
 impl Cluster<'_> {
     fn report(&self, record: &Record) -> Option<StatefulPodReport> {
-        let pod = record.object_once();
-        let node = pod.text(&["spec", "nodeName"]);
-        let is_stateful = opts_in(&pod) || pod.controller().is_some_and(|owner| owner.kind == "StatefulSet");
-        if !is_stateful || node.is_empty() || matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed") {
-            return None;
-        }
-        let (obstacle, why) = self.obstacle(&pod, &PodRef::of(record), node).unzip();
+        let pod = twins::may_be_writing(self.snapshot, record).then(|| record.typed::<Pod>().ok())??;
+        let (reference, node) = (PodRef::of(record), pod.spec.as_ref()?.node_name.as_deref()?);
+        let (obstacle, why) = self.obstacle(&pod, &reference, node).unzip();
         Some(StatefulPodReport {
-            namespace: pod.namespace().to_owned(),
-            name: pod.name().to_owned(),
+            namespace: reference.namespace,
+            name: reference.name,
             node: node.to_owned(),
             fails_over: obstacle.is_none(),
             obstacle,
@@ -50,19 +43,28 @@ impl Cluster<'_> {
         })
     }
 
-    fn obstacle(&self, pod: &Object, reference: &PodRef, node: &str) -> Option<(FailoverObstacle, String)> {
-        let volumes = pod.at("spec").list("volumes").iter();
-        let mut claims = volumes.filter_map(|volume| Some(volume.given("persistentVolumeClaim")?.text("claimName")));
-        if let Some(claim) = claims.find(|claim| self.is_tied(pod.namespace(), claim, node)) {
+    fn obstacle(&self, pod: &Pod, reference: &PodRef, node: &str) -> Option<(FailoverObstacle, String)> {
+        let tie = twins::tie(self.snapshot, pod);
+        if let Some(Tie::Claim(claim)) = &tie {
             return Some((
                 FailoverObstacle::VolumeTiedToNode,
                 format!("the volume of claim {claim} is tied to the node"),
             ));
         }
-        if !opts_in(pod) {
+        if let Some((claim, _)) = twins::volumes(self.snapshot, pod).iter().find(|(_, it)| !self.is_reachable(it, node))
+        {
+            return Some((
+                FailoverObstacle::VolumeTiedToNode,
+                format!("no other node reaches the volume of claim {claim}"),
+            ));
+        }
+        if tie.is_some() {
+            return Some((FailoverObstacle::Other, "its node selector or affinity admits only this node".to_owned()));
+        }
+        if !opts_in(pod.metadata.annotations.as_ref()) {
             return Some((FailoverObstacle::NotOptedIn, format!("it lacks the annotation {ANNOTATION}: {FENCE}")));
         }
-        if pod.controller().is_none() {
+        if !pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)) {
             return Some((FailoverObstacle::NoController, "no controller would recreate it".to_owned()));
         }
         let lease = Lease::find(self.snapshot, node).filter(|lease| lease.terms.pods.contains(reference));
@@ -85,17 +87,13 @@ impl Cluster<'_> {
         })
     }
 
-    /// Whether no other node can reach the data of a claim.
-    fn is_tied(&self, namespace: &str, claim: &str, node: &str) -> bool {
-        let volume = self.snapshot.find("persistentvolumeclaims", namespace, claim).and_then(|claim| {
-            let volume = self.snapshot.find("persistentvolumes", "", claim.object().text(&["spec", "volumeName"]))?;
-            volume.typed::<PersistentVolume>().ok()
-        });
-        let Some(spec) = volume.as_ref().and_then(|volume| volume.spec.as_ref()) else { return false };
-        spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref()).is_some_and(|required| {
+    /// Whether one of today's other nodes matches a volume's affinity, such as to a zone.
+    fn is_reachable(&self, volume: &PersistentVolume, node: &str) -> bool {
+        let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
+        affinity.and_then(|affinity| affinity.required.as_ref()).is_none_or(|required| {
             let terms: Vec<_> = required.node_selector_terms.iter().map(NodeTerm::of).collect();
             let mut others = self.nodes.iter().filter(|other| &*other.name != node);
-            !others.any(|other| terms.iter().any(|term| term.matches(&other.name, &other.labels)))
+            others.any(|other| terms.iter().any(|term| term.matches(&other.name, &other.labels)))
         })
     }
 }
@@ -104,6 +102,7 @@ impl Cluster<'_> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use barque_api::Object;
     use barque_runtime::fencing::Terms;
     use barque_store::{Draft, Key, Op};
     use serde_json::{Value, json};

@@ -100,7 +100,7 @@ impl Control {
         }
     }
 
-    pub(super) fn has_ended(&self, uid: &str) -> bool {
+    pub(in crate::docker) fn has_ended(&self, uid: &str) -> bool {
         self.0.lock().ended.contains_key(uid)
     }
 

@@ -19,9 +19,8 @@ impl Worker {
         }
         // The lease has dropped a covered Pod only if this assignment is outdated.
         let is_covered = lease.is_some() && fencing::intent(desired) == Intent::Cover;
-        let notice = fencing::pinning_claim(desired).map(|claim| {
-            (fencing::UNAVAILABLE, format!("The Pod cannot fail over: claim {claim:?} is tied to this node"))
-        });
+        let notice =
+            fencing::tie(desired).map(|tie| (fencing::UNAVAILABLE, format!("The Pod cannot fail over: {tie}")));
         Standing { gate: if is_covered { Gate::Waiting } else { Gate::Open }, stops: self.gating.stops, notice }
     }
 
@@ -44,7 +43,9 @@ impl Worker {
     /// Checked between Docker's create and start: a stop that comes later finds the container.
     pub(in crate::docker) fn holds_lease(&self, desired: &Desired) -> bool {
         let standing = self.standing(desired);
-        standing.gate == Gate::Open && standing.stops == self.gating.stops
+        // A new epoch grants its lease only after its holds have been handed to the workers.
+        let has_new_hold = self.desired.borrow().unconfirmed && !desired.unconfirmed;
+        standing.gate == Gate::Open && standing.stops == self.gating.stops && !has_new_hold
     }
 
     /// Requests the Pod's mounts if the lease allows, and otherwise drops what would start it.

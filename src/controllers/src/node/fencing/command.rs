@@ -44,6 +44,12 @@ pub trait FenceCommand: Send + Sync + 'static {
     /// Succeeds once the node's machine is off. `address` is "" if the Node has none.
     /// The future is dropped when leadership ends.
     async fn fence(&self, node: &str, address: &str) -> Result<(), FenceError>;
+
+    /// Whether the quorum needs a master on the node's machine. Without a quorum nothing fails over,
+    /// and nothing would power the machine on again.
+    fn would_cost_quorum(&self, _node: &Node) -> bool {
+        false
+    }
 }
 
 /// A node to power off, unless its lease no longer has this revision.
@@ -112,7 +118,7 @@ impl Fencing {
     /// The Node, if it is still to be powered off. An empty transaction proves at one
     /// point in the log both that this master leads and that the lease is unchanged.
     async fn confirm(&self, context: &DutyContext, target: &Target) -> Option<Typed<Node>> {
-        if propose(context, &target.node, target.revision, Vec::new()).await != Ok(true) {
+        if propose(context, &target.node, Some(target.revision), Vec::new()).await != Ok(true) {
             return None;
         }
         let snapshot = context.store.view().snapshot();
@@ -123,6 +129,11 @@ impl Fencing {
 
     async fn power_off(&self, context: &DutyContext, command: &dyn FenceCommand, target: &Target, node: &Typed<Node>) {
         let name = &*target.node;
+        if command.would_cost_quorum(&node.value) {
+            warn!(node = name, "not running the fence command: the quorum needs the master on that machine");
+            let message = "The node is unreachable, but is not powered off: the quorum needs its master".to_owned();
+            return tell(context, node, EventType::Warning, "FenceCommandWithheld", message).await;
+        }
         warn!(node = name, "running the fence command");
         let message = "The node is unreachable; running the fence command".to_owned();
         let started = tell(context, node, EventType::Warning, "FenceCommandStarted", message);

@@ -10,6 +10,7 @@ mod fenced_pods;
 mod suspensions;
 #[cfg(test)]
 mod tests;
+mod unleased;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ struct Pass {
 
 struct LeaseWrite {
     node: Arc<str>,
-    revision: Revision,
+    /// `None` creates the record.
+    revision: Option<Revision>,
     step: Step,
     /// The covered Pods that may still run.
     pods: usize,
@@ -121,7 +123,7 @@ impl Fencing {
                     next.fenced_attachments = attachments_to_release(picture, &self.indexes, node, next);
                 }
                 let pods = lease.running(&facts).len();
-                pass.writes.push(LeaseWrite { node: Arc::clone(node), revision, step, pods });
+                pass.writes.push(LeaseWrite { node: Arc::clone(node), revision: Some(revision), step, pods });
             } else if lease.suspended
                 && has_ready_node
                 && !observed.is_powered_off
@@ -185,11 +187,16 @@ impl Fencing {
 }
 
 /// Commits `ops` under the leader's term; false if the lease has changed or the term is over.
-async fn propose(context: &DutyContext, node: &str, revision: Revision, ops: Vec<Op>) -> Result<bool, StoreError> {
+async fn propose(
+    context: &DutyContext,
+    node: &str,
+    revision: Option<Revision>,
+    ops: Vec<Op>,
+) -> Result<bool, StoreError> {
     let txn = Txn {
         request_id: RequestId(context.world.new_request_id()),
         actor_term: Some(context.token.term()),
-        preconditions: vec![fencing::unchanged(node, Some(revision))],
+        preconditions: vec![fencing::unchanged(node, revision)],
         ops,
     };
     Ok(matches!(context.store.propose(txn, WRITE_TIMEOUT).await?, TxnOutcome::Committed { .. }))
@@ -238,6 +245,7 @@ impl Duty for Fencing {
         tokio::select! {
             () = self.watch_leases(&context, targets) => {}
             () = self.run_commands(&context, pending) => {}
+            () = self.release_unleased(&context) => {}
             () = run_controller(Arc::new(FencedPods), context.clone()) => {}
         }
     }

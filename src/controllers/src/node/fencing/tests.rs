@@ -158,3 +158,41 @@ fn a_covered_pod_is_not_evicted_while_its_node_can_fence_it() {
     cluster.settle();
     assert!(is_evicted(&cluster, "db"));
 }
+
+#[test]
+fn a_pod_that_was_bound_too_late_for_the_lease_is_released_if_it_was_created_fenced() {
+    let mut cluster = Cluster::with(|_| Vec::new());
+    let lease = populate(&mut cluster, None, true);
+    let conditions = json!([{"type": "Ready", "status": "Unknown"}, {"type": WATCHDOG_CONDITION, "status": "True"}]);
+    cluster.patch_status(NODES, "", "dead", json!({"conditions": conditions}));
+    cluster.patch(NODES, "", "dead", json!({"spec": {"taints": [{"key": UNREACHABLE, "effect": "NoSchedule"}]}}));
+    let fence = json!({"barque.dev/failover": "fence"});
+    for (name, annotations, spec) in [
+        ("late", fence.clone(), json!({})),
+        ("annotated-later", json!({}), json!({})),
+        ("pinned", fence.clone(), json!({"nodeName": "dead"})),
+    ] {
+        let (metadata, template) = (
+            json!({"name": name, "namespace": "default"}),
+            json!({"metadata": {"annotations": annotations}, "spec": spec}),
+        );
+        cluster.create(
+            "controllerrevisions.apps",
+            json!({"metadata": metadata, "revision": 1, "data": {"spec": {"template": template}}}),
+        );
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": name, "controller": true});
+        let metadata = json!({
+            "name": name, "namespace": "default", "annotations": fence, "ownerReferences": [owner],
+            "labels": {"controller-revision-hash": name},
+        });
+        cluster.create(
+            "pods",
+            json!({"metadata": metadata, "spec": {"nodeName": "dead"}, "status": {"phase": "Pending"}}),
+        );
+    }
+    let writes = duty(&cluster, None).plan_unleased(&Picture::of(cluster.store().view()), 0).unwrap();
+    let [LeaseWrite { step: Step::Release(next), .. }] = &writes[..] else { panic!("{} writes", writes.len()) };
+    assert_eq!(next.fenced.iter().map(|pod| &pod.name).collect::<Vec<_>>(), ["late"]);
+    assert_eq!(next.terms, lease.terms);
+}

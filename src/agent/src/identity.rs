@@ -1,0 +1,118 @@
+//! What tells this machine from a copy of it, and what the agent remembers of that on disk.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use barque_api::machine::MachineIdentity;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use tokio::sync::watch;
+
+use crate::node::line_of;
+
+/// In the data directory: the machine that last had a session with this disk, or was refused one.
+const FILE: &str = "agent/machine.json";
+
+/// The identity of the machine that this agent runs on.
+pub struct Identity {
+    path: PathBuf,
+    /// As the agent starts.
+    pub current: MachineIdentity,
+    /// The disk was last used by another machine, which may still run what it says.
+    pub has_foreign_disk: bool,
+}
+
+impl Identity {
+    pub fn detect(data_dir: &Path, address: IpAddr) -> Self {
+        let uuid = line_of("/sys/class/dmi/id/product_uuid");
+        let current = MachineIdentity::new(instance(), address.to_string(), uuid, macs(address));
+        Self::remembering(data_dir.join(FILE), current)
+    }
+
+    fn remembering(path: PathBuf, mut current: MachineIdentity) -> Self {
+        // Agents of 0.2.0 and earlier left none.
+        let stored = std::fs::read(&path).ok().map(|text| serde_json::from_slice(&text).unwrap_or_default());
+        let has_foreign_disk = stored.as_ref().is_some_and(|stored| !current.continues(stored));
+        current.is_copy = stored.is_some_and(|stored: MachineIdentity| stored.is_copy);
+        Self { path, current, has_foreign_disk }
+    }
+
+    /// Stores each verdict of a leader, and passes it on to `changed`.
+    pub async fn follow(
+        self,
+        mut verdicts: watch::Receiver<Option<MachineIdentity>>,
+        changed: impl Fn(&MachineIdentity),
+    ) {
+        while verdicts.changed().await.is_ok() {
+            let Some(machine) = verdicts.borrow_and_update().clone() else { continue };
+            changed(&machine);
+            let path = self.path.clone();
+            let write = move || barque_process::files::write(&path, machine.encode().as_bytes());
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+                tracing::error!(%error, "cannot record the machine's identity");
+            }
+        }
+    }
+}
+
+/// Runs `work` except while the machine is refused as a copy.
+pub async fn unless_copy<F: Future<Output = ()>>(
+    mut verdicts: watch::Receiver<Option<MachineIdentity>>,
+    work: impl Fn() -> F,
+) {
+    let is_copy = |verdict: &Option<MachineIdentity>| verdict.as_ref().is_some_and(|machine| machine.is_copy);
+    while verdicts.wait_for(|verdict| !is_copy(verdict)).await.is_ok() {
+        tokio::select! {
+            () = work() => return,
+            () = async { drop(verdicts.wait_for(is_copy).await) } => {}
+        }
+    }
+}
+
+/// Machines that are containers share their kernel's boot id, but not their first process and their network.
+fn instance() -> String {
+    let stat = line_of("/proc/1/stat");
+    // Field 22 of proc(5); the name, field 2, may contain spaces.
+    let started = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(19));
+    let mut hasher = DefaultHasher::new();
+    (line_of("/proc/sys/kernel/random/boot_id"), started, std::fs::read_link("/proc/self/ns/net").ok())
+        .hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
+}
+
+/// Those of the physical interfaces, and of the one that has the node's address.
+fn macs(address: IpAddr) -> BTreeSet<String> {
+    let all: Vec<InterfaceAddress> = getifaddrs().into_iter().flatten().collect();
+    let has_address =
+        |interface: &&InterfaceAddress| interface.address.as_ref().and_then(crate::address::ip_of) == Some(address);
+    let own = all.iter().find(has_address).map(|interface| interface.interface_name.as_str());
+    let is_hardware = |name: &str| Some(name) == own || Path::new("/sys/class/net").join(name).join("device").exists();
+    let interfaces = all.iter().filter(|interface| is_hardware(&interface.interface_name));
+    let macs = interfaces.filter_map(|interface| interface.address.as_ref()?.as_link_addr()?.addr());
+    macs.filter(|mac| *mac != [0; 6]).map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_remembers_its_machine_and_a_refusal() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("machine.json");
+        let machine =
+            |boot: &str, address: &str| MachineIdentity::new(boot.into(), address.into(), String::new(), [].into());
+        let seen = |now| {
+            let identity = Identity::remembering(path.clone(), now);
+            (identity.has_foreign_disk, identity.current.is_copy)
+        };
+        assert_eq!(seen(machine("1", "a")), (false, false));
+        let mut stored = machine("1", "a");
+        std::fs::write(&path, stored.encode()).unwrap();
+        assert_eq!([machine("2", "a"), machine("2", "b")].map(seen), [(false, false), (true, false)]);
+        stored.is_copy = true;
+        std::fs::write(&path, stored.encode()).unwrap();
+        assert_eq!(seen(machine("2", "a")), (false, true));
+    }
+}

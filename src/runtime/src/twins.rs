@@ -1,0 +1,142 @@
+//! The rules of [`barque_api::uniqueness`], applied to a snapshot: which bound Pods must not start.
+//!
+//! A bound Pod may run until its object has ended or is gone. That takes its agent's word, a fencing
+//! lease's wait, or an administrator. So a Pod that a snapshot shows without a twin has none running.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use barque_api::uniqueness::{self, Exclusive, Holder, Tie};
+use barque_faults::Bug;
+use barque_store::{Record, Snapshot};
+
+use crate::controller::Picture;
+use crate::epoch;
+use crate::index::Index;
+use crate::outline::Outline;
+
+fn claim(snapshot: &Snapshot, pod: &Pod, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
+    snapshot.find("persistentvolumeclaims", pod.metadata.namespace.as_deref()?, name)?.typed().ok()
+}
+
+/// What a Pod must not share. It must be unique if there is anything.
+pub fn exclusives(snapshot: &Snapshot, pod: &Pod) -> Vec<Exclusive> {
+    uniqueness::exclusives(pod, |name| claim(snapshot, pod, name)?.spec.as_ref()?.access_modes.clone())
+}
+
+/// The volumes of a Pod's bound claims, by the claims' names.
+pub fn volumes<'a>(snapshot: &Snapshot, pod: &'a Pod) -> Vec<(&'a str, Arc<PersistentVolume>)> {
+    let volume_of = |name: &'a str| {
+        let claim = claim(snapshot, pod, name)?;
+        Some((
+            name,
+            snapshot.find("persistentvolumes", "", claim.spec.as_ref()?.volume_name.as_deref()?)?.typed().ok()?,
+        ))
+    };
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| volume_of(&volume.persistent_volume_claim.as_ref()?.claim_name)).collect()
+}
+
+/// What keeps a bound Pod on its node.
+pub fn tie(snapshot: &Snapshot, pod: &Pod) -> Option<Tie> {
+    let volumes = volumes(snapshot, pod);
+    uniqueness::tie(pod.spec.as_ref()?, volumes.iter().map(|(claim, volume)| (*claim, &**volume)))
+}
+
+fn holder(outline: &Outline) -> Option<Holder<'_>> {
+    Holder::new(&outline.node_name, &outline.phase, outline.metadata.deletion_timestamp.is_some())
+}
+
+/// Whether a Pod must be unique, and may be running. One that cannot be decoded counts.
+pub fn may_be_writing(snapshot: &Snapshot, record: &Record) -> bool {
+    Outline::of(record).is_none_or(|outline| {
+        outline.may_be_unique
+            && holder(&outline).is_some()
+            && !record.typed::<Pod>().is_ok_and(|pod| exclusives(snapshot, &pod).is_empty())
+    })
+}
+
+/// A claim's key leaves out its access mode, which the Pod does not show.
+fn index_key(namespace: &str, held: &Exclusive) -> Arc<str> {
+    Arc::from(match held {
+        Exclusive::Claim(name) | Exclusive::NodeClaim(name) => format!("{namespace}/{name}"),
+        other => format!("{namespace}/{other:?}"),
+    })
+}
+
+fn index_keys(record: &Record) -> Vec<Arc<str>> {
+    let is_live = Outline::of(record).is_some_and(|outline| outline.may_be_unique && holder(&outline).is_some());
+    let Some(pod) = is_live.then(|| record.typed::<Pod>().ok()).flatten() else { return Vec::new() };
+    let mut held = uniqueness::exclusives(&pod, |_| None);
+    held.retain(|held| !matches!(held, Exclusive::Identity(_)));
+    held.iter().map(|held| index_key(&record.key().object.namespace, held)).collect()
+}
+
+/// Finds the twins of Pods.
+pub struct Twins {
+    holders: Index,
+    enforces_read_write_once: bool,
+}
+
+impl Twins {
+    /// Without `enforces_read_write_once`, only its volume's attachment keeps such a claim to one node.
+    pub fn new(enforces_read_write_once: bool) -> Self {
+        Self { holders: Index::new("pods", index_keys), enforces_read_write_once }
+    }
+
+    /// By UID, why those of `pods` that must not start wait. `awaited` gives [`epoch::awaited`].
+    pub fn holds<'a>(
+        &self,
+        picture: &Picture,
+        pods: impl Iterator<Item = &'a Arc<Record>>,
+        awaited: impl Fn() -> Arc<[String]>,
+    ) -> BTreeMap<String, String> {
+        let hold = |record: &Arc<Record>| {
+            let outline = Outline::of(record).filter(|outline| outline.may_be_unique)?;
+            let (holder, pod) = (holder(&outline)?, record.typed::<Pod>().ok()?);
+            let held = exclusives(picture, &pod);
+            let twin = held.iter().find_map(|held| self.twin(picture, record, holder, held));
+            let why = twin.or_else(|| former_twin(picture, &pod, holder.node, &held, &awaited()))?;
+            Some((record.uid().to_owned(), why))
+        };
+        pods.filter_map(hold).collect()
+    }
+
+    fn twin(&self, picture: &Picture, pod: &Record, own: Holder<'_>, held: &Exclusive) -> Option<String> {
+        match held {
+            Exclusive::Identity(_) => return None,
+            Exclusive::NodeClaim(_) if !self.enforces_read_write_once => return None,
+            Exclusive::Key(_) if barque_faults::bug(Bug::TwinStartsEarly) => return None,
+            _ => {}
+        }
+        let others = self.holders.lookup(&picture.view, picture, &index_key(&pod.key().object.namespace, held));
+        others.iter().filter(|other| other.uid() != pod.uid()).find_map(|other| {
+            let outline = Outline::of(other)?;
+            // It may only read a claim that allows for many readers.
+            let shares = || other.typed::<Pod>().is_ok_and(|other| exclusives(picture, &other).contains(held));
+            let (name, node) = (&other.key().object.name, &outline.node_name);
+            (held.blocks(own, holder(&outline)?) && shares())
+                .then(|| format!("the Pod {name} on node {node} also has {held}, and has not ended"))
+        })
+    }
+}
+
+/// Why a twin that the store does not show may be running.
+fn former_twin(snapshot: &Snapshot, pod: &Pod, node: &str, held: &[Exclusive], awaited: &[String]) -> Option<String> {
+    if held.is_empty() || awaited.is_empty() || barque_faults::bug(Bug::EpochForgets) {
+        return None;
+    }
+    let volumes = volumes(snapshot, pod);
+    let can_be_elsewhere =
+        uniqueness::can_have_twin_elsewhere(held, node, volumes.iter().map(|(claim, volume)| (*claim, &**volume)));
+    if can_be_elsewhere {
+        Some(epoch::describe(awaited))
+    } else {
+        awaited.iter().any(|it| it == node).then(|| epoch::describe(&[node.to_owned()]))
+    }
+}
+
+#[cfg(test)]
+#[path = "twins_tests.rs"]
+mod tests;

@@ -1,0 +1,86 @@
+//! Holds over a store in memory.
+
+use std::time::Duration;
+
+use barque_api::Object;
+use barque_api::world::World;
+use barque_store::{Draft, Key, MemoryStore, Op, RequestId, Store, Txn};
+use serde_json::{Value, json};
+
+use super::*;
+
+async fn put(store: &MemoryStore, resource: &str, value: Value) {
+    let object = Object::from_value(value).unwrap();
+    let ops = vec![Op::Put(Key::new(resource, object.namespace(), object.name()), Draft::encode(&object))];
+    let request_id = RequestId(World::system().new_request_id());
+    store
+        .propose(Txn { request_id, actor_term: None, preconditions: vec![], ops }, Duration::from_secs(5))
+        .await
+        .unwrap();
+}
+
+async fn put_claim(store: &MemoryStore, mode: &str, volume: Value) {
+    let spec = json!({"accessModes": [mode], "volumeName": "v"});
+    let metadata = json!({"name": "data", "namespace": "ns", "uid": "data"});
+    put(store, "persistentvolumeclaims", json!({"metadata": metadata, "spec": spec})).await;
+    put(store, "persistentvolumes", json!({"metadata": {"name": "v", "uid": "v"}, "spec": volume})).await;
+}
+
+async fn put_pod(store: &MemoryStore, name: &str, node: &str, phase: &str, annotations: &Value) {
+    let metadata = json!({"name": name, "namespace": "ns", "uid": name, "annotations": annotations});
+    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    let spec = json!({"nodeName": node, "containers": [], "volumes": volumes});
+    put(store, "pods", json!({"metadata": metadata, "spec": spec, "status": {"phase": phase}})).await;
+}
+
+fn held(twins: &Twins, store: &MemoryStore, epoch: u32) -> Vec<String> {
+    let picture = Picture::of(store.view());
+    twins.holds(&picture, picture.list("pods", None), || epoch::awaited(&picture, epoch).into()).into_keys().collect()
+}
+
+#[tokio::test]
+async fn a_pod_waits_until_its_twin_has_ended() {
+    let (none, unique) = (json!({}), json!({uniqueness::ANNOTATION: "db"}));
+    for (mode, annotations, node, enforces, waits) in [
+        ("ReadWriteMany", &unique, "a", false, true),
+        ("ReadWriteMany", &none, "b", true, false),
+        ("ReadWriteOncePod", &none, "a", false, true),
+        ("ReadWriteOnce", &none, "a", true, false),
+        ("ReadWriteOnce", &none, "b", true, true),
+        ("ReadWriteOnce", &none, "b", false, false),
+    ] {
+        let (store, twins) = (MemoryStore::default(), Twins::new(enforces));
+        put_claim(&store, mode, json!({})).await;
+        put_pod(&store, "old", "a", "Running", annotations).await;
+        put_pod(&store, "new", node, "Pending", annotations).await;
+        assert_eq!(held(&twins, &store, 0), if waits { vec!["new"] } else { vec![] }, "{mode} {annotations} {node}");
+        put_pod(&store, "old", "a", "Failed", annotations).await;
+        assert!(held(&twins, &store, 0).is_empty());
+    }
+}
+
+#[tokio::test]
+async fn after_a_restore_a_pod_waits_for_every_node_that_could_run_its_twin() {
+    let (shared, local) = (json!({"nfs": {"server": "s", "path": "/"}}), json!({"local": {"path": "/v"}}));
+    let off = json!([{"key": epoch::OUT_OF_SERVICE, "effect": "NoExecute"}]);
+    for (case, volume, own, other, taints, waits) in [
+        ("another node is awaited", &shared, "7", "7-awaited", json!([]), true),
+        ("it settled in an earlier epoch", &shared, "7", "6", json!([]), true),
+        ("it has settled", &shared, "7", "7", json!([]), false),
+        ("it is declared off", &shared, "7", "7-awaited", off.clone(), false),
+        ("the backup has it declared off", &shared, "7", "6", off.clone(), true),
+        ("it cannot reach the volume", &local, "7", "7-awaited", json!([]), false),
+        ("the Pod's own node is awaited", &local, "7-awaited", "7", json!([]), true),
+    ] {
+        let store = MemoryStore::default();
+        for (name, standing, taints) in [("a", own, json!([])), ("b", other, taints)] {
+            let annotations = json!({epoch::AGENT_LABELS: "{}", epoch::ANNOTATION: standing});
+            let metadata = json!({"name": name, "uid": name, "annotations": annotations});
+            put(&store, "nodes", json!({"metadata": metadata, "spec": {"taints": taints}})).await;
+        }
+        put_claim(&store, "ReadWriteOnce", volume.clone()).await;
+        put_pod(&store, "db", "a", "Running", &json!({})).await;
+        assert_eq!(held(&Twins::new(false), &store, 7).len(), usize::from(waits), "{case}");
+        assert!(held(&Twins::new(false), &store, 0).is_empty(), "{case}");
+    }
+}
