@@ -153,7 +153,7 @@ impl Group {
     }
 
     /// Whether a process of any PID namespace is in it or its descendants.
-    pub(crate) fn is_populated(&self) -> bool {
+    pub fn is_populated(&self) -> bool {
         match self.version() {
             // What cannot be read may be in use.
             Version::V1 => self
@@ -163,6 +163,21 @@ impl Group {
                 self.read("cgroup.events").map_or_else(|| self.exists(), |events| !events.contains("populated 0"))
             }
         }
+    }
+
+    /// The processes in it and its descendants, as far as they can be read and are in this PID namespace.
+    pub fn processes(&self) -> BTreeSet<u32> {
+        let mut pids: BTreeSet<u32> = self.children().iter().flat_map(Self::processes).collect();
+        for list in self.directories().filter_map(|directory| fs::read_to_string(directory.join("cgroup.procs")).ok()) {
+            // Those of other namespaces are listed as 0.
+            pids.extend(list.lines().filter_map(|line| line.parse::<u32>().ok()).filter(|pid| *pid != 0));
+        }
+        pids
+    }
+
+    /// Whether the cgroup of a Docker container is its child, under either driver.
+    pub fn has_container(&self, id: &str) -> bool {
+        self.children().iter().any(|child| child.name().contains(id))
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -10,6 +10,8 @@ use nix::errno::Errno;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::fencing::ledger::Ledger;
+
 /// Pause before each ping.
 const PING_PERIOD: Duration = Duration::from_secs(3);
 /// After a ping this slow, the absence of events proves nothing.
@@ -54,12 +56,16 @@ pub async fn unless_hung<T>(docker: &Docker, work: impl Future<Output = T>) -> O
 
 /// The containers that have a process, by the kernel's account.
 #[derive(Default)]
-pub struct Processes(Mutex<Option<(Instant, Arc<HashSet<String>>)>>);
+pub struct Processes {
+    last_scan: Mutex<Option<(Instant, Arc<HashSet<String>>)>>,
+    /// The starts that may still add one.
+    pub ledger: Ledger,
+}
 
 impl Processes {
     /// Their ids; `None` if `/proc` cannot be read.
     pub async fn containers(&self) -> Option<Arc<HashSet<String>>> {
-        let mut last = self.0.lock().await;
+        let mut last = self.last_scan.lock().await;
         if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= SCAN_TTL) {
             let ids = tokio::task::spawn_blocking(scan).await.ok()?.ok()?;
             *last = Some((Instant::now(), Arc::new(ids)));

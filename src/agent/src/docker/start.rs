@@ -146,11 +146,11 @@ impl Worker {
                 return Ok(());
             }
         };
-        if !self.holds_lease(desired) {
+        if !self.may_start(desired, &id) {
             return engine.remove(&id).await;
         }
         self.tell(desired, "Normal", "Created", "Container created", &path);
-        if let Err(error) = self.shared.timed("start_container", engine.start(&id)).await {
+        if let Err(error) = self.shared.timed("start_container", self.start_created(desired, &id)).await {
             let problem = format!("failed to start container \"{name}\": {}", message(&error));
             self.start_failed(desired, &path, name, "RunContainerError", problem);
             // The engine keeps it as one that could not start; its own back-off

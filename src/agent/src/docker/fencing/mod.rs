@@ -5,6 +5,8 @@
 
 mod condition;
 mod flush;
+mod kill;
+pub(super) mod ledger;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +15,6 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::PodStatus;
 use barque_proto::v1::AgentEvent;
-use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,7 +39,13 @@ impl DockerRuntime {
         self.follow_assignments(&Update { changes: Vec::new(), assigned: None });
         let runtime = Arc::clone(self);
         self.tasks.spawn(async move {
-            let work = async { tokio::join!(runtime.enforce(&fencing), runtime.watch_mounts(&fencing)) };
+            let work = async {
+                tokio::join!(
+                    runtime.enforce(&fencing),
+                    runtime.watch_mounts(&fencing),
+                    runtime.audit_containers(&fencing)
+                )
+            };
             runtime.shutdown.run_until_cancelled(work).await;
         });
     }
@@ -109,6 +116,9 @@ impl DockerRuntime {
         }
         fencing.change(|lease| lease.released(&uid, how));
         self.wake_worker(&uid);
+        if how == Release::Force {
+            self.remove_killed(fencing, uid);
+        }
     }
 
     async fn try_release(&self, fencing: &Fencing, uid: &str, how: Release) -> Result<(), String> {
@@ -116,10 +126,9 @@ impl DockerRuntime {
         // Docker unmounts with the last container, so this is the last chance to see what it had mounted.
         let noted = self.note_mounts(fencing).await;
         match how {
-            Release::Force => self.remove_containers(fencing, uid).await,
-            Release::Await => self.await_containers(uid).await,
+            Release::Force => self.kill_pod(fencing, uid).await,
+            Release::Await => self.await_containers(uid).await.map_err(|error| message(&error))?,
         }
-        .map_err(|error| message(&error))?;
         noted.map_err(failed)?;
         let devices = fencing.lease.lock().pods().get(uid).map(|pod| pod.file_systems.clone()).unwrap_or_default();
         if how == Release::Force {
@@ -137,25 +146,6 @@ impl DockerRuntime {
             sleep(TICK).await;
         }
         aside(move || flush::flush(&devices)).await.map_err(failed)
-    }
-
-    /// Removal, unlike a kill, also defeats a start that Docker has queued.
-    async fn remove_containers(&self, fencing: &Fencing, uid: &str) -> Result<(), bollard::errors::Error> {
-        let engine = &self.shared.engine;
-        let mut found = engine.find(&[(labels::UID, uid)]).await?;
-        if found.iter().any(|container| container.running) {
-            self.report_loss(fencing, uid);
-        }
-        while !found.is_empty() {
-            let removals: Vec<_> = found.iter().map(|container| engine.remove(&container.id)).collect();
-            join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
-            // A removal that someone else has begun may not have ended.
-            found = engine.find(&[(labels::UID, uid)]).await?;
-            if !found.is_empty() {
-                sleep(TICK).await;
-            }
-        }
-        Ok(())
     }
 
     async fn await_containers(&self, uid: &str) -> Result<(), bollard::errors::Error> {

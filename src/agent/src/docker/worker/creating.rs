@@ -47,6 +47,30 @@ impl Worker {
         Ok(created.id)
     }
 
+    /// Whether the lease lets a created container start. If so, [`Self::start_created`] must follow.
+    pub(in crate::docker) fn may_start(&self, desired: &Desired, id: &str) -> bool {
+        let ledger = &self.shared.processes.ledger;
+        ledger.begin(desired.uid(), id, self.resources.cgroup.is_some());
+        let holds_lease = self.holds_lease(desired);
+        if !holds_lease {
+            ledger.settle(desired.uid(), id);
+        }
+        holds_lease
+    }
+
+    /// Starts a container or sandbox. Without a response, the engine may still do so later.
+    pub(in crate::docker) async fn start_created(
+        &self,
+        desired: &Desired,
+        id: &str,
+    ) -> Result<(), bollard::errors::Error> {
+        let started = self.shared.engine.start(id).await;
+        if matches!(started, Ok(()) | Err(bollard::errors::Error::DockerResponseServerError { .. })) {
+            self.shared.processes.ledger.settle(desired.uid(), id);
+        }
+        started
+    }
+
     /// Completes the security options that depend on the node. `sandbox_label` is the SELinux
     /// label of the sandbox's process. An error keeps the container from starting.
     pub(in crate::docker) async fn confine(

@@ -57,10 +57,14 @@ impl Worker {
             Network::claim(&mut body);
         }
         let id = self.create(desired, labels::SANDBOX, attempt, body).await.map_err(|error| message(&error))?;
-        if !self.holds_lease(desired) {
+        if !self.may_start(desired, &id) {
             return engine.remove(&id).await.map_err(|error| message(&error));
         }
-        let mut started = self.shared.timed("run_podsandbox", engine.start(&id)).await.map_err(|error| message(&error));
+        let mut started = self
+            .shared
+            .timed("run_podsandbox", self.start_created(desired, &id))
+            .await
+            .map_err(|error| message(&error));
         if let Some(network) = network.filter(|_| started.is_ok()) {
             started = network.attach(desired, &id).await.map_err(|error| error.to_string());
         }
