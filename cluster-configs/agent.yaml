@@ -14,6 +14,7 @@ runtime:
   docker: {}
 zones: [zone-a]
 # For Pods that opt in to automatic failover (docs/operate/fencing.md).
-fencing: {watchdog: softdog, leaseSeconds: 20}
+defaults: 4
+fencing: {watchdog: softdog, leaseSeconds: 10}
 # Stop Pods in order when the machine shuts down (docs/operate/node-resources.md).
 shutdown: {gracePeriodSeconds: 45, criticalPodsSeconds: 15}

@@ -5,6 +5,9 @@ use std::path::Path;
 use barque_input::from_value;
 use barque_settings::{ConfigError, LogConfig, Source};
 
+/// The option whose default depends on the generation, as a JSON pointer.
+const LEASE: &str = "/fencing/leaseSeconds";
+
 /// An agent's configuration (`barque agent --config FILE`).
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentConfig {
@@ -28,7 +31,9 @@ impl AgentConfig {
         source.abbreviating("runtime", &["docker", "simulated"]).parse_with(|mut document| {
             let log = document.as_object_mut().and_then(|map| map.remove("log"));
             let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
-            let mut config = Self { options: from_value(document)?, log: log.unwrap_or_default() };
+            let has_lease = document.pointer(LEASE).is_some();
+            let options = with_lease(from_value(document)?, has_lease);
+            let mut config = Self { options, log: log.unwrap_or_default() };
             for master in &mut config.options.masters {
                 if let Some(address) = master.strip_prefix("https://") {
                     *master = address.trim_end_matches('/').into();
@@ -45,8 +50,9 @@ impl AgentConfig {
     /// When a field is unknown or has the wrong type.
     pub fn from_document(mut document: serde_json::Value) -> Result<Self, serde_json::Error> {
         let log = document.as_object_mut().and_then(|map| map.remove("log"));
+        let has_lease = document.pointer(LEASE).is_some();
         Ok(Self {
-            options: serde_json::from_value(document)?,
+            options: with_lease(serde_json::from_value(document)?, has_lease),
             log: log.map(serde_json::from_value).transpose()?.unwrap_or_default(),
         })
     }
@@ -56,6 +62,51 @@ impl AgentConfig {
     pub fn to_document(&self) -> serde_json::Value {
         let mut document = serde_json::to_value(&self.options).expect("options are plain data");
         document["log"] = serde_json::to_value(&self.log).expect("options are plain data");
+        // Whether the section can be left out depends on the generation.
+        if self.options.fencing != self.options.default_fencing() {
+            document["fencing"] = serde_json::to_value(&self.options.fencing).expect("options are plain data");
+        } else if let Some(map) = document.as_object_mut() {
+            map.retain(|key, _| key != "fencing");
+        }
         document
+    }
+}
+
+fn with_lease(mut options: barque_node::Options, has_lease: bool) -> barque_node::Options {
+    if !has_lease {
+        options.fencing.lease_seconds = options.default_fencing().lease_seconds;
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_settings::Defaults;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_lease_follows_the_generation_unless_it_is_set() {
+        for (document, seconds) in [
+            (json!({}), 20),
+            (json!({"defaults": 4}), 10),
+            (json!({"defaults": 4, "fencing": {"watchdog": "off"}}), 10),
+            (json!({"defaults": 4, "fencing": {"leaseSeconds": 20}}), 20),
+        ] {
+            let config = AgentConfig::from_document(document).unwrap();
+            assert_eq!(config.options.fencing.lease_seconds, seconds);
+            assert_eq!(AgentConfig::from_document(config.to_document()).unwrap(), config);
+        }
+    }
+
+    /// Keeps out a duplicate key in the files of operators who append a `fencing` section.
+    #[test]
+    fn a_new_node_has_no_fencing_section() {
+        for (cluster, recorded) in [(Defaults::V3, None), (Defaults::V4, Some(json!(4)))] {
+            let options = barque_node::Options::default().with_defaults(cluster);
+            let document = AgentConfig { options, log: LogConfig::default() }.to_document();
+            assert_eq!((document.get("fencing"), document.get("defaults")), (None, recorded.as_ref()));
+        }
     }
 }

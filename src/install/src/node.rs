@@ -8,7 +8,7 @@ use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
-use barque_config::{AgentConfig, LogConfig};
+use barque_config::{AgentConfig, Defaults, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::files;
 use serde_json::json;
@@ -111,6 +111,8 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         upgrades: UpgradesConfig { enabled: admitted.upgrades_enabled },
         ..Options::default()
     };
+    let known = admitted.defaults.min(Defaults::LATEST.into());
+    let options = options.with_defaults(Defaults::try_from(known).unwrap_or_default());
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
     config_file::write(&path, &config.to_document(), detail, |document| AgentConfig::from_document(document).ok())?;
     let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();

@@ -12,13 +12,17 @@ pub use barque_eviction::thresholds::EvictionOptions;
 pub use barque_images::ImageOptions;
 use barque_network::addresses::can_be_external;
 pub use barque_network::external::ExternalTraffic;
-use barque_settings::AgentError;
 pub use barque_settings::UpgradesConfig;
+use barque_settings::{AgentError, Defaults};
+use barque_watchdog::Policy;
 pub use barque_watchdog::{FencingOptions, Watchdog};
 use serde::{Deserialize, Serialize};
 
 /// The default of [`Options::sessions_per_connection`].
 pub const SESSIONS_PER_CONNECTION: u16 = 100;
+
+/// The default of `fencing.leaseSeconds` from [`Defaults::V4`] on.
+const SHORT_LEASE_SECONDS: u32 = 10;
 
 /// Options of one agent process. Field names are the names in a file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -96,6 +100,9 @@ pub struct Options {
     /// The lease and the watchdog for Pods that opt in to automatic failover.
     #[serde(skip_serializing_if = "is_default")]
     pub fencing: FencingOptions,
+    /// The generation of default settings, recorded when the node joined.
+    #[serde(skip_serializing_if = "Defaults::is_implied")]
+    pub defaults: Defaults,
     /// Whether `barque cluster upgrade` may act on this agent.
     #[serde(skip_serializing_if = "is_default")]
     pub upgrades: UpgradesConfig,
@@ -140,6 +147,7 @@ impl Default for Options {
             shutdown: ShutdownOptions::default(),
             fence_after_seconds: None,
             fencing: FencingOptions::default(),
+            defaults: Defaults::default(),
             upgrades: UpgradesConfig::default(),
             sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
@@ -316,6 +324,29 @@ impl Default for SimulatedOptions {
 }
 
 impl Options {
+    /// These options for a new node of a cluster with that generation, which also resets `fencing`.
+    /// Generations that change nothing on a node are not recorded, because older agents reject the option.
+    pub fn with_defaults(mut self, cluster: Defaults) -> Self {
+        self.defaults = if cluster >= Defaults::V4 { cluster } else { Defaults::default() };
+        self.fencing = self.default_fencing();
+        self
+    }
+
+    /// What `fencing` is in this generation, as far as a file leaves it out.
+    pub fn default_fencing(&self) -> FencingOptions {
+        let first = FencingOptions::default();
+        if self.defaults >= Defaults::V4 {
+            FencingOptions { lease_seconds: SHORT_LEASE_SECONDS, ..first }
+        } else {
+            first
+        }
+    }
+
+    /// What this generation asks of the watchdog.
+    pub fn watchdog_policy(&self) -> Policy {
+        if self.defaults >= Defaults::V4 { Policy::strict(&self.data_dir) } else { Policy::lenient(&self.data_dir) }
+    }
+
     /// Finds contradictions before anything is started.
     ///
     /// # Errors

@@ -20,8 +20,8 @@ const SYSFS: &str = "/sys/class/watchdog";
 const SOFTDOG_IDENTITY: &str = "Software Watchdog";
 /// `WDIOF_MAGICCLOSE`.
 const MAGIC_CLOSE: u32 = 0x100;
-/// The timeout that the agent asks for. A device may round it.
-const TIMEOUT_SECONDS: u32 = 5;
+/// The device number of `/dev/watchdog`, which is another name of `watchdog0`.
+const LEGACY_NUMBER: &str = "10:130";
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why fencing cannot rely on a watchdog.
@@ -78,16 +78,16 @@ pub(crate) struct Device {
 
 /// What sysfs says about a device.
 #[derive(Debug, Clone, Default)]
-struct Attributes {
+pub(crate) struct Attributes {
     name: String,
-    identity: String,
+    pub identity: String,
     /// `MAJOR:MINOR`.
     number: String,
     active: bool,
     nowayout: bool,
     /// Older kernels do not show these flags.
     options: Option<u32>,
-    timeout_seconds: u32,
+    pub timeout_seconds: u32,
 }
 
 impl Attributes {
@@ -108,7 +108,7 @@ impl Attributes {
         fs::read_dir(SYSFS).ok()?.flatten().filter_map(|entry| Self::read(&entry.path())).find(matches)
     }
 
-    fn is_softdog(&self) -> bool {
+    pub fn is_softdog(&self) -> bool {
         self.identity == SOFTDOG_IDENTITY
     }
 
@@ -125,6 +125,17 @@ impl Attributes {
             Ok(())
         }
     }
+}
+
+/// What sysfs says about the device at a path, whether or not it is in use.
+pub(crate) fn describe(path: &Path) -> Option<Attributes> {
+    let metadata = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_char_device())?;
+    let number = number(&metadata);
+    Attributes::find(|it| it.number == number || (number == LEGACY_NUMBER && it.name == "watchdog0"))
+}
+
+fn number(metadata: &fs::Metadata) -> String {
+    format!("{}:{}", major(metadata.rdev()), minor(metadata.rdev()))
 }
 
 /// The configured watchdog, as far as it can be judged without changing anything.
@@ -172,7 +183,7 @@ fn find_path(path: &Path, has_timeout: bool) -> Result<Found, Unusable> {
     if !kind.is_char_device() && !kind.is_fifo() {
         return Err(bad("is not a character device"));
     }
-    let number = format!("{}:{}", major(metadata.rdev()), minor(metadata.rdev()));
+    let number = number(&metadata);
     match Attributes::find(|attributes| kind.is_char_device() && attributes.number == number) {
         Some(attributes) => Ok(Found::Listed(path.to_owned(), attributes)),
         None if has_timeout => Ok(Found::Unlisted(path.to_owned())),
@@ -220,9 +231,9 @@ pub fn check(options: &FencingOptions, directory: &Directory) -> Result<String, 
 }
 
 /// Loads the module and sets the timeout, as far as the options ask for that.
-pub(crate) fn prepare(options: &FencingOptions) -> Result<Device, Unusable> {
+pub(crate) fn prepare(options: &FencingOptions, default_seconds: u32) -> Result<Device, Unusable> {
     let stated = options.watchdog_timeout_seconds;
-    let wanted = stated.unwrap_or(TIMEOUT_SECONDS);
+    let wanted = stated.unwrap_or(default_seconds);
     let mut found = find(options)?;
     if matches!(found, Found::Module) {
         run("modprobe", &["softdog", &format!("soft_margin={wanted}"), "nowayout=0"])?;
@@ -231,7 +242,7 @@ pub(crate) fn prepare(options: &FencingOptions) -> Result<Device, Unusable> {
     let (path, seconds) = match found {
         Found::Module => return Err(Unusable::NotListed),
         Found::Listed(path, attributes) if stated.is_none() => {
-            let seconds = set_timeout(&path, &attributes)?;
+            let seconds = set_timeout(&path, &attributes, wanted)?;
             (path, seconds)
         }
         Found::Listed(path, _) | Found::Unlisted(path) => (path, wanted),
@@ -240,13 +251,13 @@ pub(crate) fn prepare(options: &FencingOptions) -> Result<Device, Unusable> {
 }
 
 /// Returns the timeout that the device really has afterwards.
-fn set_timeout(path: &Path, before: &Attributes) -> Result<u32, Unusable> {
+fn set_timeout(path: &Path, before: &Attributes, seconds: u32) -> Result<u32, Unusable> {
     let current = || Attributes::find(|attributes| attributes.name == before.name).ok_or(Unusable::NoTimeout);
     let has_magic_close = before.options.is_some() || before.is_softdog();
-    if before.timeout_seconds != TIMEOUT_SECONDS || !has_magic_close {
+    if before.timeout_seconds != seconds || !has_magic_close {
         // wdctl ends with a magic close, which would stop a watchdog that someone relies on.
         current()?.judge(None)?;
-        match run("wdctl", &["--settimeout", &TIMEOUT_SECONDS.to_string(), &path.to_string_lossy()]) {
+        match run("wdctl", &["--settimeout", &seconds.to_string(), &path.to_string_lossy()]) {
             Ok(report) if !has_magic_close && !report.contains("MAGICCLOSE") => return Err(Unusable::NoMagicClose),
             Err(error) if !has_magic_close => return Err(error),
             // A device that refuses keeps its timeout, which only makes the wait longer.
@@ -327,7 +338,7 @@ mod tests {
         let timeout = |path: &Path, watchdog_timeout_seconds| {
             let watchdog = Watchdog::Path(path.to_owned());
             let options = FencingOptions { watchdog, watchdog_timeout_seconds, ..FencingOptions::default() };
-            prepare(&options).ok().map(|device| device.timeout.as_secs())
+            prepare(&options, 5).ok().map(|device| device.timeout.as_secs())
         };
         assert_eq!(timeout(&fifo, Some(3)), Some(3));
         assert_eq!([timeout(&fifo, None), timeout(&file, Some(3)), timeout(&missing, Some(3))], [None; 3]);

@@ -16,8 +16,8 @@ const POLL: Duration = Duration::from_millis(50);
 const PING_PERIOD: Duration = Duration::from_millis(500);
 /// How long the lock or the device may be busy, with a predecessor that is dying or an agent that probes.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
-const PING: &[u8] = b".";
-const MAGIC_CLOSE: &[u8] = b"V";
+pub(crate) const PING: &[u8] = b".";
+pub(crate) const MAGIC_CLOSE: &[u8] = b"V";
 
 /// Decides when to ping. Pure.
 #[derive(Default)]

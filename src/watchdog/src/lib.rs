@@ -15,9 +15,11 @@ mod device;
 mod directory;
 mod holder;
 mod options;
+mod proof;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +31,9 @@ pub use self::device::{Unusable, check};
 pub use self::directory::{Command, Directory};
 pub use self::holder::{hold, protect_process};
 pub use self::options::{FencingOptions, Watchdog};
+pub use self::proof::Policy;
 pub use self::supervisor::{Status, Supervisor, disarm};
+pub use self::trial::{Survived, test_reset};
 
 /// A program that uses [`Supervisor`] must call [`hold`] when started as `PROGRAM watchdog DIRECTORY`.
 pub const SUBCOMMAND: &str = "watchdog";

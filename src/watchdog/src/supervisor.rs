@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::directory::{Command, Directory, LOG, OPEN};
 use crate::options::FencingOptions;
+use crate::proof::Policy;
 use crate::{Error, SUBCOMMAND, device, now, pause};
 
 /// This very binary, also after an upgrade has replaced its file.
@@ -31,6 +32,7 @@ pub enum Status {
 pub struct Supervisor {
     directory: Directory,
     options: FencingOptions,
+    policy: Policy,
     /// With the time of its start.
     child: Option<(Child, Duration)>,
     retry_at: Duration,
@@ -39,7 +41,14 @@ pub struct Supervisor {
 impl Supervisor {
     /// The options apply from the next arming on: a device that runs is adopted as it is.
     pub fn new(directory: Directory, options: FencingOptions) -> Self {
-        Self { directory, options, child: None, retry_at: Duration::ZERO }
+        // A lenient policy arms without reading a proof.
+        let policy = Policy::lenient(directory.path());
+        Self { directory, options, policy, child: None, retry_at: Duration::ZERO }
+    }
+
+    /// Replaces the [lenient](Policy::lenient) policy. Like the options, it applies from the next arming on.
+    pub fn with_policy(self, policy: Policy) -> Self {
+        Self { policy, ..self }
     }
 
     /// Works towards a command; call it several times a second. Only arming can take long.
@@ -69,7 +78,8 @@ impl Supervisor {
             if !may_start {
                 return Ok(Status::Pending);
             }
-            self.directory.set_device(&device::prepare(&self.options)?)?;
+            self.policy.check(&self.options, &self.directory)?;
+            self.directory.set_device(&device::prepare(&self.options, self.policy.timeout_seconds)?)?;
         }
         self.directory.set_command(Command::PingUntil(deadline))?;
         if may_start {

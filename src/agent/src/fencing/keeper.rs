@@ -75,7 +75,8 @@ impl Keeper {
             masters,
             node: options.node_name.clone(),
             options: options.fencing.clone(),
-            supervisor: Supervisor::new(directory.clone(), options.fencing.clone()),
+            supervisor: Supervisor::new(directory.clone(), options.fencing.clone())
+                .with_policy(options.watchdog_policy()),
             directory,
             boot_id,
             saved,

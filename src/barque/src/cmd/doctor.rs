@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use barque_install::addresses::Reach;
-use barque_install::doctor::{self, NodeTarget, Roles, Target};
+use barque_install::doctor::{self, NodeTarget, Roles, Target, WatchdogTest};
 use barque_install::installed::Installed;
 use barque_install::master::{self, Identity, Place};
 use barque_install::{Error, node};
@@ -23,6 +23,12 @@ pub struct DoctorArgs {
     /// A master to measure round trip and clock skew against.
     #[arg(long, short = 's')]
     server: Option<String>,
+    /// Prove the watchdog of a drained node, by letting it reset the machine.
+    #[arg(long, conflicts_with_all = ["role", "address", "server", "output"])]
+    test_watchdog: bool,
+    /// With --test-watchdog, do not ask for confirmation.
+    #[arg(long, short, requires = "test_watchdog")]
+    yes: bool,
     #[command(flatten)]
     dirs: DirArgs,
     /// Output format.
@@ -103,6 +109,9 @@ impl PreflightArgs {
 
 /// Runs `barque doctor`.
 pub async fn run(args: DoctorArgs) -> Result<(), Box<dyn std::error::Error>> {
+    if args.test_watchdog {
+        return test_watchdog(&args.dirs.read()?, args.yes).await;
+    }
     let report =
         doctor::examine(&args.dirs.read()?, args.role.map(Roles::from), args.address, args.server.as_deref()).await?;
     match args.output {
@@ -110,4 +119,20 @@ pub async fn run(args: DoctorArgs) -> Result<(), Box<dyn std::error::Error>> {
         Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
     }
     report.failures().map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
+}
+
+async fn test_watchdog(installed: &Installed, is_confirmed: bool) -> Result<(), Box<dyn std::error::Error>> {
+    let test = WatchdogTest::plan(installed).await?;
+    print!("{test}");
+    if !is_confirmed {
+        eprint!("Continue? [y/N] ");
+        let mut reply = String::new();
+        std::io::stdin().read_line(&mut reply)?;
+        if !["y", "yes"].contains(&reply.trim().to_lowercase().as_str()) {
+            return Err("nothing was changed; in a script, pass --yes".into());
+        }
+    }
+    println!("Waiting for the reset...");
+    let Err(error) = test.run().await;
+    Err(error.into())
 }

@@ -7,6 +7,7 @@ mod machine;
 mod peers;
 mod report;
 mod watchdog;
+mod watchdog_trial;
 mod wireguard;
 
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +21,7 @@ use futures::future::join_all;
 
 use self::report::Level;
 pub use self::report::{Finding, Report};
+pub use self::watchdog_trial::{WatchdogTest, WatchdogTestError};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_DIR, NODE_DATA, NODE_DIR};
 use crate::master::Place;
@@ -176,8 +178,8 @@ pub async fn examine(
     let minimums = [target.master.is_some().then_some(member), target.node.is_some().then_some(capacity::NODE)];
     report.findings.push(capacity::check(&minimums.into_iter().flatten().collect::<Vec<_>>()));
     if let Some(node) = target.node.as_ref().filter(|node| node.docker_socket.is_some()) {
-        let fencing = installed.node.as_ref().map(|options| options.fencing.clone()).unwrap_or_default();
-        report.findings.push(watchdog::check(&fencing, &node.data_dir));
+        let unjoined = barque_agent::Options { data_dir: node.data_dir.clone(), ..barque_agent::Options::default() };
+        report.findings.push(watchdog::check(installed.node.as_ref().unwrap_or(&unjoined)));
         let is_encrypted =
             barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());
         report.findings.push(wireguard::check(is_encrypted).await);

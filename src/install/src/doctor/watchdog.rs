@@ -1,20 +1,27 @@
 //! Whether the node can fence Pods that opt in to automatic failover.
 
-use std::path::Path;
-
-use barque_watchdog::{Directory, FencingOptions, Unusable};
+use barque_agent::Options;
+use barque_watchdog::{Directory, Unusable};
 
 use super::report::Finding;
 
+const PROVE: &str = "drain the node and run `barque doctor --test-watchdog`, which resets the machine";
+
 /// Neither loads a module nor opens a device.
-pub(super) fn check(options: &FencingOptions, data_dir: &Path) -> Finding {
-    let problem = match barque_watchdog::check(options, &Directory::of(data_dir)) {
-        Ok(usable) => return Finding::ok("watchdog", usable),
-        Err(problem) => problem,
+pub(super) fn check(options: &Options) -> Finding {
+    let policy = options.watchdog_policy();
+    let checked = policy.check(&options.fencing, &Directory::of(&options.data_dir));
+    let doubt = policy.doubt(&options.fencing);
+    let problem = match (checked, &doubt) {
+        (Ok(usable), None) => return Finding::ok("watchdog", usable),
+        (Ok(_), Some(doubt)) => return Finding::warn("watchdog", format!("{doubt}; the node relies on it"), PROVE),
+        (Err(problem), _) => problem,
     };
     let message = format!("Pods on this node fail over only with a fence command: {problem}");
     if problem == Unusable::Off {
         Finding::ok("watchdog", message)
+    } else if doubt == Some(problem) {
+        Finding::warn("watchdog", message, PROVE)
     } else {
         Finding::warn("watchdog", message, "set the agent's option fencing.watchdog: see docs/operate/fencing.md")
     }

@@ -163,7 +163,8 @@ impl ClusterPaths {
         info!(node = asked.name, token = token.id, "node joining");
         let masters = sessions::serving(&self.store);
         let upgrades_enabled = self.config.defaults >= Defaults::V3;
-        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
+        let defaults = u8::from(self.config.defaults);
+        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled, defaults };
         let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
         Ok(OwnAnswer::Json(StatusCode::CREATED, document))
     }

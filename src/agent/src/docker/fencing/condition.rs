@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_watchdog::{Directory, FencingOptions, Watchdog};
+use barque_watchdog::{Directory, FencingOptions, Policy, Watchdog};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +29,7 @@ impl DockerRuntime {
         if keeper.lost_state || marker.exists() {
             fencing.change(Lease::doubt_record);
         }
+        let policy = options.watchdog_policy();
         let (directory, options) = (Directory::of(&options.data_dir), options.fencing.clone());
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
             let mark = async {
@@ -39,17 +40,21 @@ impl DockerRuntime {
                     tracing::warn!(%error, "cannot record that the node has a fencing lease");
                 }
             };
-            tokio::join!(mark, report(&fencing, &options, &directory, &member));
+            tokio::join!(mark, report(&fencing, &options, &policy, &directory, &member));
         }));
     }
 }
 
-async fn report(fencing: &Fencing, options: &FencingOptions, directory: &Directory, member: &Member) {
+async fn report(fencing: &Fencing, options: &FencingOptions, policy: &Policy, directory: &Directory, member: &Member) {
     let mut changes: watch::Receiver<_> = fencing.watchdog.subscribe();
     loop {
         let known = changes.borrow_and_update().clone();
         if let Some(known) = &known {
-            let condition = condition(known, options.watchdog == Watchdog::Off);
+            let doubt = {
+                let (options, policy) = (options.clone(), policy.clone());
+                aside(move || Ok(policy.doubt(&options))).await.ok().flatten().map(|doubt| doubt.to_string())
+            };
+            let condition = condition(known, doubt.as_ref(), options.watchdog == Watchdog::Off);
             member.edit_status(|status| {
                 let conditions = status.conditions.get_or_insert_default();
                 conditions.retain(|other| other.type_ != condition.type_);
@@ -60,8 +65,8 @@ async fn report(fencing: &Fencing, options: &FencingOptions, directory: &Directo
                 continue;
             }
         }
-        let (options, directory) = (options.clone(), directory.clone());
-        let checked = aside(move || barque_watchdog::check(&options, &directory).map_err(std::io::Error::other)).await;
+        let (options, policy, directory) = (options.clone(), policy.clone(), directory.clone());
+        let checked = aside(move || policy.check(&options, &directory).map_err(std::io::Error::other)).await;
         // The outcome of a real arming says more.
         if *fencing.watchdog.borrow() == known {
             fencing.watchdog.send_replace(Some(checked.map_err(|problem| problem.to_string())));
@@ -69,11 +74,14 @@ async fn report(fencing: &Fencing, options: &FencingOptions, directory: &Directo
     }
 }
 
-fn condition(usable: &Result<String, String>, is_off: bool) -> NodeCondition {
-    let (status, reason, message) = match usable {
-        Ok(message) => ("True", "WatchdogUsable", message),
-        Err(message) if is_off => ("False", "WatchdogOff", message),
-        Err(message) => ("False", "WatchdogUnusable", message),
+/// `doubt` says why the device is unproven.
+fn condition(usable: &Result<String, String>, doubt: Option<&String>, is_off: bool) -> NodeCondition {
+    let (status, reason, message) = match (usable, doubt) {
+        (Ok(message), None) => ("True", "WatchdogUsable", message),
+        (Ok(_), Some(doubt)) => ("True", "WatchdogUnproven", doubt),
+        (Err(message), _) if is_off => ("False", "WatchdogOff", message),
+        (Err(message), Some(doubt)) if message == doubt => ("False", "WatchdogUnproven", message),
+        (Err(message), _) => ("False", "WatchdogUnusable", message),
     };
     NodeCondition {
         type_: WATCHDOG_CONDITION.to_owned(),
@@ -81,5 +89,23 @@ fn condition(usable: &Result<String, String>, is_off: bool) -> NodeCondition {
         reason: Some(reason.to_owned()),
         message: Some(message.clone()),
         ..NodeCondition::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unproven_device_is_reported_whether_or_not_the_node_relies_on_it() {
+        let doubt = "unproven".to_owned();
+        for (usable, status, reason) in [
+            (Ok("usable".to_owned()), "True", "WatchdogUnproven"),
+            (Err(doubt.clone()), "False", "WatchdogUnproven"),
+            (Err("busy".to_owned()), "False", "WatchdogUnusable"),
+        ] {
+            let shown = condition(&usable, Some(&doubt), false);
+            assert_eq!((shown.status.as_str(), shown.reason.as_deref()), (status, Some(reason)));
+        }
     }
 }
