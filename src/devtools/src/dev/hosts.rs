@@ -4,8 +4,10 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
-use barque_netns::bed::{Bed, BedError, BedOptions, Host, HostSpec};
+use barque_config::Defaults;
+use barque_netns::bed::{Bed, BedError, BedOptions, Host, HostSpec, WATCHDOG_TIMEOUT};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +75,13 @@ pub fn check(args: &DevArgs) -> Result<(), DevError> {
     Ok(Bed::check(args.agents() > 0)?)
 }
 
+/// The timeout of the hosts' watchdogs: what an agent of that generation asks of a real device.
+pub fn watchdog_timeout(defaults: Defaults) -> Duration {
+    if defaults >= Defaults::V4 { Duration::from_secs(3) } else { WATCHDOG_TIMEOUT }
+}
+
 /// Boots the hosts, if the cluster has any, with the addresses that they had before.
-pub fn boot(dir: &Path, args: &DevArgs) -> Result<(Option<Bed>, Vec<DevHost>), DevError> {
+pub fn boot(dir: &Path, args: &DevArgs, defaults: Defaults) -> Result<(Option<Bed>, Vec<DevHost>), DevError> {
     let earlier = if remembered::is_new(dir) { None } else { same_topology(dir, args)? };
     let Some(count) = args.hosts else {
         // A first start that failed may have left it.
@@ -90,7 +97,8 @@ pub fn boot(dir: &Path, args: &DevArgs) -> Result<(Option<Bed>, Vec<DevHost>), D
         })
         .collect();
     let range = earlier.map(|topology| topology.range);
-    let bed = Bed::start(BedOptions { hosts: specs.clone(), routed: true, dir: Some(dir.join("hosts")), range })?;
+    let options = BedOptions { hosts: specs.clone(), routed: true, dir: Some(dir.join("hosts")), range };
+    let bed = Bed::start_with_watchdog_timeout(options, watchdog_timeout(defaults))?;
     if let Some(distance) = args.distance() {
         bed.set_distance(distance)?;
     }

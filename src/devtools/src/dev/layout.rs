@@ -13,7 +13,7 @@ use barque_config::{
     ServicesConfig, TlsConfig,
 };
 use barque_netns::Network;
-use barque_netns::bed::{Bed, WATCHDOG, WATCHDOG_TIMEOUT};
+use barque_netns::bed::{Bed, WATCHDOG};
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::files;
 use barque_process::pidfile::{self, PidFile, PidFileError};
@@ -138,7 +138,7 @@ impl Layout {
     ) -> Result<(Self, Option<Network>), DevError> {
         let dir = directory(args)?;
         let mut overlay = args.config.as_deref().map(Overlay::read).transpose()?.unwrap_or_default();
-        overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
+        let defaults = *overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
         let keys = directory.join(ENCRYPTION_KEYS);
@@ -154,7 +154,7 @@ impl Layout {
             _ => MemberRole::Witness,
         };
         let names: Vec<String> = (1..=total).map(|id| format!("m{id}")).collect();
-        let (bed, hosts) = hosts::boot(&dir, args)?;
+        let (bed, hosts) = hosts::boot(&dir, args, defaults)?;
         let pod_network = PodNetwork::settle(&dir, args, with_docker, containers_reach.is_some(), &mut overlay)?;
         let exposure = Exposure::settle(args, with_docker, containers_reach, &hosts, &mut overlay);
         // Masters take the hosts in turn, and so do agents; both count from 1.
@@ -217,7 +217,8 @@ impl Layout {
                 }
                 // A host has one watchdog, and the machine's own would reset the developer's machine.
                 let fencing = if usize::from(index) <= hosts.len() {
-                    json!({"watchdog": WATCHDOG, "watchdogTimeoutSeconds": WATCHDOG_TIMEOUT.as_secs()})
+                    config = config.with_defaults(defaults);
+                    json!({"watchdog": WATCHDOG, "watchdogTimeoutSeconds": hosts::watchdog_timeout(defaults).as_secs()})
                 } else {
                     json!({"watchdog": "off"})
                 };

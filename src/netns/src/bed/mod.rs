@@ -37,6 +37,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
@@ -102,6 +103,7 @@ pub struct Bed {
     dir: PathBuf,
     cgroup: String,
     with_systemd: bool,
+    watchdog_timeout: Duration,
 }
 
 impl Bed {
@@ -121,16 +123,21 @@ impl Bed {
 
     /// Creates the switch and boots all hosts.
     pub fn start(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, false)
+        Self::create(options, false, WATCHDOG_TIMEOUT)
+    }
+
+    /// As [`Bed::start`], with another timeout than [`WATCHDOG_TIMEOUT`].
+    pub fn start_with_watchdog_timeout(options: BedOptions, timeout: Duration) -> Result<Self, BedError> {
+        Self::create(options, false, timeout)
     }
 
     /// As [`Bed::start`], with [`SYSTEMD`] as each host's first process. All of `/etc`, `/var`
     /// and `/usr/local` is then the host's own, and is kept over a reboot.
     pub fn start_with_systemd(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, true)
+        Self::create(options, true, WATCHDOG_TIMEOUT)
     }
 
-    fn create(options: BedOptions, with_systemd: bool) -> Result<Self, BedError> {
+    fn create(options: BedOptions, with_systemd: bool, watchdog_timeout: Duration) -> Result<Self, BedError> {
         let ports = addresses::assign(&options.hosts, options.routed)?;
         Self::check(options.hosts.iter().any(|host| host.docker))?;
         let cgroup = format!("barque-bed-{:08x}", rand::random::<u32>());
@@ -153,8 +160,16 @@ impl Bed {
             init: Arc::default(),
             watchdog: Arc::default(),
         });
-        let bed =
-            Self { slots: slots.collect(), delay_line: Mutex::default(), switch, groups, dir, cgroup, with_systemd };
+        let bed = Self {
+            slots: slots.collect(),
+            delay_line: Mutex::default(),
+            switch,
+            groups,
+            dir,
+            cgroup,
+            with_systemd,
+            watchdog_timeout,
+        };
         std::thread::scope(|scope| {
             let bed = &bed;
             let boots: Vec<_> = bed.names().map(|name| scope.spawn(move || bed.boot(name))).collect();
@@ -232,7 +247,7 @@ impl Bed {
         command.arg(slot.port.gateway().ipv4(self.range()).to_string());
         let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
         let host = Host::attach(init.pid);
-        let watchdog = Watchdog::open(&host)?;
+        let watchdog = Watchdog::open(&host, self.watchdog_timeout)?;
         self.switch.connect(slot.port, &host)?;
         if self.with_systemd {
             systemd::wait_for_boot(&host, &disk)?;

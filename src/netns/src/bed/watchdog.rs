@@ -18,7 +18,7 @@ use super::{BedError, Host};
 
 /// The path of the watchdog on each host.
 pub const WATCHDOG: &str = "/run/watchdog";
-/// How long after its last ping a running watchdog powers its host off.
+/// How long after its last ping a running watchdog powers its host off, unless the bed was given another time.
 pub const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
 /// The capacity of a FIFO, so that one read empties it.
@@ -53,8 +53,8 @@ struct Timer {
 }
 
 impl Timer {
-    fn note(&mut self, seen: Seen, now: Duration) {
-        let pinged = Some(now + WATCHDOG_TIMEOUT);
+    fn note(&mut self, seen: Seen, now: Duration, timeout: Duration) {
+        let pinged = Some(now + timeout);
         match seen {
             Seen::Wrote(last) => *self = Self { deadline: pinged, open: true, magic: last == b'V' },
             Seen::Open => self.open = true,
@@ -75,14 +75,15 @@ impl Timer {
 pub struct Watchdog {
     fifo: File,
     pid: u32,
+    timeout: Duration,
 }
 
 impl Watchdog {
     /// Opens a host's FIFO, which lets processes there open it for writing.
-    pub fn open(host: &Host) -> Result<Self, BedError> {
+    pub fn open(host: &Host, timeout: Duration) -> Result<Self, BedError> {
         let path = host.path(WATCHDOG);
         let fifo = File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path);
-        Ok(Self { fifo: fifo.map_err(BedError::io(&path))?, pid: host.pid() })
+        Ok(Self { fifo: fifo.map_err(BedError::io(&path))?, pid: host.pid(), timeout })
     }
 
     /// Watches until this boot ends. At a timeout it runs `disconnect` and drops `init`.
@@ -110,7 +111,7 @@ impl Watchdog {
                     Ok(count) => Seen::Wrote(buffer[count - 1]),
                     Err(_) => Seen::Open,
                 };
-                timer.note(seen, booted.elapsed());
+                timer.note(seen, booted.elapsed(), self.timeout);
             }
             status.lock().running = timer.deadline.is_some();
             if timer.has_expired(before) {
@@ -138,7 +139,7 @@ mod tests {
                 b' ' => Seen::Closed,
                 byte => Seen::Wrote(byte),
             };
-            timer.note(seen, Duration::from_secs(second));
+            timer.note(seen, Duration::from_secs(second), WATCHDOG_TIMEOUT);
         }
         timer.deadline.map(|deadline| deadline.as_secs())
     }
