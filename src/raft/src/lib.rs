@@ -6,6 +6,7 @@
 //! - [`state`]: the state machine's database, snapshots, digest.
 //! - [`peers`]: mTLS connections, the `Peers` service, and the suspicion that
 //!   makes a failover fast.
+//! - [`duplicate`]: telling a master from a copy of it.
 //! - [`vault`]: encryption at rest.
 //! - [`features`]: which formats a group writes while its members differ.
 //! - [`backup`], [`recovery`], [`epoch`]: copies, and clusters made of them.
@@ -14,6 +15,7 @@
 pub mod backup;
 mod database;
 pub mod disk;
+pub mod duplicate;
 mod election;
 pub mod envelope;
 pub mod epoch;

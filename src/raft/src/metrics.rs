@@ -189,6 +189,13 @@ struct Peer {
     member: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Machines {
+    member: String,
+    original: String,
+    copy: String,
+}
+
 fn number(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -242,6 +249,14 @@ impl Collector for Replica {
         counter(&mut encoder, "barque_raft_leader_changes", "Leader changes seen by this master", changes as f64)?;
         let help = "Time spent without a known leader";
         counter(&mut encoder, "barque_raft_without_leader_seconds", help, without.as_secs_f64())?;
+        let duplicates = Family::<Machines, Gauge>::default();
+        for duplicate in core.guard.duplicates() {
+            let node = core.membership_node(duplicate.member);
+            let member = node.map_or_else(|| duplicate.member.to_string(), |node| node.name);
+            duplicates.get_or_create(&Machines { member, original: duplicate.original, copy: duplicate.copy }).set(1);
+        }
+        let (name, help) = ("barque_raft_duplicate_master", "1 while a copy of the member tries to start");
+        duplicates.encode(encoder.encode_descriptor(name, help, None, duplicates.metric_type())?)?;
         let connected = Family::<Peer, Gauge>::default();
         let lags = Family::<Peer, Gauge>::default();
         for member in &status.members {

@@ -126,6 +126,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
     let peer_tls = certificates.peers();
+    let mut options = replica_options_with(&config, &authority, peer_tls.clone())?;
+    barque_raft::duplicate::check(&options).await?;
     let for_agents = Threads::start("agents", agent_threads()).map_err(ServerError::Threads)?;
     let cluster = {
         let _inside = for_agents.handle().enter();
@@ -134,7 +136,6 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let api_listener = listen(config.api.listen)?;
     let raft = Threads::start("raft", raft_threads()).map_err(ServerError::Threads)?;
     let upgrader = Upgrader::new(&config.data_dir, config.upgrades.enabled, barque_raft::FEATURE_LEVEL);
-    let mut options = replica_options_with(&config, &authority, peer_tls.clone())?;
     options.reads = options.reads.min(upgrader.writable_level());
     let opened = raft.spawn(open(options)).await;
     let store = opened.map_err(|error| ServerError::Stopped(error.to_string()))??;

@@ -1,19 +1,21 @@
-//! Headers that a master adds to every request to a peer: its bootstrap id and its
+//! Headers that a master adds to every request to a peer: its bootstrap id, instance id and
 //! advertised address. Versions that predate them neither send nor read them.
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use crate::epoch::Epoch;
-use crate::peers::wire::{Wire, WireError};
+use crate::peers::wire::{Wire, WireError, Wiring};
 
 const BOOTSTRAP_ID: &str = "barque-bootstrap-id";
+const INSTANCE: &str = "barque-instance";
 /// The header in which Raft peers give their own address. Released versions read it, so it never changes.
 pub const ADDRESS_HEADER: &str = "barque-address";
 
@@ -44,6 +46,37 @@ impl fmt::Display for BootstrapId {
     }
 }
 
+/// Tells apart processes that have the identity of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Instance(NonZeroU64);
+
+impl Instance {
+    /// A new one; none on another network, which vouches for who is who.
+    pub fn generate(wiring: &Wiring) -> Option<Self> {
+        match wiring {
+            Wiring::Tls(_) => Self::from_bits(rand::random::<u64>().max(1)),
+            Wiring::Other(_) => None,
+        }
+    }
+
+    pub fn from_bits(bits: u64) -> Option<Self> {
+        NonZeroU64::new(bits).map(Self)
+    }
+
+    pub fn bits(self) -> u64 {
+        self.0.get()
+    }
+
+    /// That of the sender of a request or a description, if it has one.
+    pub fn of_sender(headers: &MetadataMap) -> Option<Self> {
+        headers.get(INSTANCE)?.to_str().ok()?.parse().ok().map(Self)
+    }
+
+    pub fn put(self, headers: &mut MetadataMap) {
+        headers.insert(INSTANCE, AsciiMetadataValue::from(self.bits()));
+    }
+}
+
 /// The address that a request's sender advertises.
 pub(crate) fn address_of_sender(headers: &MetadataMap) -> Option<&str> {
     headers.get(ADDRESS_HEADER)?.to_str().ok()
@@ -53,13 +86,15 @@ pub(crate) fn address_of_sender(headers: &MetadataMap) -> Option<&str> {
 #[derive(Default)]
 pub(crate) struct Introduction {
     pub bootstrap_id: OnceLock<BootstrapId>,
+    pub instance: Option<Instance>,
     address: Option<HeaderValue>,
 }
 
 impl Introduction {
-    pub fn new(bootstrap_id: Option<BootstrapId>, address: Option<&str>) -> Arc<Self> {
+    pub fn new(bootstrap_id: Option<BootstrapId>, instance: Option<Instance>, address: Option<&str>) -> Arc<Self> {
         Arc::new(Self {
             bootstrap_id: bootstrap_id.map(OnceLock::from).unwrap_or_default(),
+            instance,
             address: address.and_then(|address| address.parse().ok()),
         })
     }
@@ -79,6 +114,9 @@ impl Wire for Introduced {
     fn call(&self, mut request: http::Request<Body>) -> BoxFuture<'static, Result<http::Response<Body>, WireError>> {
         if let Some(id) = self.introduction.bootstrap_id.get() {
             request.headers_mut().insert(BOOTSTRAP_ID, id.to_string().parse().expect("digits and a dash"));
+        }
+        if let Some(instance) = self.introduction.instance {
+            request.headers_mut().insert(INSTANCE, HeaderValue::from(instance.bits()));
         }
         if let Some(address) = &self.introduction.address {
             request.headers_mut().insert(ADDRESS_HEADER, address.clone());

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ use tonic::{Request, Status};
 use tracing::{debug, info};
 
 use crate::election::timeouts::Timeouts;
-use crate::options::Timings;
+use crate::options::{Options, Timings};
 use crate::peers::deadlines::hedged;
-use crate::peers::introduction::Introduction;
+use crate::peers::introduction::{Instance, Introduction};
 use crate::peers::latency::PeerLatency;
 use crate::peers::line::Line;
 use crate::peers::tls::{IdentityError, PeerTls, master_of};
@@ -116,6 +116,8 @@ pub struct Link {
     peer: MasterId,
     address: RwLock<String>,
     state: watch::Sender<State>,
+    /// The instance id of the process on this connection; 0 until it has told it.
+    instance: AtomicU64,
     /// For heartbeats and reads.
     short: Line,
     /// For forwarded writes, which may be large: nothing else waits behind them.
@@ -151,22 +153,42 @@ impl Link {
         events: mpsc::UnboundedSender<LinkEvent>,
         introduction: Arc<Introduction>,
     ) -> Arc<Self> {
-        let link = Arc::new(Self {
+        let link = Arc::new(Self::new(peer, address, wiring.into(), timings, introduction));
+        tokio::spawn(Arc::clone(&link).keep(events));
+        link
+    }
+
+    /// One attempt to connect, without headers. The connection ends with the client.
+    pub(crate) async fn connect_once(peer: MasterId, address: &str, options: &Options) -> Result<Client, ConnectError> {
+        let link = Self::new(peer, address.to_owned(), options.wiring.clone(), options.timings.clone(), Arc::default());
+        link.extra_client().await
+    }
+
+    fn new(peer: MasterId, address: String, wiring: Wiring, timings: Timings, introduction: Arc<Introduction>) -> Self {
+        Self {
             peer,
             address: RwLock::new(address),
             state: watch::Sender::default(),
+            instance: AtomicU64::new(0),
             short: Line::default(),
             writes: Line::default(),
             latency: PeerLatency::default(),
             heartbeats_paused: AtomicBool::new(false),
             kick: Notify::new(),
             stop: CancellationToken::new(),
-            wiring: wiring.into(),
+            wiring,
             introduction,
             timings,
-        });
-        tokio::spawn(Arc::clone(&link).keep(events));
-        link
+        }
+    }
+
+    /// The process that the link is connected to, once that has described itself.
+    pub(crate) fn instance(&self) -> Option<Instance> {
+        Instance::from_bits(self.instance.load(Ordering::Relaxed)).filter(|_| self.is_up())
+    }
+
+    pub(crate) fn set_instance(&self, instance: Option<Instance>) {
+        self.instance.store(instance.map_or(0, Instance::bits), Ordering::Relaxed);
     }
 
     /// Changes the address for the next attempt.
@@ -280,6 +302,7 @@ impl Link {
                 Ok((wire, connection)) => {
                     delay = Duration::ZERO;
                     let client = client(Transport { wire: Arc::clone(&wire) });
+                    self.set_instance(None);
                     self.state.send_replace(State::Up(wire));
                     let _ = events.send(LinkEvent::Up(self.peer));
                     info!(peer = %self.peer, "connected to peer");

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
 use crate::options::Options;
-use crate::peers::introduction::Introduction;
+use crate::peers::introduction::{Instance, Introduction};
 use crate::peers::link::{Link, LinkEvent};
 use crate::store::identity;
 use crate::types::PeerNode;
@@ -28,7 +28,8 @@ impl Links {
     /// No links yet.
     #[must_use]
     pub fn new(options: Options, events: mpsc::UnboundedSender<LinkEvent>) -> Self {
-        let introduction = Introduction::new(identity::bootstrap_id(&options.data_dir), options.address.as_deref());
+        let (bootstrap_id, instance) = (identity::bootstrap_id(&options.data_dir), Instance::generate(&options.wiring));
+        let introduction = Introduction::new(bootstrap_id, instance, options.address.as_deref());
         Self { own: options.id, links: RwLock::default(), advertised: RwLock::default(), introduction, options, events }
     }
 

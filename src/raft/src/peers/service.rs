@@ -30,7 +30,7 @@ use crate::epoch::Epoch;
 use crate::error::chain;
 use crate::format::{self, AppendResponse};
 use crate::peers::candidacy;
-use crate::peers::introduction::{BootstrapId, address_of_sender};
+use crate::peers::introduction::{BootstrapId, Instance, address_of_sender};
 use crate::peers::line;
 use crate::peers::link::{LEAN, MAX_MESSAGE_BYTES};
 use crate::peers::network::{content, envelope, raft_content, raft_envelope};
@@ -156,8 +156,15 @@ impl PeerService {
         self.masters.master_of(chain).map_err(|error| Status::permission_denied(error.to_string()))
     }
 
-    /// Who asks; a former member is refused, and so is a member of another cluster.
+    /// Who asks; as [`Self::member`], and a copy of a member is refused too.
     fn sender<T>(&self, request: &Request<T>) -> Result<MasterId, Status> {
+        let sender = self.member(request)?;
+        self.core.deny_duplicate(sender, Instance::of_sender(request.metadata()))?;
+        Ok(sender)
+    }
+
+    /// Who asks; a former member is refused, and so is a member of another cluster.
+    fn member<T>(&self, request: &Request<T>) -> Result<MasterId, Status> {
         let sender = self.unless_removed(self.named(request)?)?;
         if let Some(id) = BootstrapId::of_sender(request.metadata()) {
             self.core.check_bootstrap_id(sender, id)?;
@@ -172,10 +179,11 @@ impl PeerService {
         Ok(id)
     }
 
-    /// Answers a question of a line, whose sender may have been removed since it
-    /// opened that.
-    async fn answer(self, sender: MasterId, asked: Asked) -> Result<Told, Status> {
+    /// Answers a question of a line, whose sender may have been removed, or found to be
+    /// a copy, since it opened that.
+    async fn answer(self, sender: MasterId, instance: Option<Instance>, asked: Asked) -> Result<Told, Status> {
         self.unless_removed(sender)?;
+        self.core.deny_duplicate(sender, instance)?;
         match asked {
             Asked::Append(request) => self.take_append(sender, &request).await.map(Told::Append),
             Asked::Propose(request) => self.take_forwarded(sender, &request, true, None).await.map(Told::Propose),
@@ -326,9 +334,10 @@ impl Peers for PeerService {
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let sender = self.sender(&request)?;
-        let core = Arc::clone(&self.core);
+        let (core, instance) = (Arc::clone(&self.core), Instance::of_sender(request.metadata()));
         let incoming = request.into_inner().map(move |message| {
             let rpc: AppendEntriesRequest<C> = raft_content(&message?)?;
+            core.deny_duplicate(sender, instance)?;
             may_follow(&core, sender, &rpc)?;
             barque_faults::reach(Place::PeerAppend);
             Ok::<_, Status>(rpc)
@@ -406,9 +415,10 @@ impl Peers for PeerService {
 
     async fn line(&self, request: Request<Streaming<Question>>) -> Result<Response<Self::LineStream>, Status> {
         let (sender, service) = (self.sender(&request)?, self.clone());
+        let instance = Instance::of_sender(request.metadata());
         // A server that stops waits for its streams to end.
         let questions = request.into_inner().take_until(self.core.stop.clone().cancelled_owned());
-        Ok(Response::new(line::serve(questions, move |asked| service.clone().answer(sender, asked)).boxed()))
+        Ok(Response::new(line::serve(questions, move |asked| service.clone().answer(sender, instance, asked)).boxed()))
     }
 
     async fn follows(&self, request: Request<FollowsRequest>) -> Result<Response<FollowsReply>, Status> {
@@ -434,13 +444,15 @@ impl Peers for PeerService {
 
     async fn describe(&self, request: Request<DescribeRequest>) -> Result<Response<DescribeReply>, Status> {
         barque_faults::reach(Place::PeerDescribe);
-        let sender = self.sender(&request)?;
+        let sender = self.member(&request)?;
+        self.core.screen_describe(sender, request.metadata()).await?;
         if let Some(node) = self.core.membership_node(sender) {
             self.core.links.note_address(sender, &node, address_of_sender(request.metadata()));
         }
         let digests = self.core.digests().into_iter();
         let digests = digests.map(|(log_index, digest)| StateDigest { log_index, digest }).collect();
         let mut response = Response::new(self.core.describe().reply(&self.core.cluster_id, digests));
+        self.core.sign_description(response.metadata_mut());
         if self.core.beginning.is_rebuilt() || self.core.epoch > Epoch::default() {
             response.metadata_mut().insert(BOOTSTRAPPED, MetadataValue::from_static("1"));
         }

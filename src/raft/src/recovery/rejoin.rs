@@ -25,14 +25,16 @@ use tracing::{debug, info, warn};
 
 use super::exchange;
 use super::restore::aside_name;
+use crate::duplicate::probe::refused_for;
 use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::options::Options;
-use crate::peers::introduction::{BootstrapId, Introduction};
+use crate::peers::introduction::{BootstrapId, Instance, Introduction};
 use crate::peers::link::Link;
 use crate::state::db::read_resting_meta;
 use crate::store::beginning::Stage;
 use crate::store::{Core, identity};
+use crate::types::term_of;
 
 /// How long a master that starts waits for connections to its peers.
 pub(crate) const CONSULTATION: Duration = Duration::from_millis(500);
@@ -166,18 +168,34 @@ pub fn set_damaged_aside(data_dir: &Path) -> Result<Option<PathBuf>, OpenError> 
     exchange::exchange(data_dir, DAMAGED)
 }
 
-/// Members and their addresses as a state on disk knows them; none if there is
-/// no state that can be read.
-fn stored_members(data_dir: &Path) -> Vec<(MasterId, String)> {
-    let path = data_dir.join("state");
-    if !path.join("CURRENT").exists() {
-        return Vec::new();
+/// What a state on disk knows of its cluster; nothing if there is no state that can be read.
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub epoch: Epoch,
+    /// With their addresses.
+    pub members: Vec<(MasterId, String)>,
+}
+
+impl Stored {
+    pub async fn load(data_dir: &Path) -> Self {
+        let data_dir = data_dir.to_owned();
+        tokio::task::spawn_blocking(move || Self::read(&data_dir)).await.unwrap_or_default()
     }
-    match read_resting_meta(&path) {
-        Ok(meta) => meta.membership.nodes().map(|(id, node)| (MasterId(*id), node.address.clone())).collect(),
-        Err(error) => {
-            debug!(%error, "cannot reach the stored members");
-            Vec::new()
+
+    fn read(data_dir: &Path) -> Self {
+        let path = data_dir.join("state");
+        if !path.join("CURRENT").exists() {
+            return Self::default();
+        }
+        match read_resting_meta(&path) {
+            Ok(meta) => Self {
+                epoch: Epoch::of(meta.applied.as_ref().map_or(0, term_of)),
+                members: meta.membership.nodes().map(|(id, node)| (MasterId(*id), node.address.clone())).collect(),
+            },
+            Err(error) => {
+                debug!(%error, "cannot reach the stored members");
+                Self::default()
+            }
         }
     }
 }
@@ -186,7 +204,7 @@ fn stored_members(data_dir: &Path) -> Vec<(MasterId, String)> {
 /// its configuration and what is readable of its state say.
 #[must_use]
 pub fn has_peers(options: &Options) -> bool {
-    let stored = stored_members(&options.data_dir);
+    let stored = Stored::read(&options.data_dir).members;
     let known = options.peers.iter().map(|peer| peer.id).chain(stored.into_iter().map(|(id, _)| id));
     known.into_iter().any(|id| id != options.id)
 }
@@ -196,6 +214,8 @@ pub fn has_peers(options: &Options) -> bool {
 pub(crate) struct Heard {
     /// The highest epoch.
     pub later: Option<Superseded>,
+    /// Where it already runs, if it is a copy.
+    pub original: Option<String>,
     /// How much of the log it had acknowledged, in which epoch.
     acknowledged: Vec<(Epoch, u64)>,
 }
@@ -212,45 +232,53 @@ impl Heard {
 /// The highest epoch among the peers that answer and have data, whatever their
 /// bootstrap id.
 pub async fn consult(options: &Options) -> Option<Superseded> {
-    hear_as(options, THOROUGH_CONSULTATION, None).await.later
+    hear_as(options, THOROUGH_CONSULTATION, None, None).await.later
 }
 
 /// Asks all peers to which there is a connection within `patience`.
 pub(crate) async fn hear(options: &Options, patience: Duration) -> Heard {
     // What another cluster says this master acknowledged must not condemn its data.
-    hear_as(options, patience, identity::bootstrap_id(&options.data_dir)).await
+    hear_as(options, patience, identity::bootstrap_id(&options.data_dir), Instance::generate(&options.wiring)).await
 }
 
-async fn hear_as(options: &Options, patience: Duration, bootstrap_id: Option<BootstrapId>) -> Heard {
-    let (known, data_dir) = (options.clone(), options.data_dir.clone());
-    let look = move || (known.peers, stored_members(&data_dir));
-    let (configured, stored) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
-    let mut addresses: BTreeMap<MasterId, String> = stored.into_iter().collect();
+async fn hear_as(
+    options: &Options,
+    patience: Duration,
+    bootstrap_id: Option<BootstrapId>,
+    instance: Option<Instance>,
+) -> Heard {
+    let Stored { epoch, members } = Stored::load(&options.data_dir).await;
+    let mut addresses: BTreeMap<MasterId, String> = members.into_iter().collect();
     // Configuration knows better than a membership of before.
-    addresses.extend(configured.into_iter().map(|peer| (peer.id, peer.address)));
+    addresses.extend(options.peers.iter().map(|peer| (peer.id, peer.address.clone())));
     addresses.remove(&options.id);
     let answers = addresses.into_iter().map(|(id, address)| async move {
         // Nobody listens to what happens to the link.
         let (events, _) = mpsc::unbounded_channel();
-        let introduction = Introduction::new(bootstrap_id, None);
+        let introduction = Introduction::new(bootstrap_id, instance, None);
         let link = Link::start_with(id, address, options.wiring.clone(), options.timings.clone(), events, introduction);
         let asked = async {
             let mut client = tokio::select! {
                 client = link.ready_client(patience) => client?,
                 () = link.refused() => return None,
             };
-            let reply = timeout(ANSWER, client.describe(DescribeRequest {})).await.ok()?.ok()?.into_inner();
+            let reply = match timeout(ANSWER, client.describe(DescribeRequest {})).await.ok()? {
+                Ok(reply) => reply.into_inner(),
+                Err(status) => return refused_for(&status, epoch).map(Err),
+            };
             let own = reply.acknowledged.iter().filter(|told| told.node_id == options.id.0);
             let acknowledged = own.map(|told| told.next_log_index).max().unwrap_or(0);
             let counts = reply.cluster_id == options.cluster_id && Stage::of(reply.beginning) != Stage::Blank;
-            counts.then_some((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged))
+            counts.then_some(Ok((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged)))
         };
         let answer = asked.await;
         link.stop();
         answer
     });
-    let answers: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
+    let outcomes: Vec<Result<(Superseded, u64), String>> = join_all(answers).await.into_iter().flatten().collect();
+    let answers: Vec<(Superseded, u64)> = outcomes.iter().flatten().copied().collect();
     Heard {
+        original: outcomes.into_iter().find_map(Result::err),
         later: answers.iter().map(|(told, _)| *told).max_by_key(|told| told.epoch),
         acknowledged: answers.iter().map(|(told, next)| (told.epoch, *next)).collect(),
     }

@@ -377,6 +377,9 @@ impl Core {
         if self.condemned.is_cancelled() {
             return Err(Status::unavailable("this master's data is unusable; shutting down"));
         }
+        if self.guard.original().is_some() {
+            return Err(Status::unavailable("this master is a duplicate; shutting down"));
+        }
         Ok(())
     }
 
@@ -417,7 +420,7 @@ impl Core {
 
     /// Whether the data hold all that elections need.
     pub(crate) fn is_complete(&self) -> bool {
-        if self.condemned.is_cancelled() {
+        if self.condemned.is_cancelled() || self.guard.original().is_some() {
             return false;
         }
         if self.beginning.stage() != Stage::Incomplete {

@@ -308,6 +308,7 @@ impl Core {
         let began = Instant::now();
         match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(DescribeRequest {})).await {
             Ok(Ok(reply)) => {
+                self.guard.note_description(&link, reply.metadata());
                 let (took, told) = (began.elapsed(), Description::of(reply.into_inner()));
                 link.latency.note_round_trip(began, began + took);
                 link.latency.note_sync(told.sync.unwrap_or_default());
@@ -331,7 +332,11 @@ impl Core {
                 }
                 None
             }
-            _ => None,
+            Ok(Err(status)) => {
+                self.note_refusal(&status);
+                None
+            }
+            Err(_) => None,
         }
     }
 

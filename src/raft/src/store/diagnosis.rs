@@ -24,6 +24,8 @@ impl Core {
     pub(crate) fn doubt(&self) -> Option<String> {
         if self.condemned.is_cancelled() {
             Some("its data cannot be used any more".to_owned())
+        } else if let Some(original) = self.guard.original() {
+            Some(format!("it is a duplicate of the master at {original}"))
         } else if self.differs_from_leader.load(Ordering::Relaxed) {
             Some("its state differs from the leader's, and no majority confirms either".to_owned())
         } else {

@@ -48,6 +48,8 @@ use tracing::{info, warn};
 
 use crate::backup::{Header, Pieces};
 use crate::disk::{DiskGuard, SpaceProbe, system_probe};
+use crate::duplicate::guard::{self, Guard};
+use crate::duplicate::{self, Duplicate};
 use crate::election::timer::ElectionTimer;
 use crate::epoch::Epoch;
 use crate::error::{OpenError, chain};
@@ -173,6 +175,7 @@ pub(crate) struct Core {
     /// Set until a majority confirms the state here.
     pub differs_from_leader: AtomicBool,
     pub callers: bootstrap_id::Callers,
+    pub guard: Guard,
     /// One more than the last entry after which a peer was seen to have the same
     /// state.
     pub next_compared: AtomicU64,
@@ -292,6 +295,9 @@ impl RaftStore {
     pub async fn open_with(options: Options, space: SpaceProbe) -> Result<Self, OpenError> {
         let config = options.raft_config()?;
         let heard = rejoin::hear(&options, rejoin::CONSULTATION).await;
+        if let Some(original) = heard.original.clone() {
+            return Err(OpenError::Raft(duplicate::step_down(&options, original).await));
+        }
         let mut opening = options.clone();
         opening.bounds.write_buffer_bytes = staggered(options.bounds.write_buffer_bytes as u64, options.id) as usize;
         let own = Own {
@@ -362,6 +368,7 @@ impl RaftStore {
             diverged: AtomicBool::new(false),
             differs_from_leader: AtomicBool::new(false),
             callers: bootstrap_id::Callers::default(),
+            guard: Guard::default(),
             next_compared: AtomicU64::new(0),
             own,
             reads_level: options.reads,
@@ -395,6 +402,7 @@ impl RaftStore {
             describe::observe(Arc::clone(&core)).boxed(),
             ticks::run(Arc::clone(&core)).boxed(),
             steward::run(Arc::clone(&core)).boxed(),
+            guard::run(Arc::clone(&core)).boxed(),
         ];
         let handles = tasks.into_iter().map(|task| tokio::spawn(supervise(task, core.panicked.clone()))).collect();
         let tasks = Tasks { stop, links, state: shared_state, handles: Mutex::new(handles) };
@@ -529,6 +537,12 @@ impl RaftStore {
         told
     }
 
+    /// The copies of members that tried to start within the last minute.
+    #[must_use]
+    pub fn duplicates(&self) -> Vec<Duplicate> {
+        self.core.guard.duplicates()
+    }
+
     /// Makes a snapshot now, or when the last one has been sent to a peer; it is
     /// there when [`Status::snapshot_index`] says so.
     pub async fn trigger_snapshot(&self) {
@@ -654,6 +668,7 @@ impl RaftStore {
             () = self.core.expelled.cancelled() => Some(format!("this master {}", register::REMOVED)),
             () = self.core.condemned.cancelled() => Some("its data cannot be used any more".to_owned()),
             () = self.core.panicked.cancelled() => Some("a task of the replica panicked".to_owned()),
+            reason = self.core.guard.stepped_down() => Some(reason),
             reason = self.raft_stopped() => reason,
         }
     }
