@@ -16,6 +16,8 @@ pub const MASTER_STATE: &[&str] = &[
     "damage.txt",
     "damaged",
     "damaged-#",
+    "duplicate.json",
+    "duplicate.tmp",
     "exchange.json",
     "exchange.tmp",
     "identity.json",

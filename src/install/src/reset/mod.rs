@@ -63,8 +63,15 @@ impl Plan {
             return Ok(None);
         }
         plan.check_machine().await?;
-        plan.check_cluster().await?;
+        if !plan.is_duplicate() {
+            plan.check_cluster().await?;
+        }
         Ok(Some(plan))
+    }
+
+    /// Whether this machine is a copy of a master. The member and the Node are then the original's, and must stay.
+    fn is_duplicate(&self) -> bool {
+        self.installed.master.as_ref().is_some_and(|it| barque_raft::duplicate::is_marked(&it.data_dir))
     }
 
     fn refuse(&self, reason: String) -> Result<(), Error> {
@@ -204,8 +211,9 @@ impl Plan {
     pub async fn run(self) -> Result<(), Error> {
         let mut left = Vec::new();
         let mut cluster_survives = self.cluster.is_some();
+        let leaves = !self.is_last_master && !self.is_duplicate();
         // First, because the cluster may refuse.
-        if let Some(master) = self.installed.master.as_ref().filter(|_| !self.is_last_master)
+        if let Some(master) = self.installed.master.as_ref().filter(|_| leaves)
             && !self.leave(master).await?
         {
             cluster_survives = false;
@@ -214,7 +222,7 @@ impl Plan {
         self.stop_services().await?;
         if let Some(node) = &self.installed.node {
             let containers_removed = self.clean_node(node).await?;
-            if !self.is_last_master {
+            if leaves {
                 left.extend(self.delete_node(node, containers_removed).await);
             }
         } else if let Some(data_dir) = self.data_dirs()[1].filter(|dir| dir.join("pods").exists()) {
@@ -377,6 +385,9 @@ impl fmt::Display for Plan {
                 Some(Cluster { status, .. }) => {
                     let voters = status.members.iter().filter(|it| it.voter && it.id != *id).count();
                     writeln!(f, "  - remove master {name} from the cluster (voters left: {voters})")?;
+                }
+                None if self.is_duplicate() => {
+                    writeln!(f, "  - wipe this duplicate of master {name}; the original stays in the cluster")?;
                 }
                 None if self.is_last_master => {
                     writeln!(f, "  - DESTROY THE CLUSTER and all its objects: {name} is its last master")?;
