@@ -36,6 +36,12 @@ groups:
         annotations:
           summary: "The state of {{ $labels.instance }} differs from that of a peer"
           action: "Find out which of them is wrong: docs/operate/disaster-recovery.md#diverged-state."
+      - alert: BarqueDuplicateMaster
+        expr: max by (member, original, copy) (barque_raft_duplicate_master{job="barque"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Two machines are master {{ $labels.member }}: {{ $labels.original }} and its copy {{ $labels.copy }}"
+          action: "Run `barque reset` on the copy: docs/operate/membership.md#a-master-was-cloned."
       - alert: BarqueUpgradeUnfinished
         expr: max(barque_raft_feature_level_read{job="barque"}) > max(barque_raft_feature_level{job="barque"})
         for: 1d

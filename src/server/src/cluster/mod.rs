@@ -7,6 +7,7 @@ mod admit;
 mod authority;
 mod backups;
 mod config;
+mod duplicates;
 mod keys;
 mod links;
 mod network;

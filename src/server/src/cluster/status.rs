@@ -192,6 +192,7 @@ impl ClusterPaths {
         status.problems.extend(links::problems(&broken_links));
         status.problems.extend(crate::unique_pods::problems(&self.store.view().snapshot(), Term(status.term)));
         status.problems.extend(crate::cluster_settings::reports::problems(&self.store));
+        status.problems.extend(super::duplicates::problems(&self.store));
         report(&Response { status, storage, broken_links })
     }
 }
