@@ -18,6 +18,7 @@ mod dev;
 mod dev_hosts;
 mod disk_full;
 mod dns;
+mod duplicate_master;
 mod extensions;
 mod failover;
 mod identities;
