@@ -219,7 +219,8 @@ jepsen: packages ## Inject faults into a cluster and check its consistency (ARGS
 	$(call compile,--bin barque-jepsen)
 	@# A binary of its own, which can be told to fail. The ordinary one comes back with the next build.
 	cargo build $(WORKSPACE) --bin barque --features barque/faults
-	@mkdir -p $(CARGO_TARGET_DIR)/faults && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
+	@# An unchanged binary is a hard link to the last one, which mv would refuse to replace.
+	@mkdir -p $(CARGO_TARGET_DIR)/faults && rm -f $(CARGO_TARGET_DIR)/faults/barque && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
 	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque BARQUE_PREVIOUS_BIN=$(BARQUE_PREVIOUS_BIN) $(OUT)/barque-jepsen \
 	  $(if $(MIXED),--previous $(or $(BARQUE_PREVIOUS_BIN),$(PREVIOUS)/barque)) $(ARGS)
 
