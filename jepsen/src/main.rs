@@ -18,6 +18,7 @@ mod record;
 mod report;
 mod restore;
 mod run;
+mod site;
 mod table;
 mod verdict;
 mod workload;

@@ -3,7 +3,7 @@
 use barque_history::Violation;
 use barque_history::appends::Writer;
 
-use super::fault::{Expected, Fault};
+use crate::site::fault::{Expected, Fault};
 use crate::verdict::violation;
 
 /// A healthy cluster at one moment.

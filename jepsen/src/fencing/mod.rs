@@ -2,30 +2,27 @@
 //! while its host fails, on test hosts with Docker and an emulated watchdog.
 
 mod check;
-mod fault;
-mod nemesis;
-mod site;
 mod summary;
+mod workload;
 
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_faults::Bug;
-use barque_history::appends::TWO_WRITERS;
 use barque_tests::wait::DEADLINE;
 use clap::Args;
-use futures::FutureExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use self::fault::Fault;
-use self::nemesis::Nemesis;
-use self::site::{HOSTS, Site};
 use self::summary::{Round, Summary};
-use crate::cluster::{self, Harness};
+use self::workload::{WRITER, Workload};
+use crate::cluster::Harness;
+use crate::site::fault::{Expected, Fault};
+use crate::site::nemesis::{DETECTION, DOCKER_GRACE, Nemesis};
+use crate::site::run::{check_armed, one_of, verdict_on, without_panic};
+use crate::site::{HOSTS, Site};
 use crate::verdict::Verdict;
 
 /// The planted bugs that only this kind of run can catch.
@@ -67,8 +64,7 @@ pub struct Options {
 }
 
 fn fencing_bug(name: &str) -> Result<Bug, String> {
-    let found = Bug::find(name).filter(|bug| BUGS.contains(bug));
-    found.ok_or_else(|| format!("expected {}", BUGS.map(Bug::name).join(" or ")))
+    one_of(&BUGS, name)
 }
 
 /// What a run does.
@@ -111,84 +107,92 @@ impl Plan {
             recovery: Duration::from_secs(options.recovery),
         }
     }
+
+    /// How long a fault lasts unless another writer takes over. `wait` is the leader's.
+    fn limit(&self, fault: Fault, wait: Duration) -> Duration {
+        match fault {
+            Fault::Busy => self.busy,
+            Fault::DockerHung | Fault::DockerKilled => DOCKER_GRACE + wait + self.recovery,
+            _ if fault.expected() == Expected::Replaced => wait + self.recovery,
+            _ => wait + DETECTION,
+        }
+    }
 }
 
 /// Runs the command.
 pub async fn execute(options: &Options) -> Harness<Verdict> {
-    if options.bug.is_some() && !cluster::is_armed() {
-        return Err("--bug needs a binary built with `--features faults`, as by `make jepsen`".into());
-    }
+    check_armed(options.bug)?;
     let summary = recorded(&Plan::from_options(options), &options.store).await?;
     let Some(bug) = options.bug else { return Ok(summary.verdict()) };
-    let caught = summary.kinds().contains(TWO_WRITERS);
-    println!("{} was {}", bug.name(), if caught { "caught" } else { "NOT caught" });
-    Ok(match (caught, &summary.broken) {
-        (true, _) => Verdict::Passed,
-        (false, None) => Verdict::Failed,
-        (false, Some(_)) => Verdict::Inconclusive,
-    })
+    Ok(verdict_on(bug, &summary.violations, summary.broken.is_some()))
 }
 
 /// Executes a plan, prints its summary, and keeps that and the logs in a new directory of `all`.
 pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
     let store = crate::report::directory(all, plan.seed)?;
     println!("seed {}; {}", plan.seed, store.display());
-    let site = without_panic(Site::launch(plan.lease, plan.bug)).await?;
+    let site = without_panic(Site::launch(plan.lease, plan.bug, &[WRITER])).await?;
+    let workload = Workload { site: &site, needs_watchdog: plan.bug.is_none() };
+    workload.create().await?;
     let mut summary = Summary { seed: plan.seed, lease_seconds: plan.lease.as_secs(), ..Summary::default() };
-    let outcome = without_panic(rounds(plan, &site, &mut summary)).await;
+    let outcome = without_panic(rounds(plan, &workload, &mut summary)).await;
     summary.broken = outcome.err().map(|error| error.to_string());
-    summary.violations.extend(site.check_appends());
-    summary.acknowledged = site.acknowledgements().count();
+    summary.violations.extend(workload.check_appends());
+    summary.acknowledged = site.acknowledgements(WRITER).count();
     println!("\n{}", summary.text());
     std::fs::write(store.join("summary.json"), serde_json::to_vec_pretty(&summary)?)?;
     site.keep_logs(&store)?;
     Ok(summary)
 }
 
-/// The tests' host helpers panic when they fail.
-async fn without_panic<T>(work: impl Future<Output = Harness<T>>) -> Harness<T> {
-    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| Err("the harness failed; see above".into()))
-}
-
 /// Runs all rounds, or until the first violation.
-async fn rounds(plan: &Plan, site: &Site, summary: &mut Summary) -> Harness<()> {
+async fn rounds(plan: &Plan, workload: &Workload<'_>, summary: &mut Summary) -> Harness<()> {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut faults = plan.faults.repeat(usize::from(plan.rounds));
     faults.shuffle(&mut random);
     for fault in faults {
-        round(plan, site, fault, &mut random, summary).await?;
-        if !summary.violations.is_empty() || !site.check_appends().is_empty() {
+        round(plan, workload, fault, &mut random, summary).await?;
+        if !summary.violations.is_empty() || !workload.check_appends().is_empty() {
             break;
         }
     }
     Ok(())
 }
 
-async fn round(plan: &Plan, site: &Site, fault: Fault, random: &mut StdRng, summary: &mut Summary) -> Harness<()> {
+async fn round(
+    plan: &Plan,
+    workload: &Workload<'_>,
+    fault: Fault,
+    random: &mut StdRng,
+    summary: &mut Summary,
+) -> Harness<()> {
+    let site = workload.site;
     let unfit = |why: String| format!("before {}: {why}", fault.name());
-    let node = site.settle(DEADLINE).await?.map_err(unfit)?.writer.node;
+    let node = workload.settle(DEADLINE).await?.map_err(unfit)?.writer.node;
     // The leader is the first, second or third host, counting from the writer's.
     let offset: usize = random.random_range(usize::from(fault == Fault::LeaderChangeInWait)..HOSTS.len());
     let position = HOSTS.iter().position(|host| *host == node).unwrap_or(0);
     let leader = site.lead_from(HOSTS[(position + offset) % HOSTS.len()]).await;
     sleep(STEADY).await;
-    let before = site.settle(DEADLINE).await?.map_err(unfit)?;
+    let before = workload.settle(DEADLINE).await?.map_err(unfit)?;
 
     let (survivor, reboots) = (HOSTS[random.random_range(0..HOSTS.len())], random.random_bool(0.5));
     let hit = site.now();
-    let replaced =
-        Nemesis { site, plan, fault, writer: &before.writer, leader: &leader, survivor, reboots }.run().await?;
-    let mut after = site.settle(plan.recovery).await?;
+    let nemesis =
+        Nemesis { site, fault, host: &before.writer.node, leader: &leader, survivor, reboots, busy: plan.busy };
+    let is_replaced = || site.acknowledgements(WRITER).newest().is_some_and(|(writer, _)| writer != before.writer);
+    let replaced = nemesis.run(plan.limit(fault, site.release_wait()), is_replaced).await?;
+    let mut after = workload.settle(plan.recovery).await?;
     if after.is_ok() {
         sleep(STEADY).await;
-        after = site.settle(plan.recovery).await?;
+        after = workload.settle(plan.recovery).await?;
     }
     summary.violations.extend(check::check(fault, &before, replaced, &after));
 
     let host = before.writer.node.clone();
     let resets = site.hosts.bed().watchdog(&host)?.resets;
-    let successor = site.acknowledgements().newest().filter(|(writer, _)| *writer != before.writer);
-    let gap = site.acknowledgements().longest_gap(hit, site.now());
+    let successor = site.acknowledgements(WRITER).newest().filter(|(writer, _)| *writer != before.writer);
+    let gap = site.acknowledgements(WRITER).longest_gap(hit, site.now());
     let round = Round {
         fault,
         gap_ms: gap / MILLISECOND,
@@ -200,7 +204,7 @@ async fn round(plan: &Plan, site: &Site, fault: Fault, random: &mut StdRng, summ
     };
     println!("{}", round.line());
     if after.is_ok() && (round.reset || fault == Fault::PowerOff) {
-        site.replace_bystander(&round.host).await?;
+        workload.replace_bystander(&round.host).await?;
     }
     summary.rounds.push(round);
     Ok(())

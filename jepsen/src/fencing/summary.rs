@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use barque_history::{Violation, gaps};
 use serde::Serialize;
 
-use super::fault::Fault;
+use crate::site::fault::Fault;
 use crate::verdict::Verdict;
 
 /// One fault and what the writer's client saw of it.

@@ -2,51 +2,49 @@
 
 use std::time::Duration;
 
-use barque_history::appends::Writer;
 use barque_netns::bed::WATCHDOG_TIMEOUT;
 use barque_tests::hosts::Daemon;
 use barque_tests::process;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::Plan;
-use super::fault::{Expected, Fault};
-use super::site::{HOSTS, POLL, Program, Site};
+use super::fault::Fault;
+use super::{HOSTS, POLL, Program, STOP_TIME, Site};
 use crate::cluster::Harness;
 
-/// The time that an agent gets to stop its Pods; see RFD 0017.
-const STOP_TIME: Duration = Duration::from_secs(5);
 /// The period of lease renewals, and so the uncertainty of when a lease ends.
 const RENEWAL: Duration = Duration::from_secs(2);
 /// Added to the wait for the leader to notice a fault.
-const DETECTION: Duration = Duration::from_secs(8);
+pub const DETECTION: Duration = Duration::from_secs(8);
 /// How long Docker may be silent before the agent reports its Node as not ready.
-const DOCKER_GRACE: Duration = Duration::from_secs(30);
+pub const DOCKER_GRACE: Duration = Duration::from_secs(30);
 /// How long a fault outlasts the failover, so that a surviving writer leaves evidence.
 const OVERLAP: Duration = Duration::from_secs(3);
 const SECOND: Duration = Duration::from_secs(1);
 const BUSY_THREADS_PER_PROCESSOR: usize = 4;
 
-/// One fault, aimed at one writer.
+/// One fault, aimed at a writer's host.
 pub struct Nemesis<'a> {
     pub site: &'a Site,
-    pub plan: &'a Plan,
     pub fault: Fault,
-    pub writer: &'a Writer,
+    pub host: &'a str,
     /// The leader's host.
     pub leader: &'a str,
     /// The host whose master survives a quorum loss.
     pub survivor: &'a str,
     /// Whether a host that is reset boots at once, rather than after the failover.
     pub reboots: bool,
+    /// How long [`Fault::Busy`] lasts.
+    pub busy: Duration,
 }
 
 impl Nemesis<'_> {
-    /// Returns whether another container took over while the fault lasted. What was killed stays down.
-    pub async fn run(&self) -> Harness<bool> {
+    /// Holds the fault until `is_replaced` or for `limit`, and returns whether the former came first.
+    /// What was killed stays down.
+    pub async fn run(&self, limit: Duration, is_replaced: impl Fn() -> bool) -> Harness<bool> {
         self.inject().await?;
-        let replaced = self.hold().await?;
-        self.site.hosts.bed().heal(&[self.host()])?;
+        let replaced = self.hold(limit, is_replaced).await?;
+        self.site.hosts.bed().heal(&[self.host])?;
         self.filter("add table bridge nemesis; delete table bridge nemesis")?;
         for program in [Program::Holder, Program::Docker, Program::Agent] {
             self.signal_if_running(program, Signal::SIGCONT);
@@ -54,19 +52,10 @@ impl Nemesis<'_> {
         Ok(replaced)
     }
 
-    fn host(&self) -> &str {
-        &self.writer.node
-    }
-
-    /// How long the leader waits before it releases a Pod.
-    fn wait(&self) -> Duration {
-        self.plan.lease + STOP_TIME + 2 * WATCHDOG_TIMEOUT
-    }
-
     async fn inject(&self) -> Harness<()> {
-        let (hosts, host) = (&self.site.hosts, self.host());
+        let (hosts, host) = (&self.site.hosts, self.host);
         // The earliest time at which the holder of a hung agent stops pinging.
-        let deadline = (self.plan.lease + STOP_TIME).saturating_sub(RENEWAL);
+        let deadline = (self.site.lease + STOP_TIME).saturating_sub(RENEWAL);
         let almost_timeout = WATCHDOG_TIMEOUT.saturating_sub(SECOND);
         match self.fault {
             Fault::PowerOff => hosts.bed().power_off(host)?,
@@ -75,7 +64,7 @@ impl Nemesis<'_> {
             Fault::PartitionOutbound => self.drop_packets("saddr")?,
             Fault::LeaderChangeInWait => {
                 hosts.bed().partition(&[host])?;
-                sleep(self.wait() / 2).await;
+                sleep(self.site.release_wait() / 2).await;
                 self.restart(self.leader, Daemon::Master).await;
             }
             Fault::AgentKilled => hosts.kill(host, Daemon::Agent).await,
@@ -112,26 +101,18 @@ impl Nemesis<'_> {
                     hosts.kill(master, Daemon::Master).await;
                 }
             }
-            Fault::Busy => keep_busy(self.plan.busy)?,
+            Fault::Busy => keep_busy(self.busy)?,
         }
         Ok(())
     }
 
-    /// Waits for another writer, or until one would have come.
-    async fn hold(&self) -> Harness<bool> {
-        let limit = match self.fault {
-            Fault::Busy => self.plan.busy,
-            Fault::DockerHung | Fault::DockerKilled => DOCKER_GRACE + self.wait() + self.plan.recovery,
-            fault if fault.expected() == Expected::Replaced => self.wait() + self.plan.recovery,
-            _ => self.wait() + DETECTION,
-        };
+    async fn hold(&self, limit: Duration, is_replaced: impl Fn() -> bool) -> Harness<bool> {
         let end = Instant::now() + limit;
         while Instant::now() < end {
-            if self.reboots && self.fault != Fault::PowerOff && self.site.hosts.bed().host(self.host()).is_err() {
-                self.site.start_host(self.host())?;
+            if self.reboots && self.fault != Fault::PowerOff && self.site.hosts.bed().host(self.host).is_err() {
+                self.site.start_host(self.host)?;
             }
-            let newest = self.site.acknowledgements().newest();
-            if newest.is_some_and(|(writer, _)| writer != *self.writer) {
+            if is_replaced() {
                 sleep(OVERLAP).await;
                 return Ok(true);
             }
@@ -146,15 +127,15 @@ impl Nemesis<'_> {
     }
 
     fn signal(&self, program: Program, signal: Signal) -> Harness<()> {
-        if self.site.pids(self.host(), program).is_empty() {
-            return Err(format!("{program:?} does not run on {}", self.host()).into());
+        if self.site.pids(self.host, program).is_empty() {
+            return Err(format!("{program:?} does not run on {}", self.host).into());
         }
         self.signal_if_running(program, signal);
         Ok(())
     }
 
     fn signal_if_running(&self, program: Program, signal: Signal) {
-        for pid in self.site.pids(self.host(), program) {
+        for pid in self.site.pids(self.host, program) {
             // The host may be reset at any moment.
             let _ = process::signal(pid, signal);
         }
@@ -162,7 +143,7 @@ impl Nemesis<'_> {
 
     /// Drops the packets between hosts that have the writer's host as `saddr` or `daddr`.
     fn drop_packets(&self, field: &str) -> Harness<()> {
-        let address = self.site.hosts.ipv4(self.host());
+        let address = self.site.hosts.ipv4(self.host);
         self.filter(&format!(
             "add table bridge nemesis; add chain bridge nemesis one_way {{ type filter hook forward priority 0; }}; \
              add rule bridge nemesis one_way ip {field} {address} drop"

@@ -1,4 +1,4 @@
-//! The faults of a fencing run, and what each may do to the cluster.
+//! The faults of a run on test hosts, and what each may do to the cluster.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -49,7 +49,7 @@ pub enum Fault {
     Busy,
 }
 
-/// What a fault means for the writer.
+/// What a fault means for a fenced writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
     /// Its container must keep running.

@@ -1,0 +1,107 @@
+//! What a fencing run puts on the cluster: one fenced writer, and a bystander Pod on each host.
+
+use std::time::Duration;
+
+use barque_history::Violation;
+use barque_history::appends::{self, Acknowledgements};
+use barque_tests::docker::IMAGE;
+use barque_tests::wait::DEADLINE;
+use barque_tests::wait_for;
+use serde_json::{Value, json};
+
+use super::check::{HostState, State};
+use crate::cluster::Harness;
+use crate::site::{HOSTS, Site, writer_container};
+
+/// The name of the writer's files.
+pub const WRITER: &str = "appends";
+/// A writer that has acknowledged nothing for this long counts as stopped.
+const SILENCE: Duration = Duration::from_secs(2);
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const BYSTANDER: &str = "docker ps --quiet --filter label=barque.io/container=bystander \
+    | xargs --no-run-if-empty docker inspect --format '{{.Id}} {{.State.StartedAt}}'";
+
+pub struct Workload<'a> {
+    pub site: &'a Site,
+    /// An agent with a planted bug may never start its watchdog.
+    pub needs_watchdog: bool,
+}
+
+impl Workload<'_> {
+    /// Creates the Pods, without waiting for them.
+    pub async fn create(&self) -> Harness<()> {
+        self.site.create_claim("default", "data", "ReadWriteOnce").await?;
+        self.site.create("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set()).await?;
+        for host in HOSTS {
+            self.site.create(PODS, &bystander(host)).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a host a new bystander. Each reboot doubles the old one's restart back-off, up to minutes.
+    pub async fn replace_bystander(&self, host: &str) -> Harness<()> {
+        let (path, pod) = (format!("{PODS}/on-{host}"), bystander(host));
+        wait_for(DEADLINE, || async {
+            let response = self.site.client(HOSTS[0]).delete(&path).await.map_err(|error| error.to_string())?;
+            if response.status.as_u16() == 404 { Ok(()) } else { Err(format!("the bystander on {host} still exists")) }
+        })
+        .await?;
+        self.site.create(PODS, &pod).await
+    }
+
+    /// Checks the file against all acknowledgements so far.
+    pub fn check_appends(&self) -> Vec<Violation> {
+        self.site.check_appends(WRITER, Acknowledgements::check)
+    }
+
+    /// Starts whatever is down and waits for a healthy cluster. The inner error says why there was none in time.
+    pub async fn settle(&self, timeout: Duration) -> Harness<Result<State, String>> {
+        self.site.settle(timeout, || self.state()).await
+    }
+
+    async fn state(&self) -> Result<State, String> {
+        let watchdog = |host: &str| self.site.hosts.bed().watchdog(host).map_err(|error| error.to_string());
+        let mut hosts = Vec::new();
+        for name in HOSTS {
+            self.site.check_ready(name).await?;
+            let bystander = self.site.hosts.sh(name, BYSTANDER).await.stdout;
+            if bystander.is_empty() {
+                return Err(format!("the bystander on {name} does not run"));
+            }
+            hosts.push(HostState { name, bystander, resets: watchdog(name)?.resets });
+        }
+        let pod = self.site.get(HOSTS[0], "/api/v1/namespaces/default/pods/writer-0").await?;
+        let newest = self.site.acknowledgements(WRITER).newest();
+        let writing = newest.filter(|(writer, progress)| {
+            pod["metadata"]["uid"] == writer.pod.as_str()
+                && Duration::from_nanos(self.site.now().saturating_sub(progress.last)) < SILENCE
+        });
+        let (writer, _) = writing.ok_or_else(|| format!("the writer acknowledges nothing: {}", pod["status"]))?;
+        if self.needs_watchdog && !watchdog(&writer.node)?.running {
+            return Err(format!("the watchdog of {} does not run", writer.node));
+        }
+        Ok(State { writer, hosts })
+    }
+}
+
+fn stateful_set() -> Value {
+    let labels = json!({"app": "writer"});
+    let template = json!({
+        "metadata": {"labels": labels, "annotations": {"barque.dev/failover": "fence"}},
+        "spec": {
+            "containers": [writer_container(WRITER, appends::SCRIPT)],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
+        },
+    });
+    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "writer"}, "spec": {
+        "replicas": 1, "serviceName": "writer", "selector": {"matchLabels": labels}, "template": template,
+    }})
+}
+
+fn bystander(host: &str) -> Value {
+    let container = json!({"name": "bystander", "image": IMAGE, "command": ["sleep", "31536000"]});
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("on-{host}")}, "spec": {
+        "nodeName": host, "tolerations": [{"operator": "Exists"}], "terminationGracePeriodSeconds": 1,
+        "containers": [container],
+    }})
+}
