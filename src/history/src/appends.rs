@@ -28,6 +28,27 @@ while :; do
 done
 "#;
 
+/// As [`SCRIPT`], for several writers on a small machine: four records a second, and no sync.
+/// Like a database, it writes for three more seconds after SIGTERM. Without `$POD_UID` it goes by
+/// its host name.
+pub const LINGERING_SCRIPT: &str = r#"set -e
+left=-1
+trap 'left=12; trap "" TERM' TERM
+pod=${POD_UID:-$(busybox hostname)}
+incarnation=$(busybox cut -c1-8 /proc/sys/kernel/random/uuid)
+echo >>"$LOG"
+sequence=0
+while [ "$left" != 0 ]; do
+  left=$((left - 1))
+  sequence=$((sequence + 1))
+  record="$pod ${NODE:-unknown} $incarnation $sequence ."
+  echo "$record" >>"$LOG"
+  echo "$record" >"$ACK.$incarnation"
+  busybox mv -f "$ACK.$incarnation" "$ACK"
+  busybox usleep 250000
+done
+"#;
+
 /// The kind of violation in which a writer wrote after its successor had begun.
 pub const TWO_WRITERS: &str = "two-writers";
 /// The kind of violation in which an acknowledged record is not in the file.
@@ -56,6 +77,32 @@ fn parse(line: &str) -> Option<(Writer, u64)> {
     let [pod, node, incarnation, sequence, "."] = words[..] else { return None };
     let writer = Writer { pod: pod.to_owned(), node: node.to_owned(), incarnation: incarnation.to_owned() };
     Some((writer, sequence.parse().ok()?))
+}
+
+/// Which writers must not overlap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Between {
+    /// Any two.
+    Containers,
+    /// Two on different nodes.
+    Nodes,
+}
+
+/// Each writer that wrote after another one had begun.
+fn overlaps(log: &str, between: Between) -> Vec<Violation> {
+    // The numbers of each writer's first and last line.
+    let mut spans: BTreeMap<Writer, (usize, usize)> = BTreeMap::new();
+    for (line, number) in log.lines().zip(1..) {
+        if let Some((writer, _)) = parse(line) {
+            spans.entry(writer).or_insert((number, number)).1 = number;
+        }
+    }
+    let overlap = |(writer, &(first, last)): (&Writer, &(usize, usize))| {
+        let mut rivals = spans.iter().filter(|(other, _)| between == Between::Containers || other.node != writer.node);
+        let (other, (began, _)) = rivals.find(|(_, (began, _))| first < *began && *began < last)?;
+        Some(Violation::new(TWO_WRITERS, format!("{writer} wrote line {last} after {other} had begun in line {began}")))
+    };
+    spans.iter().filter_map(overlap).collect()
 }
 
 /// What one writer has acknowledged.
@@ -94,6 +141,12 @@ impl Acknowledgements {
         newest.map(|(writer, progress)| (writer.clone(), *progress))
     }
 
+    /// The writer that acknowledged last.
+    pub fn latest(&self) -> Option<(Writer, Progress)> {
+        let latest = self.writers.iter().max_by_key(|(_, progress)| progress.last);
+        latest.map(|(writer, progress)| (writer.clone(), *progress))
+    }
+
     /// The number of acknowledged records.
     pub fn count(&self) -> u64 {
         self.writers.values().map(|progress| progress.sequence).sum()
@@ -111,25 +164,38 @@ impl Acknowledgements {
 
     /// Checks the content of `$LOG`, which must have been read after the last acknowledgement.
     pub fn check(&self, log: &str) -> Vec<Violation> {
-        let mut written: BTreeMap<Writer, BTreeSet<u64>> = BTreeMap::new();
+        let mut written: BTreeSet<Writer> = BTreeSet::new();
         // Each writer that came too late, with the first evidence.
         let mut late: BTreeMap<Writer, String> = BTreeMap::new();
         let mut previous: Option<Writer> = None;
         for (index, line) in log.lines().enumerate() {
-            let Some((writer, sequence)) = parse(line) else { continue };
+            let Some((writer, _)) = parse(line) else { continue };
             if let Some(other) = previous.as_ref().filter(|other| **other != writer) {
                 // A Pod may restart its container, but not once another Pod has taken over.
-                let superseded = written.contains_key(&writer)
-                    || (other.pod != writer.pod && written.keys().any(|earlier| earlier.pod == writer.pod));
+                let superseded = written.contains(&writer)
+                    || (other.pod != writer.pod && written.iter().any(|earlier| earlier.pod == writer.pod));
                 if superseded && !late.contains_key(other) {
                     let evidence = || format!("{writer} wrote line {} after {other} had begun", index + 1);
                     late.entry(writer.clone()).or_insert_with(evidence);
                 }
             }
-            written.entry(writer.clone()).or_default().insert(sequence);
+            written.insert(writer.clone());
             previous = Some(writer);
         }
-        let mut found: Vec<Violation> = late.into_values().map(|detail| Violation::new(TWO_WRITERS, detail)).collect();
+        late.into_values().map(|detail| Violation::new(TWO_WRITERS, detail)).chain(self.losses(log)).collect()
+    }
+
+    /// As [`Self::check`], but a replaced Pod may start again once its successor has stopped, as after a restore.
+    pub fn check_overlap(&self, log: &str, between: Between) -> Vec<Violation> {
+        [overlaps(log, between), self.losses(log)].concat()
+    }
+
+    fn losses(&self, log: &str) -> Vec<Violation> {
+        let mut written: BTreeMap<Writer, BTreeSet<u64>> = BTreeMap::new();
+        for (writer, sequence) in log.lines().filter_map(parse) {
+            written.entry(writer).or_default().insert(sequence);
+        }
+        let mut found = Vec::new();
         for (writer, progress) in &self.writers {
             let (present, acknowledged) = (written.remove(writer).unwrap_or_default(), progress.sequence);
             if let Some(lost) = (1..=acknowledged).find(|sequence| !present.contains(sequence)) {
@@ -173,6 +239,32 @@ mod tests {
         assert_eq!(kinds("ax1 by1 ax2 by2 ax3 by3", "by3"), [TWO_WRITERS], "interleaved Pods");
         assert_eq!(kinds("ax1 ay1 ax2", "ax1"), [TWO_WRITERS], "two containers of one Pod");
         assert_eq!(kinds("ax1 by1 az1", "ax1"), [TWO_WRITERS], "a replaced Pod that starts again");
+    }
+
+    /// Pods `a` and `b` are on one node, and `c` is on another.
+    fn overlap_kinds(log: &str, acknowledged: &str, between: Between) -> Vec<&'static str> {
+        let log = log.split(' ').map(record).collect::<String>().replace("c node", "c other");
+        acknowledgements(acknowledged).check_overlap(&log, between).iter().map(|violation| violation.kind).collect()
+    }
+
+    #[test]
+    fn a_restored_pod_may_follow_its_successor_but_not_overlap_it() {
+        assert_eq!(overlap_kinds("ax1 by1 by2 az1 az2", "az2", Between::Containers), [""; 0]);
+        assert_eq!(overlap_kinds("ax1 by1 az1 by2 az2 by3", "az2", Between::Containers), [TWO_WRITERS]);
+        assert_eq!(overlap_kinds("ax1 ay1 ax2", "ax1", Between::Containers), [TWO_WRITERS]);
+        assert_eq!(overlap_kinds("ax1 by1", "ax2", Between::Containers), [LOST_APPEND]);
+    }
+
+    #[test]
+    fn pods_of_one_node_may_share_a_file() {
+        assert_eq!(overlap_kinds("ax1 by1 ax2 by2 cz1", "ax2", Between::Nodes), [""; 0]);
+        assert_eq!(overlap_kinds("ax1 cz1 by1 ax2", "ax2", Between::Nodes), [TWO_WRITERS]);
+    }
+
+    #[test]
+    fn the_latest_writer_need_not_be_the_newest() {
+        let seen = acknowledgements("ax1 by1 ax2");
+        assert_eq!((seen.latest().unwrap().0.pod, seen.newest().unwrap().0.pod), ("a".to_owned(), "b".to_owned()));
     }
 
     #[test]
