@@ -16,7 +16,7 @@ use crate::plan::Plan;
 use crate::table::Table;
 use crate::verdict::Summary;
 use crate::workload::Workload;
-use crate::{fencing, run};
+use crate::{fencing, run, unique};
 
 /// Options of `barque-jepsen bugs`.
 #[derive(Debug, Args)]
@@ -99,6 +99,9 @@ fn scenario(bug: Bug) -> Plan {
         Bug::TornTail => amnesia(&[Forgetting::TornLog]),
         Bug::Unfenced => with_nodes(of(&[Fault::PauseLeader], [1000, 2000], 30)),
         Bug::FenceTooEarly | Bug::LeaseNeverEnds => unreachable!("{bug:?} has a plan in `fencing`"),
+        Bug::TwinStartsEarly | Bug::EpochForgets | Bug::BootRestartsWriter => {
+            unreachable!("{bug:?} has a plan in `unique`")
+        }
         Bug::Overcommitted => with_nodes(of(&[], [0, 0], 5)),
         Bug::MassEviction => {
             // Nodes count as dead after ten seconds of silence, and have to be there
@@ -200,7 +203,11 @@ fn proofs(bug: Bug) -> &'static [&'static [&'static str]] {
         Bug::AllocatedTwice => &[&["allocated-twice"]],
         Bug::Overcommitted => &[&["overcommitted"]],
         Bug::MassEviction => &[&["evicted"]],
-        Bug::FenceTooEarly | Bug::LeaseNeverEnds => &[&[TWO_WRITERS]],
+        Bug::FenceTooEarly
+        | Bug::LeaseNeverEnds
+        | Bug::TwinStartsEarly
+        | Bug::EpochForgets
+        | Bug::BootRestartsWriter => &[&[TWO_WRITERS]],
     }
 }
 
@@ -222,16 +229,35 @@ fn kinds(summary: &Summary) -> BTreeSet<&'static str> {
     summary.violations.iter().map(|violation| violation.kind).collect()
 }
 
+fn runs_on_hosts(bug: Bug) -> bool {
+    fencing::BUGS.contains(&bug) || unique::BUGS.contains(&bug)
+}
+
+/// The kinds of violations in the run on test hosts that exposes a bug, and why it was aborted.
+async fn on_hosts(
+    bug: Bug,
+    planted: bool,
+    seed: u64,
+    options: &Options,
+) -> Harness<(BTreeSet<&'static str>, Option<String>)> {
+    if unique::BUGS.contains(&bug) {
+        let summary = unique::recorded(&unique::Plan::exposing(bug, planted, seed), &options.store).await?;
+        return Ok((summary.kinds(), summary.broken));
+    }
+    let summary = fencing::recorded(&fencing::Plan::exposing(bug, planted, seed), &options.store).await?;
+    Ok((summary.kinds(), summary.broken))
+}
+
 /// What is seen under the faults of a bug when it is switched off: where
 /// nothing works, every bug would seem to be caught.
 async fn control(bug: Bug, options: &Options, controls: &mut Controls) -> Harness<BTreeSet<&'static str>> {
-    if fencing::BUGS.contains(&bug) {
+    if runs_on_hosts(bug) {
         println!("== no bug, the faults of {}", bug.name());
-        let summary = fencing::recorded(&fencing::Plan::exposing(bug, false, 1), &options.store).await?;
-        if let Some(why) = &summary.broken {
+        let (seen, broken) = on_hosts(bug, false, 1, options).await?;
+        if let Some(why) = broken {
             return Err(format!("a run without any bug came to no verdict: {why}").into());
         }
-        return Ok(summary.kinds());
+        return Ok(seen);
     }
     let healthy = Plan { seed: 1, forgetting: Forgetting::ALL, ..scenario(bug) };
     let faults: Vec<_> = healthy.faults.iter().flatten().map(|fault| fault.name()).collect();
@@ -254,8 +280,8 @@ async fn control(bug: Bug, options: &Options, controls: &mut Controls) -> Harnes
 
 /// The kinds of violations in one run with a bug.
 async fn violations_with(bug: Bug, seed: u64, options: &Options) -> Harness<BTreeSet<&'static str>> {
-    if fencing::BUGS.contains(&bug) {
-        return Ok(fencing::recorded(&fencing::Plan::exposing(bug, true, seed), &options.store).await?.kinds());
+    if runs_on_hosts(bug) {
+        return Ok(on_hosts(bug, true, seed, options).await?.0);
     }
     Ok(kinds(&run::recorded(&plan(bug, seed), &options.store).await?.0))
 }

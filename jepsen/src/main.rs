@@ -20,6 +20,7 @@ mod restore;
 mod run;
 mod site;
 mod table;
+mod unique;
 mod verdict;
 mod workload;
 
@@ -55,6 +56,8 @@ enum Command {
     Fencing(fencing::Options),
     /// Runs the batches that docs/internals/correctness.md is about.
     Record(record::Options),
+    /// Runs a writer of each unique kind under operations and faults, and looks for two writers and lost appends.
+    Unique(unique::Options),
 }
 
 #[derive(Debug, clap::Args)]
@@ -163,6 +166,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
         Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
         Some(Command::Fencing(options)) => return fencing::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
+        Some(Command::Unique(options)) => return unique::execute(&options).await,
         None => {}
     }
     let (summary, store) = run::recorded(&options.run.plan(), &options.run.store).await?;

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use barque_tests::{process, skip_unless};
+use barque_tests::{hosts, process, skip_unless};
 
 /// Keeps out whatever breaks a promise within seconds. The faults are always the
 /// same: whoever looks for others lets `make jepsen` draw them.
@@ -45,4 +45,21 @@ fn a_short_run_finds_nothing() {
     for checker in ["knossos", "elle"] {
         assert!(std::fs::read_dir(run.join(checker)).unwrap().next().is_some(), "no history for {checker}");
     }
+}
+
+/// Keeps out a replacement that starts while a unique Pod is still shutting down.
+#[tokio::test]
+async fn unique_pods_never_overlap_in_deletions_rollouts_and_drains() {
+    if !hosts::available().await {
+        return;
+    }
+    let store = tempfile::tempdir().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_barque-jepsen"))
+        .env("BARQUE_BIN", process::barque())
+        .args(["unique", "--seed", "1", "--faults", "delete-pod,rollout,drain", "--store"])
+        .arg(store.path())
+        .output()
+        .unwrap();
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{out}\n{err}");
 }
