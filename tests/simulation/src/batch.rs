@@ -1,6 +1,7 @@
 //! Many seeds, each in a system of its own; what fails is repeated with ever
 //! fewer faults.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write as _;
 use std::ops::Range;
@@ -11,11 +12,11 @@ use nix::sys::time::TimeValLike;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::Options;
 use crate::bugs::Bug;
 use crate::faults::Fault;
 use crate::run::{Plan, Report};
 use crate::systems::{self, Failure};
+use crate::{Options, unique};
 
 /// What a run is told.
 pub const PLAN: &str = "BARQUE_SIMULATION_PLAN";
@@ -25,6 +26,7 @@ const REPETITIONS: u32 = 60;
 const LINES: usize = 40;
 /// What came of many runs is told after each so many: they may be broken off.
 const NEWS: u64 = 100;
+const UNARMED: &str = "the masters have no bugs to switch on: build with `--features barque/faults`";
 
 /// Reads `20` or `100..200`.
 pub fn seeds(text: &str) -> Result<Range<u64>, Failure> {
@@ -44,15 +46,22 @@ fn plan(options: &Options, seed: u64, bug: Option<Bug>) -> Plan {
 
 /// Runs a plan in a simulated system of its own.
 async fn simulate(plan: &Plan, processor: usize) -> Result<Report, Failure> {
-    let lying = if plan.bug == Some(Bug::LyingDisks) { "yes" } else { "" };
-    let in_masters = plan.bug.and_then(Bug::in_masters).map_or("", barque_faults::Bug::name);
-    let settings = [
-        (PLAN, serde_json::to_string(plan)?),
-        ("BARQUE_SIMULATION_LYING_DISKS", lying.to_owned()),
-        (barque_faults::BUGS, in_masters.to_owned()),
-    ];
+    launch((PLAN, serde_json::to_string(plan)?), plan.seed, plan.bug, processor).await
+}
+
+/// Starts a simulated system that finds its `plan` in an environment variable.
+pub async fn launch(
+    plan: (&'static str, String),
+    seed: u64,
+    bug: Option<Bug>,
+    processor: usize,
+) -> Result<Report, Failure> {
+    let lying = if bug == Some(Bug::LyingDisks) { "yes" } else { "" };
+    let in_masters = bug.and_then(Bug::in_masters).map_or("", barque_faults::Bug::name);
+    let settings =
+        [plan, ("BARQUE_SIMULATION_LYING_DISKS", lying.to_owned()), (barque_faults::BUGS, in_masters.to_owned())];
     let settings = settings.into_iter().filter(|(_, value)| !value.is_empty());
-    Ok(match systems::run(plan.seed, processor, settings).await? {
+    Ok(match systems::run(seed, processor, settings).await? {
         Ok(report) => serde_json::from_slice(&report)?,
         Err((kind, detail)) => Report { violations: vec![(kind.to_owned(), detail)], ..Report::default() },
     })
@@ -114,14 +123,20 @@ impl fmt::Display for Sum {
     }
 }
 
-/// Runs all seeds; whether they were all well.
-pub fn run(options: &Options) -> Result<bool, Failure> {
+/// Checks that the bug can be planted, and makes the directory for traces.
+pub fn prepare(options: &Options) -> Result<(), Failure> {
     if options.bug.is_some_and(|bug| !bug.is_possible()) {
-        return Err("the masters have no bugs to switch on: build with `--features barque/faults`".into());
+        return Err(UNARMED.into());
     }
     if let Some(traces) = &options.traces {
         std::fs::create_dir_all(traces)?;
     }
+    Ok(())
+}
+
+/// Runs all seeds; whether they were all well.
+pub fn run(options: &Options) -> Result<bool, Failure> {
+    prepare(options)?;
     let sum = Mutex::new(Sum::default());
     systems::work(options.jobs, seeds(&options.seeds)?, async |seed, processor| {
         let mut plan = plan(options, seed, options.bug);
@@ -154,24 +169,46 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
     Ok(sum.failed.is_empty())
 }
 
+async fn simulate_seed(
+    options: &Options,
+    is_unique: bool,
+    seed: u64,
+    bug: Option<Bug>,
+    processor: usize,
+) -> Result<Report, Failure> {
+    if is_unique {
+        unique::Plan::draw(options, seed, bug).simulate(processor).await
+    } else {
+        simulate(&plan(options, seed, bug), processor).await
+    }
+}
+
 /// Plants each bug and runs seeds until it is caught; whether all were.
 pub fn catch_bugs(options: &Options) -> Result<bool, Failure> {
     let seeds = seeds(&options.seeds)?;
     let escaped = Mutex::new(false);
+    let is_wanted = |bug: &Bug| bug.is_possible() && (!options.unique || bug.breaks_uniqueness());
+    let possible: Vec<Bug> = Bug::value_variants().iter().copied().filter(is_wanted).collect();
+    if possible.is_empty() {
+        return Err(UNARMED.into());
+    }
     // Where nothing works, every bug would seem to be caught.
-    systems::work(options.jobs, seeds.clone().take(1), async |seed, processor| {
-        let report = simulate(&plan(options, seed, None), processor).await?;
+    let modes: BTreeSet<bool> = possible.iter().map(|bug| bug.breaks_uniqueness()).collect();
+    systems::work(options.jobs, modes, async |is_unique, processor| {
+        let seed = seeds.start;
+        let report = simulate_seed(options, is_unique, seed, None, processor).await?;
         match report.violations.first() {
             Some((kind, detail)) => Err(format!("seed {seed} fails without any bug: {kind}: {detail}").into()),
             None => Ok(()),
         }
     })?;
-    let possible = Bug::value_variants().iter().filter(|bug| bug.is_possible());
     systems::work(options.jobs, possible, async |bug, processor| {
         let (name, begun) = (format!("{bug:?}"), Instant::now());
         for seed in seeds.clone() {
-            let report = simulate(&plan(options, seed, Some(*bug)), processor).await?;
-            if let Some((kind, detail)) = report.violations.first() {
+            let is_unique = bug.breaks_uniqueness();
+            let report = simulate_seed(options, is_unique, seed, Some(bug), processor).await?;
+            let found = report.violations.iter().find(|(kind, _)| !is_unique || kind == unique::TWO_WRITERS);
+            if let Some((kind, detail)) = found {
                 let (after, what) = (begun.elapsed().as_secs(), detail.lines().next().unwrap_or_default());
                 println!("caught   {name:<18} with seed {seed}, after {after} s: {kind}: {what}");
                 return Ok(());

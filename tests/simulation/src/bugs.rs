@@ -36,6 +36,12 @@ pub enum Bug {
     OldAcknowledgement,
     /// In the masters: decisions of a former leader are carried out.
     UnfencedMasters,
+    /// In the product: a Compose service's Pod starts while its predecessor still runs.
+    TwinStartsEarly,
+    /// In the product: after a restore, unique Pods start before all nodes have reported.
+    EpochForgets,
+    /// In the product: a node that boots without masters starts a Deployment's single writer.
+    BootRestartsWriter,
 }
 
 impl Bug {
@@ -46,8 +52,16 @@ impl Bug {
             Self::UnsyncedVote => Some(barque_faults::Bug::UnsyncedVote),
             Self::OldAcknowledgement => Some(barque_faults::Bug::OldAcknowledgement),
             Self::UnfencedMasters => Some(barque_faults::Bug::Unfenced),
+            Self::TwinStartsEarly => Some(barque_faults::Bug::TwinStartsEarly),
+            Self::EpochForgets => Some(barque_faults::Bug::EpochForgets),
+            Self::BootRestartsWriter => Some(barque_faults::Bug::BootRestartsWriter),
             _ => None,
         }
+    }
+
+    /// Whether it is `--unique` that catches it.
+    pub fn breaks_uniqueness(self) -> bool {
+        matches!(self, Self::TwinStartsEarly | Self::EpochForgets | Self::BootRestartsWriter)
     }
 
     /// Whether this program can plant it.

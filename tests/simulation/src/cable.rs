@@ -40,6 +40,11 @@ impl Cable {
         self.pulled.send_replace(pulled);
     }
 
+    /// Whether it is pulled.
+    pub fn is_pulled(&self) -> bool {
+        *self.pulled.borrow()
+    }
+
     /// When something that is sent now arrives.
     fn arrival(&self) -> Instant {
         let mut random = self.random.lock();

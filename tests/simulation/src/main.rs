@@ -8,7 +8,7 @@
 //!
 //! In the same system, [`scenarios`] show what controllers and scheduler do,
 //! hours of it in seconds, and [`changes`] what becomes of workloads that people
-//! change again and again.
+//! change again and again. [`unique`] checks that unique Pods never run twice.
 
 mod batch;
 mod bugs;
@@ -28,6 +28,7 @@ mod play;
 mod run;
 mod scenarios;
 mod systems;
+mod unique;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -78,6 +79,10 @@ pub struct Options {
     /// with new ones.
     #[arg(long)]
     changes: bool,
+    /// Checks instead that unique Pods never run twice, under random operations
+    /// and faults for three times `--seconds`.
+    #[arg(long, conflicts_with_all = ["changes", "scenarios", "workloads"])]
+    unique: bool,
     /// Plays the scenarios of a directory instead, or one, and compares what
     /// happens with the timeline beside it.
     #[arg(long)]
@@ -95,12 +100,17 @@ fn main() -> ExitCode {
         // Inside the simulated system.
         return scenarios::play(part.to_str().expect("text"));
     }
+    if let Some(plan) = std::env::var_os(unique::PLAN) {
+        let plan: unique::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
+        report_and_exit(plan.execute(&root()));
+    }
     let Some(plan) = std::env::var_os(batch::PLAN) else {
         let options = Options::parse();
         let done = match &options.scenarios {
             Some(path) => scenarios::run(path, &options),
             None if options.changes => changes::run(&options),
             None if options.bugs => batch::catch_bugs(&options),
+            None if options.unique || options.bug.is_some_and(Bug::breaks_uniqueness) => unique::run(&options),
             None => batch::run(&options),
         };
         return match done {
@@ -114,10 +124,18 @@ fn main() -> ExitCode {
     };
     // Inside the simulated system.
     let plan: run::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
-    let root = PathBuf::from(std::env::var_os(systems::ROOT).expect("a directory"));
-    let disk = Disk::new(root, plan.seed);
+    let disk = Disk::new(root(), plan.seed);
+    report_and_exit(run::run(plan, disk))
+}
+
+/// Where the disks of this simulated system are.
+fn root() -> PathBuf {
+    PathBuf::from(std::env::var_os(systems::ROOT).expect("a directory"))
+}
+
+fn report_and_exit(work: impl Future<Output = run::Report>) -> ! {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let report = runtime.block_on(run::run(plan, disk));
+    let report = runtime.block_on(work);
     println!("{}", serde_json::to_string(&report).expect("a report"));
     // Masters still run; the simulated system ends without them.
     std::process::exit(0);

@@ -12,13 +12,13 @@ use barque_agent::session::masters::Masters;
 use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
-use barque_controllers::{CertificateAuthority, OutsideMetrics, PodNetwork, Signed};
+use barque_controllers::{CertificateAuthority, Fencing, FencingOptions, OutsideMetrics, PodNetwork, Signed};
 use barque_pipeline::{Pipeline, PipelineClient, PipelineOptions};
 use barque_raft::RaftStore;
 use barque_runtime::{Client, Duty, DutyContext, Liveness, run_duties};
 use barque_scheduler::SchedulerOptions;
 use barque_sessions::{Identity, MachineMonitor, SessionOptions, SessionServer};
-use barque_store::{MasterId, Store, View};
+use barque_store::{MasterId, Store, Term, View};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -64,6 +64,8 @@ pub struct Settings {
     pub replace_after: Option<Duration>,
     /// What the probes for that find.
     pub powered: Powered,
+    /// Runs the fencing controller, and enforces `ReadWriteOnce`.
+    pub protects_writers: bool,
 }
 
 /// Stands for the API servers that offer metrics: values by metric, and by Pod
@@ -148,6 +150,9 @@ impl Office {
         let Outlook { store: seen, client } = outlooks[0].clone();
         let options = SessionOptions { cluster_id: "simulation".to_owned(), ..SessionOptions::default() };
         let sessions = SessionServer::new(seen, Arc::clone(&client), masters, options, world.clone());
+        if settings.protects_writers {
+            sessions.enforce_read_write_once();
+        }
         let (entrance, connections) = mpsc::unbounded_channel();
         let known = InterceptedService::new(sessions.service(), |mut request: Request<()>| {
             request.extensions_mut().insert(Identity::NodeGroup(NODES.to_owned()));
@@ -208,8 +213,19 @@ fn duties(
     let connected = Arc::clone(&settings.connected);
     options.live_masters = Arc::new(move || connected.lock().iter().cloned().collect());
     options.sign_token = Some(Arc::new(|_: &str, account: &str, _: &str, _: &str| Some(format!("token of {account}"))));
+    let nodes = options.nodes.clone();
     let mut duties = barque_controllers::duties(options);
-    duties.push(barque_scheduler::duty(settings.scheduler.clone()));
+    if settings.protects_writers {
+        let fencing = FencingOptions {
+            heartbeat_period: Box::new(|count| SessionOptions::default().heartbeat_period(count)),
+            epoch_of: Term::epoch,
+            command: None,
+        };
+        duties.push(Arc::new(Fencing::new(fencing, nodes, sessions.liveness())));
+        duties.push(barque_scheduler::duty_enforcing_read_write_once(settings.scheduler.clone()));
+    } else {
+        duties.push(barque_scheduler::duty(settings.scheduler.clone()));
+    }
     duties
 }
 

@@ -71,3 +71,9 @@ fn a_seed_that_fails_tells_the_faults_that_matter() {
 fn workloads_survive_some_seeds() {
     simulate(&["--seeds", "4", "--seconds", "20", "--workloads"]);
 }
+
+/// Keeps unique Pods from running twice, and from staying down after the last repair.
+#[test]
+fn unique_pods_never_run_twice() {
+    simulate(&["--unique", "--seeds", "4", "--seconds", "40"]);
+}

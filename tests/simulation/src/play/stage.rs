@@ -81,6 +81,7 @@ impl Stage {
             measured: Arc::clone(&measured),
             replace_after: about.replace_after_seconds.map(Duration::from_secs),
             powered: Arc::clone(&powered),
+            protects_writers: false,
         };
         let refusals = (hardship == Some(Hardship::Deposed)).then(|| {
             let (former, refusals) = Former::depose(&store);
