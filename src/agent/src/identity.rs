@@ -31,10 +31,9 @@ impl Identity {
     }
 
     fn remembering(path: PathBuf, mut current: MachineIdentity) -> Self {
-        // Agents of 0.2.0 and earlier left none.
-        let stored = std::fs::read(&path).ok().map(|text| serde_json::from_slice(&text).unwrap_or_default());
+        let stored = stored(&path);
         let has_foreign_disk = stored.as_ref().is_some_and(|stored| !current.continues(stored));
-        current.is_copy = stored.is_some_and(|stored: MachineIdentity| stored.is_copy);
+        current.is_copy = stored.is_some_and(|stored| stored.is_copy);
         Self { path, current, has_foreign_disk }
     }
 
@@ -54,6 +53,16 @@ impl Identity {
             }
         }
     }
+}
+
+/// Whether the leader has refused the agent of this data directory, because another machine is its node.
+pub fn is_copy(data_dir: &Path) -> bool {
+    stored(&data_dir.join(FILE)).is_some_and(|machine| machine.is_copy)
+}
+
+/// Agents of 0.2.0 and earlier left none. One that cannot be decoded is like no machine.
+fn stored(path: &Path) -> Option<MachineIdentity> {
+    std::fs::read(path).ok().map(|text| serde_json::from_slice(&text).unwrap_or_default())
 }
 
 /// Runs `work` except while the machine is refused as a copy.

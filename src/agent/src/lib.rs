@@ -45,5 +45,6 @@ pub use agent::{
 };
 pub use barque_node::{options, renewal};
 pub use error::AgentError;
+pub use identity::is_copy;
 pub use network::stored_topology;
 pub use options::Options;

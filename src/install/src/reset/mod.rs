@@ -289,6 +289,10 @@ impl Plan {
     async fn delete_node(&self, node: &barque_agent::Options, containers_removed: bool) -> Option<String> {
         let name = &node.node_name;
         let command = format!("kubectl delete node {name}  # unless another machine has taken that name");
+        if barque_agent::is_copy(&node.data_dir) {
+            println!("Kept Node {name}: this machine is a copy of it");
+            return None;
+        }
         // Deleting a Node lets its StatefulSet Pods start elsewhere.
         if !containers_removed {
             return Some(format!(
