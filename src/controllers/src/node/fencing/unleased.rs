@@ -7,7 +7,6 @@ use barque_api::fencing::{WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::apps::v1::ControllerRevision;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use barque_api::tolerations::tolerates;
-use barque_api::typed;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, PodRef, Step};
 use barque_runtime::{DutyContext, Picture, Snapshot, twins};
 use tokio::time::sleep;
@@ -30,7 +29,7 @@ fn origin(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
     let name = pod.metadata.labels.as_ref()?.get("controller-revision-hash")?;
     let revision = snapshot.find("controllerrevisions.apps", pod.metadata.namespace.as_deref()?, name)?;
     let revision = revision.typed::<ControllerRevision>().ok()?;
-    typed::from_value(revision.data.as_ref()?.0.get("spec")?.get("template")?.clone()).ok()
+    serde_json::from_value(revision.data.as_ref()?.0.get("spec")?.get("template")?.clone()).ok()
 }
 
 /// Whether a Pod starts only under a lease, and its replacement would go to another node.
