@@ -1,7 +1,6 @@
 //! What tells this machine from a copy of it, and what the agent remembers of that on disk.
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +9,7 @@ use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use tokio::sync::watch;
 
 use crate::node::line_of;
+use crate::pods::model::stable_hash;
 
 /// In the data directory: the machine that last had a session with this disk, or was refused one.
 const FILE: &str = "agent/machine.json";
@@ -84,10 +84,9 @@ fn instance() -> String {
     let stat = line_of("/proc/1/stat");
     // Field 22 of proc(5); the name, field 2, may contain spaces.
     let started = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(19));
-    let mut hasher = DefaultHasher::new();
-    (line_of("/proc/sys/kernel/random/boot_id"), started, std::fs::read_link("/proc/self/ns/net").ok())
-        .hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
+    let (boot, network) = (line_of("/proc/sys/kernel/random/boot_id"), std::fs::read_link("/proc/self/ns/net"));
+    let facts = format!("{boot} {} {}", started.unwrap_or_default(), network.unwrap_or_default().display());
+    format!("{:016x}", stable_hash(facts.bytes()))
 }
 
 /// Those of the physical interfaces, and of the one that has the node's address.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use barque_api::uniqueness::{self, Exclusive, Holder, Tie};
 use barque_faults::Bug;
 use barque_store::{Record, Snapshot};
@@ -34,8 +35,7 @@ pub fn volumes<'a>(snapshot: &Snapshot, pod: &'a Pod) -> Vec<(&'a str, Arc<Persi
             snapshot.find("persistentvolumes", "", claim.spec.as_ref()?.volume_name.as_deref()?)?.typed().ok()?,
         ))
     };
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| volume_of(&volume.persistent_volume_claim.as_ref()?.claim_name)).collect()
+    pod.spec.iter().flat_map(uniqueness::claims).filter_map(volume_of).collect()
 }
 
 /// What keeps a bound Pod on its node.
@@ -46,6 +46,31 @@ pub fn tie(snapshot: &Snapshot, pod: &Pod) -> Option<Tie> {
 
 fn holder(outline: &Outline) -> Option<Holder<'_>> {
     Holder::new(&outline.node_name, &outline.phase, outline.metadata.deletion_timestamp.is_some())
+}
+
+/// Whether the workload that an object belongs to is gone, so that the garbage collector will delete it.
+fn is_abandoned(snapshot: &Snapshot, namespace: &str, metadata: &ObjectMeta) -> bool {
+    let Some(owner) = metadata.owner_references.iter().flatten().find(|it| it.controller == Some(true)) else {
+        return false;
+    };
+    let resource = match owner.kind.as_str() {
+        "ReplicaSet" => "replicasets.apps",
+        "Deployment" => "deployments.apps",
+        "ReplicationController" => "replicationcontrollers",
+        "Job" => "jobs.batch",
+        _ => return false,
+    };
+    let found = snapshot.find(resource, namespace, &owner.name).filter(|it| it.uid() == owner.uid);
+    let found = found.and_then(|it| serde_json::from_value::<ObjectMeta>(it.field(&["metadata"])?).ok());
+    // Only one step further, because owners can form a cycle.
+    found.is_none_or(|it| {
+        it.deletion_timestamp.is_some()
+            || (owner.kind == "ReplicaSet" && is_of_deployment(&it) && is_abandoned(snapshot, namespace, &it))
+    })
+}
+
+fn is_of_deployment(metadata: &ObjectMeta) -> bool {
+    metadata.owner_references.iter().flatten().any(|it| it.controller == Some(true) && it.kind == "Deployment")
 }
 
 /// Whether a Pod must be unique, and may be running. One that cannot be decoded counts.
@@ -113,10 +138,10 @@ impl Twins {
         let others = self.holders.lookup(&picture.view, picture, &index_key(&pod.key().object.namespace, held));
         others.iter().filter(|other| other.uid() != pod.uid()).find_map(|other| {
             let outline = Outline::of(other)?;
-            // It may only read a claim that allows for many readers.
-            let shares = || other.typed::<Pod>().is_ok_and(|other| exclusives(picture, &other).contains(held));
+            let mut other_holder = holder(&outline)?;
+            other_holder.is_ending |= is_abandoned(picture, &other.key().object.namespace, &outline.metadata);
             let (name, node) = (&other.key().object.name, &outline.node_name);
-            (held.blocks(own, holder(&outline)?) && shares())
+            held.blocks(own, other_holder)
                 .then(|| format!("the Pod {name} on node {node} also has {held}, and has not ended"))
         })
     }
@@ -128,8 +153,11 @@ fn former_twin(snapshot: &Snapshot, pod: &Pod, node: &str, held: &[Exclusive], a
         return None;
     }
     let volumes = volumes(snapshot, pod);
-    let can_be_elsewhere =
-        uniqueness::can_have_twin_elsewhere(held, node, volumes.iter().map(|(claim, volume)| (*claim, &**volume)));
+    let can_be_elsewhere = uniqueness::can_have_twin_elsewhere(
+        held,
+        pod.spec.as_ref()?,
+        volumes.iter().map(|(claim, volume)| (*claim, &**volume)),
+    );
     if can_be_elsewhere {
         Some(epoch::describe(awaited))
     } else {

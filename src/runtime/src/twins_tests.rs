@@ -84,3 +84,26 @@ async fn after_a_restore_a_pod_waits_for_every_node_that_could_run_its_twin() {
         assert!(held(&Twins::new(false), &store, 0).is_empty(), "{case}");
     }
 }
+
+#[tokio::test]
+async fn fenced_replicas_start_together_unless_one_is_about_to_end() {
+    for (case, deleted, set_uid, waits) in [
+        ("both are wanted", None, "set", false),
+        ("it is being deleted", Some("2027-01-01T00:00:00Z"), "set", true),
+        ("its ReplicaSet was replaced", None, "earlier", true),
+    ] {
+        let store = MemoryStore::default();
+        put(&store, "replicasets.apps", json!({"metadata": {"name": "db", "namespace": "ns", "uid": "set"}})).await;
+        for (name, phase, deleted, uid) in [("old", "Running", deleted, set_uid), ("new", "Pending", None, "set")] {
+            let owner =
+                json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "db", "uid": uid, "controller": true});
+            let metadata = json!({
+                "name": name, "namespace": "ns", "uid": name, "deletionTimestamp": deleted,
+                "annotations": {"barque.dev/failover": "fence"}, "ownerReferences": [owner],
+            });
+            put(&store, "pods", json!({"metadata": metadata, "spec": {"nodeName": name}, "status": {"phase": phase}}))
+                .await;
+        }
+        assert_eq!(held(&Twins::new(false), &store, 0), if waits { vec!["new"] } else { vec![] }, "{case}");
+    }
+}

@@ -70,7 +70,7 @@ pub struct Claim {
     lost: bool,
     terminating: bool,
     selected: Option<Arc<str>>,
-    /// Who may use it, if they only read.
+    /// Who may use it.
     access: Access,
     bytes: i128,
     modes: Vec<String>,
@@ -108,7 +108,7 @@ impl Claim {
             lost: claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost"),
             terminating: meta.deletion_timestamp.is_some(),
             selected: annotation(SELECTED_NODE).map(|node| Arc::from(node.as_str())),
-            access: Access::of(&modes, true),
+            access: Access::of(&modes),
             bytes: bytes(requests.and_then(|requests| requests.get("storage"))),
             modes,
             block: spec.volume_mode.as_deref() == Some("Block"),

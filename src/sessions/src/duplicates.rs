@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::active::{Active, NODES};
+use crate::active::{Active, Handle, NODES};
 use crate::index::PODS;
 use crate::machine_claims::{Facts, Incumbent, Process, Verdict, judge};
 use crate::reports::SOURCE;
@@ -87,12 +87,9 @@ pub async fn admit<'a>(
     let id = session.as_ref().map(|session| session.id);
     let since = duplicates.claims.lock().get(&key).filter(|it| it.session == id).map_or(now, |it| it.since);
     let mut facts = facts(inner, active, node, machine).await;
-    let period = inner.options.heartbeat_period(active.context.store.view().snapshot().count(NODES));
-    facts.incumbent = session.and_then(|session| {
-        let (process, heard) = *session.last_heartbeat.lock();
-        let is_alive = heard.elapsed() < period * MISSED_HEARTBEATS;
-        is_alive.then(|| Incumbent { process, outlived_claim_by: heard.saturating_duration_since(since) })
-    });
+    facts.incumbent = session
+        .and_then(|session| last_heartbeat(inner, active, &session))
+        .map(|(process, heard)| Incumbent { process, outlived_claim_by: heard.saturating_duration_since(since) });
     let first = facts.recorded.as_ref().map_or_else(|| "another machine".to_owned(), ToString::to_string);
     let refusal = match judge(machine, process, &facts) {
         Verdict::Admit => {
@@ -118,6 +115,18 @@ pub async fn admit<'a>(
         duplicates.refused.notify_one();
     }
     Err(refusal.map_or(Denial::Retry, Denial::Duplicate))
+}
+
+/// A session's process and its last heartbeat, unless that is overdue.
+fn last_heartbeat(inner: &Inner, active: &Active, session: &Handle) -> Option<(Process, Instant)> {
+    let period = inner.options.heartbeat_period(active.context.store.view().snapshot().count(NODES));
+    Some(*session.last_heartbeat.lock()).filter(|(_, heard)| heard.elapsed() < period * MISSED_HEARTBEATS)
+}
+
+/// Whether a node has a live agent that is newer than 0.2.0. A copy from before its upgrade must not displace it.
+pub fn has_newer_agent(inner: &Inner, active: &Active, node: &str) -> bool {
+    let last = active.session_of(node).and_then(|session| last_heartbeat(inner, active, &session));
+    last.is_some_and(|(process, _)| process.id != 0)
 }
 
 async fn facts(inner: &Inner, active: &Active, node: &str, machine: &MachineIdentity) -> Facts {

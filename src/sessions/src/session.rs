@@ -37,6 +37,7 @@ use crate::reports::{refresh_node, take_batch, take_node_status};
 use crate::revocation::Peer;
 use crate::sent::Sent;
 use crate::server::Inner;
+use crate::settling;
 
 /// The way to the agent. Boxed, as batches are on theirs: a channel has room for
 /// 32 from the start, which would be kilobytes for each node.
@@ -118,18 +119,20 @@ async fn converse(
     if let Err(end) = admit(inner, identity, &active, &hello).and_then(|()| check_node(&active, &peer, &hello)) {
         return end;
     }
-    let agent = match node::parse(&hello.node, &hello.node_name) {
+    let mut agent = match node::parse(&hello.node, &hello.node_name) {
         Ok(agent) => agent,
         Err(error) => return End::Refused("InvalidNode", error.to_string()),
     };
+    settling::mark_if_new(&active, &hello, &mut agent);
     let process = Process { id: hello.process, heartbeat: hello.last_heartbeat };
     let entry = match MachineIdentity::of(&agent) {
+        Ok(None) if process.id == 0 && duplicates::has_newer_agent(inner, &active, &hello.node_name) => {
+            return contested();
+        }
         Ok(None) => None,
         Ok(Some(machine)) => match duplicates::admit(inner, &active, &hello.node_name, &machine, process).await {
             Ok(entry) => Some(entry),
-            Err(Denial::Retry) => {
-                return End::Refused("Contested", "another process was this node a moment ago; try again".to_owned());
-            }
+            Err(Denial::Retry) => return contested(),
             Err(Denial::Duplicate(message)) => return End::Refused(DUPLICATE, message),
         },
         Err(error) => return End::Refused("InvalidNode", format!("the machine's identity cannot be decoded: {error}")),
@@ -179,6 +182,10 @@ async fn converse(
         info!(node = %session.name, "session ended");
     }
     end
+}
+
+fn contested() -> End {
+    End::Refused("Contested", "another process was this node a moment ago; try again".to_owned())
 }
 
 /// Whether the agent may have a session here.

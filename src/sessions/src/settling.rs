@@ -5,21 +5,32 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::{Object, Reason, StatusError};
-use barque_proto::v1::Settled;
+use barque_proto::v1::{Hello, Settled};
 use barque_revocation::records::REVOKED_NODES;
 use barque_runtime::epoch::{AGENT_LABELS, ANNOTATION, OUT_OF_SERVICE, Standing};
 use barque_runtime::{EventNote, EventType, Record, Snapshot, Write, WriteKind, record_event};
 use serde_json::json;
 use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::active::{Active, NODES};
 use crate::reports::SOURCE;
 
 /// Between two passes, each of which looks at all Nodes.
 const PAUSE: Duration = Duration::from_millis(200);
+/// After a write was refused.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Nodes that one report may add.
 const MAX_FORMER_NODES: usize = 1_024;
+
+/// Marks the Node of an agent that joins now, and so has run nothing in an earlier epoch.
+pub fn mark_if_new(active: &Active, hello: &Hello, agent: &mut Object) {
+    let epoch = active.term().epoch();
+    let is_unknown = || active.context.store.view().snapshot().find(NODES, "", &hello.node_name).is_none();
+    if epoch > 0 && hello.highest_term == 0 && is_unknown() {
+        agent.set(&["metadata", "annotations", ANNOTATION], json!(Standing::Settled.annotation(epoch)));
+    }
+}
 
 /// Works while the term lasts.
 pub async fn run(active: &Active) {
@@ -29,8 +40,11 @@ pub async fn run(active: &Active) {
     let mut changes = active.context.store.view().subscribe_to(&[NODES]);
     loop {
         changes.mark_unchanged();
-        let is_done =
-            pass(active).await.inspect_err(|error| debug!(%error, "cannot record a node's epoch; will retry"));
+        let is_done = pass(active).await;
+        if let Some(error) = is_done.as_ref().err().filter(|error| error.reason != Reason::Conflict) {
+            warn!(%error, "cannot record which nodes have reported since the restore; will retry");
+            sleep(RETRY_PAUSE).await;
+        }
         sleep(PAUSE).await;
         if is_done.is_ok() {
             tokio::select! {
@@ -57,15 +71,20 @@ async fn pass(active: &Active) -> Result<(), StatusError> {
     drop(snapshot);
     let write_all = |writes| active.context.client.write_all(active.term(), SOURCE, writes);
     // First, or the last report would end the wait before the nodes that it names are awaited.
+    let mut outcome = Ok(());
     for result in write_all(additions).await {
         match result {
             Ok(node) => warn!(node = %node.key().object.name, "awaiting a node that joined after the backup"),
             Err(error) if error.reason == Reason::AlreadyExists => {}
-            Err(error) => return Err(error),
+            Err(error) => outcome = Err(error),
         }
     }
+    if outcome.is_err() {
+        // Then all stay awaited, but can be declared off.
+        changed.retain(|(_, from, _)| *from == Standing::Unseen);
+        changed.iter_mut().for_each(|(_, _, to)| *to = Standing::Awaited);
+    }
     let writes = changed.iter().map(|(node, from, to)| record(node, *from, *to, epoch)).collect();
-    let mut outcome = Ok(());
     for ((node, from, _), result) in changed.iter().zip(write_all(writes).await) {
         match result {
             Ok(_) if outdated_taints(node, *from).is_some() => tell_untainted(active, node).await,

@@ -69,7 +69,7 @@ async fn a_new_epoch_waits_for_every_node_even_one_that_the_backup_lacks() {
         let settled = Some(Settled { former_nodes, former_revision: 1 });
         agent.send(Said::Heartbeat(Heartbeat { sequence: 1, settled, ..Heartbeat::default() })).await;
     };
-    let (mut agent, welcome) = connect(&master, Hello { process: 1, ..hello("n-1") }).await;
+    let (mut agent, welcome) = connect(&master, Hello { process: 1, highest_term: 3, ..hello("n-1") }).await;
     assert!(matches!(welcome, Body::Welcome(welcome) if welcome.awaits_settled));
     assert!(holds(&mut agent).await["uid-db"].contains("n-1 n-2."), "the taint is older than the restore");
     settle(&agent, vec!["n-2".to_owned(), "n-3".to_owned()]).await;

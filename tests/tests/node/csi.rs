@@ -215,7 +215,7 @@ async fn lost_mount(storage: &Storage) {
     assert_eq!(node.exec("lost", "cat /data/file").await.ok().trim(), "kept");
 
     node.create(&user("second", "h1", "lost", json!({}))).await;
-    assert!(node.event("second", "FailedMount").await.contains("ReadWriteOncePod"));
+    assert!(node.event("second", "WaitingForTwin").await.contains("ReadWriteOncePod"));
     tokio::join!(node.delete("second"), node.delete("lost"));
 }
 
@@ -233,7 +233,7 @@ async fn reboot_and_drain(storage: &Storage) {
     restarted(node, "before", 1).await;
     node.exec("before", "echo two >>/data/file").await.ok();
 
-    node.create(&user("after", "", "moving", json!({"nodeSelector": {"disks.test/host": "h1"}}))).await;
+    node.create(&user("after", "h1", "moving", json!({}))).await;
     assert!(node.event("after", "FailedAttachVolume").await.contains("Multi-Attach"));
     node.kubectl().ok("drain h2 --force").await;
     node.wait("after", "is ready", is_ready).await;

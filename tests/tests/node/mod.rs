@@ -4,6 +4,7 @@ mod cgroups;
 mod checkpoint;
 mod csi;
 mod devices;
+mod duplicate;
 mod failover;
 mod hugepages;
 mod images;

@@ -350,8 +350,10 @@ impl DockerRuntime {
     async fn remove_orphan(&self, uid: &str, grace: Duration) {
         while let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
             tracing::warn!(pod.uid = uid, error = message(&error), "cannot remove orphaned containers");
-            if self.workers.lock().contains_key(uid) {
-                // It is assigned again, and its worker waits for this to end.
+            let found = self.shared.engine.find(&[(labels::UID, uid)]).await;
+            let has_stopped = found.is_ok_and(|all| all.iter().all(|container| !container.running));
+            // The next complete assignment tries again. If the Pod is assigned again, its worker waits for this to end.
+            if has_stopped || self.workers.lock().contains_key(uid) {
                 return;
             }
             tokio::time::sleep(ORPHAN_PAUSE).await;

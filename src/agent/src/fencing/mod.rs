@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn only_an_opted_in_pod_that_can_move_is_covered() {
-        let mut pod = desired(json!({"containers": []}));
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        let mut pod = desired(json!({"containers": [], "volumes": volumes}));
         assert_eq!(intent(&pod), Intent::OptOut);
         Arc::make_mut(&mut pod.pod).metadata.annotations = Some([(ANNOTATION.to_owned(), FENCE.to_owned())].into());
         for (spec, expected) in [

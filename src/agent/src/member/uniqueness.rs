@@ -45,11 +45,7 @@ impl Inner {
             return has_identity(desired);
         }
         let held = uniqueness::exclusives(&desired.pod, |claim| self.views.access_modes(desired.namespace(), claim));
-        uniqueness::can_have_twin_elsewhere(
-            &held,
-            desired.spec().node_name.as_deref().unwrap_or_default(),
-            desired.claims(),
-        )
+        uniqueness::can_have_twin_elsewhere(&held, desired.spec(), desired.claims())
     }
 }
 

@@ -51,7 +51,7 @@ fn tolerates_a_replacement(pod: &Desired) -> bool {
 /// A CSI or iSCSI volume may have been detached, whatever its access modes.
 fn stays_usable(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
-        let is_shared = Access::of(spec.access_modes.as_deref().unwrap_or_default(), false) == Access::Shared;
+        let is_shared = Access::of(spec.access_modes.as_deref().unwrap_or_default()) == Access::Shared;
         spec.local.is_some() || spec.host_path.is_some() || (spec.nfs.is_some() && is_shared)
     })
 }

@@ -28,8 +28,7 @@ impl fmt::Display for Tie {
 
 /// What keeps a bound Pod on its node. `volumes` are those of its claims, by the claims' names.
 pub fn tie<'a>(spec: &PodSpec, volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>) -> Option<Tie> {
-    let node = spec.node_name.as_deref().unwrap_or_default();
-    if let Some((claim, _)) = volumes.into_iter().find(|(_, volume)| is_tied(volume, node)) {
+    if let Some(claim) = tied_claims(spec, volumes).next() {
         return Some(Tie::Claim(claim.to_owned()));
     }
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
@@ -38,8 +37,18 @@ pub fn tie<'a>(spec: &PodSpec, volumes: impl IntoIterator<Item = (&'a str, &'a P
     (is_selected || required.is_some_and(|it| admits_one(it, |key, _| names_a_node(key)))).then_some(Tie::Selector)
 }
 
+/// Those of a bound Pod's [claims](super::claims) whose volumes only its node reaches.
+pub(super) fn tied_claims<'a>(
+    spec: &PodSpec,
+    volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>,
+) -> impl Iterator<Item = &'a str> {
+    let node = spec.node_name.as_deref().unwrap_or_default();
+    let lasting = volumes.into_iter().filter(|(name, _)| super::claims(spec).any(|claim| claim == *name));
+    lasting.filter(move |(_, volume)| is_tied(volume, node)).map(|(name, _)| name)
+}
+
 /// Whether only `node` reaches a volume that a Pod uses there.
-pub fn is_tied(volume: &PersistentVolume, node: &str) -> bool {
+pub(super) fn is_tied(volume: &PersistentVolume, node: &str) -> bool {
     let Some(spec) = &volume.spec else { return false };
     let is_local = spec.local.is_some();
     // CSI drivers for local disks have topology keys of their own, with the node's name as the value.

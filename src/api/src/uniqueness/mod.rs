@@ -8,10 +8,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-pub use self::mobility::{Tie, is_tied, tie};
+use self::mobility::tied_claims;
+pub use self::mobility::{Tie, tie};
 use crate::fencing::opts_in;
 
 /// Of the Pods in a namespace that have this annotation with the same value, one runs at a time.
@@ -37,12 +38,12 @@ pub enum Access {
 }
 
 impl Access {
-    /// Of a claim or volume with these access modes. `ReadOnlyMany` beside `ReadWriteOnce` allows only readers to share.
-    pub fn of(modes: &[String], is_read_only: bool) -> Self {
+    /// Of a claim or volume with these access modes. `ReadOnlyMany` beside `ReadWriteOnce` still allows only one writer.
+    pub fn of(modes: &[String]) -> Self {
         let has = |mode: &str| modes.iter().any(|it| it == mode);
         if has("ReadWriteOncePod") {
             Self::OnePod
-        } else if has("ReadWriteMany") || (has("ReadOnlyMany") && (is_read_only || !has("ReadWriteOnce"))) {
+        } else if has("ReadWriteMany") || (has("ReadOnlyMany") && !has("ReadWriteOnce")) {
             Self::Shared
         } else {
             Self::OneNode
@@ -110,14 +111,20 @@ pub fn by_metadata(metadata: &ObjectMeta) -> Vec<Exclusive> {
     held
 }
 
+/// The names of the claims that a Pod can hand on. An ephemeral volume ends with it.
+pub fn claims(spec: &PodSpec) -> impl Iterator<Item = &str> {
+    spec.volumes
+        .iter()
+        .flatten()
+        .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.as_str()))
+}
+
 /// Everything that a Pod holds. It must be unique if there is anything.
 /// `modes_of` gives a claim's access modes; one that it does not know counts as `ReadWriteOnce`.
 pub fn exclusives(pod: &Pod, modes_of: impl Fn(&str) -> Option<Vec<String>>) -> Vec<Exclusive> {
     let mut held = by_metadata(&pod.metadata);
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    for source in volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref()) {
-        let (name, modes) = (source.claim_name.clone(), modes_of(&source.claim_name).unwrap_or_default());
-        match Access::of(&modes, source.read_only == Some(true)) {
+    for name in pod.spec.iter().flat_map(claims).map(str::to_owned) {
+        match Access::of(&modes_of(&name).unwrap_or_default()) {
             Access::Shared => {}
             Access::OneNode => held.push(Exclusive::NodeClaim(name)),
             Access::OnePod => held.push(Exclusive::Claim(name)),
@@ -160,17 +167,21 @@ impl Exclusive {
     }
 }
 
-/// Whether a Pod on `node` that holds `held` can have a twin on another machine that writes to the same data.
+/// Whether a bound Pod that holds `held` can have a twin on another machine that writes to the same data.
 /// `volumes` are those of its claims, by the claims' names.
 pub fn can_have_twin_elsewhere<'a>(
     held: &[Exclusive],
-    node: &str,
+    spec: &PodSpec,
     volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>,
 ) -> bool {
-    let tied: Vec<&str> = volumes.into_iter().filter(|(_, volume)| is_tied(volume, node)).map(|it| it.0).collect();
+    let tied: Vec<&str> = tied_claims(spec, volumes).collect();
+    let is_remote = |volume: &Volume| volume.nfs.is_some() || volume.iscsi.is_some() || volume.csi.is_some();
+    let is_all_local = !tied.is_empty()
+        && claims(spec).all(|claim| tied.contains(&claim))
+        && !spec.volumes.iter().flatten().any(is_remote);
     held.iter().any(|held| match held {
         Exclusive::Identity(_) => true,
-        Exclusive::Key(_) | Exclusive::Replica(_) => tied.is_empty(),
+        Exclusive::Key(_) | Exclusive::Replica(_) => !is_all_local,
         Exclusive::Claim(name) | Exclusive::NodeClaim(name) => !tied.contains(&name.as_str()),
     })
 }

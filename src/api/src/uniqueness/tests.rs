@@ -1,6 +1,6 @@
-use k8s_openapi::api::core::v1::{PersistentVolume, PodSpec};
 use serde_json::{Value, json};
 
+use super::mobility::is_tied;
 use super::*;
 use crate::typed;
 
@@ -10,16 +10,15 @@ fn modes(text: &str) -> Vec<String> {
 
 #[test]
 fn a_claim_with_one_writer_is_not_shared() {
-    for (text, is_read_only, expected) in [
-        ("ReadWriteOnce", true, Access::OneNode),
-        ("ReadWriteOnce ReadOnlyMany", false, Access::OneNode),
-        ("ReadWriteOnce ReadOnlyMany", true, Access::Shared),
-        ("ReadWriteOncePod", true, Access::OnePod),
-        ("ReadWriteOnce ReadWriteMany", false, Access::Shared),
-        ("ReadOnlyMany", false, Access::Shared),
-        ("", false, Access::OneNode),
+    for (text, expected) in [
+        ("ReadWriteOnce", Access::OneNode),
+        ("ReadWriteOnce ReadOnlyMany", Access::OneNode),
+        ("ReadWriteOncePod", Access::OnePod),
+        ("ReadWriteOnce ReadWriteMany", Access::Shared),
+        ("ReadOnlyMany", Access::Shared),
+        ("", Access::OneNode),
     ] {
-        assert_eq!(Access::of(&modes(text), is_read_only), expected, "{text}");
+        assert_eq!(Access::of(&modes(text)), expected, "{text}");
     }
 }
 
@@ -103,5 +102,22 @@ fn a_pod_that_selects_one_node_cannot_move() {
     ] {
         (spec["nodeName"], spec["containers"]) = (json!("n1"), json!([]));
         assert_eq!(tie(&typed::from_value::<PodSpec>(spec.clone()).unwrap(), []), expected, "{spec}");
+    }
+}
+
+#[test]
+fn only_a_pod_whose_data_is_all_on_its_node_has_no_twin_elsewhere() {
+    let local: PersistentVolume =
+        typed::from_value(json!({"metadata": {}, "spec": {"local": {"path": "/v"}}})).unwrap();
+    let claim = |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    for (volumes, expected) in [
+        (json!([claim("local")]), false),
+        (json!([claim("local"), claim("shared")]), true),
+        (json!([claim("local"), {"name": "n", "nfs": {"server": "s", "path": "/"}}]), true),
+        (json!([{"name": "local", "ephemeral": {}}]), true),
+    ] {
+        let spec: PodSpec = typed::from_value(json!({"nodeName": "n", "containers": [], "volumes": volumes})).unwrap();
+        let held = [Exclusive::Key("db".to_owned())];
+        assert_eq!(can_have_twin_elsewhere(&held, &spec, [("local", &local)]), expected, "{volumes}");
     }
 }

@@ -2,7 +2,6 @@
 
 use barque_api::k8s_openapi::api::apps::v1::Deployment;
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use barque_api::uniqueness::forbids_surge;
 
 /// The parts of a Deployment's spec that decide about sizes, with defaults
 /// filled in.
@@ -12,7 +11,7 @@ pub struct Spec {
     pub min_ready_seconds: i32,
     pub paused: bool,
     pub recreate: bool,
-    /// Its Pods must be unique, so a new one takes the place of an old one only once that is being deleted.
+    /// Its Pods must be unique, so a new one takes the place of an old one only once that has ended.
     pub stops_first: bool,
     /// `None` if old ReplicaSets are kept for ever.
     pub revision_history_limit: Option<i32>,
@@ -32,14 +31,12 @@ impl Spec {
         let recreate = strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
         let default = IntOrString::String("25%".to_owned());
-        let stops_first = forbids_surge(spec.template.metadata.as_ref().and_then(|it| it.annotations.as_ref()));
         let (max_surge, max_unavailable) = if recreate {
             (0, 0)
         } else {
             let surge = rolling.and_then(|rolling| rolling.max_surge.as_ref()).unwrap_or(&default);
             let unavailable = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()).unwrap_or(&default);
             let (surge, unavailable) = resolve_fenceposts(surge, unavailable, replicas);
-            let (surge, unavailable) = if stops_first { (0, unavailable.max(1)) } else { (surge, unavailable) };
             (surge, if replicas == 0 { 0 } else { unavailable.min(replicas) })
         };
         let bounded = |value: Option<i32>, default| Some(value.unwrap_or(default)).filter(|value| *value != i32::MAX);
@@ -48,12 +45,22 @@ impl Spec {
             min_ready_seconds: spec.min_ready_seconds.unwrap_or(0),
             paused: spec.paused.unwrap_or(false),
             recreate,
-            stops_first,
+            stops_first: false,
             revision_history_limit: bounded(spec.revision_history_limit, 10),
             progress_deadline_seconds: bounded(spec.progress_deadline_seconds, 600),
             max_surge,
             max_unavailable,
         })
+    }
+
+    /// Gives up the surge. If only one Pod can run, the others are never available, and must not hold up the rollout.
+    pub fn stop_first(&mut self, runs_one: bool) {
+        self.stops_first = true;
+        if !self.recreate {
+            self.max_surge = 0;
+            self.max_unavailable =
+                if runs_one { self.replicas } else { self.max_unavailable.max(1).min(self.replicas) };
+        }
     }
 
     /// Size of the new ReplicaSet after its next step up, when all of them

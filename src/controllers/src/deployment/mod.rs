@@ -12,6 +12,7 @@ mod math;
 mod rollout;
 mod scale;
 mod status;
+mod unique;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,7 @@ impl Controller for DeploymentController {
     }
 }
 
-/// With strategy Recreate the end of an old Pod is what the next step waits
+/// With strategy Recreate or unique Pods, the end of an old Pod is what the next step waits
 /// for.
 fn deployment_waiting_for_pod(event: &Event, snapshot: &Snapshot) -> Option<ObjectName> {
     if event.kind == EventKind::Added {
@@ -114,8 +115,10 @@ fn deployment_waiting_for_pod(event: &Event, snapshot: &Snapshot) -> Option<Obje
     let set = decode::<ReplicaSet>(Arc::clone(set))?;
     let owner = controller_of(&set.value.metadata).filter(|owner| owner.kind == "Deployment")?;
     let deployment = decode::<Deployment>(Arc::clone(snapshot.find(DEPLOYMENTS, namespace, &owner.name)?))?;
-    let strategy = deployment.value.spec.as_ref()?.strategy.as_ref()?.type_.as_deref();
-    (strategy == Some("Recreate")).then(|| deployment.record.key().object.clone())
+    let spec = deployment.value.spec.as_ref()?;
+    let recreates = spec.strategy.as_ref().and_then(|it| it.type_.as_deref()) == Some("Recreate");
+    (recreates || pod.may_be_unique || unique::forbids_surge(&spec.template))
+        .then(|| deployment.record.key().object.clone())
 }
 
 /// One look at one Deployment.
@@ -184,6 +187,7 @@ impl<'a> Pass<'a> {
             self.current = self.calculate_status();
             return;
         }
+        self.respect_uniqueness();
         self.check_paused_conditions();
         if self.spec.paused || self.is_scaling_event() {
             self.sync_existing_revision();

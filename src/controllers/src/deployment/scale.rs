@@ -18,12 +18,6 @@ impl Pass<'_> {
         self.all().map(|set| set.replicas).sum()
     }
 
-    /// The places that are not free for new Pods. An old set that was just scaled down may not have deleted its Pods yet.
-    pub fn occupied(&self) -> i32 {
-        let is_shrinking = |set: &Set| !set.is_observed() || set.actual() > set.replicas;
-        if self.spec.stops_first && self.old.iter().any(is_shrinking) { i32::MAX } else { self.total() }
-    }
-
     pub fn total_available(&self) -> i32 {
         self.all().map(Set::available).sum()
     }

@@ -6,7 +6,7 @@ use crate::testing::Cluster;
 use barque_api::Object;
 use serde_json::{Value, json};
 
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     Cluster::with(|indexes| {
         vec![
             Arc::new(DeploymentController::new(Arc::clone(indexes))) as _,

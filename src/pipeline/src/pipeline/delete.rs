@@ -304,6 +304,12 @@ fn decide_again(storage: &str, old: Object, options: &DeleteOptions) -> Deletion
     Deletion::Mark(new)
 }
 
+/// Whether a Pod must be unique, if its claims have a single writer.
+pub(super) fn may_be_unique(pod: &Object) -> bool {
+    let pod = barque_api::typed::from_value(serde_json::Value::Object(pod.0.clone()));
+    !pod.is_ok_and(|pod| barque_api::uniqueness::exclusives(&pod, |_| None).is_empty())
+}
+
 /// Seconds that a Pod gets to stop: none when nothing of it can run.
 fn pod_grace(pod: &Object, options: &DeleteOptions) -> i64 {
     let unbound = pod.text(&["spec", "nodeName"]).is_empty();
@@ -315,11 +321,7 @@ fn pod_grace(pod: &Object, options: &DeleteOptions) -> i64 {
         options.grace_period_seconds.or_else(|| pod.integer(&["spec", "terminationGracePeriodSeconds"])).unwrap_or(30);
     // Removing a unique Pod lets its twin start. Unless the request forces that, its node must first confirm
     // that it has stopped. Kubernetes removes it at once, and so runs it twice across a partition.
-    let is_unique = || {
-        let pod = barque_api::typed::from_value(serde_json::Value::Object(pod.0.clone()));
-        !pod.is_ok_and(|pod| barque_api::uniqueness::exclusives(&pod, |_| None).is_empty())
-    };
-    let needs_confirmation = seconds == 0 && options.grace_period_seconds.is_none() && is_unique();
+    let needs_confirmation = seconds == 0 && options.grace_period_seconds.is_none() && may_be_unique(pod);
     if seconds < 0 || needs_confirmation { 1 } else { seconds.min(MAX_GRACE) }
 }
 

@@ -8,6 +8,7 @@ use barque_api::{FieldError, Object, Reason, StatusError};
 use barque_store::{Draft, Op, Precondition, Record, Snapshot};
 use serde_json::{Map, Value, json};
 
+use super::delete::may_be_unique;
 use super::execute::{Plan, Planned};
 use super::{DeleteOptions, Door, Notes, Pipeline, RequestContext, Target, Written, meta, model, name_kind};
 
@@ -180,7 +181,11 @@ impl Pipeline {
             let mut eviction = eviction.clone();
             let admitted = self.admit_part(context, target, "eviction", snapshot, &mut eviction, notes, &settle)?;
             let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
-            let (options, _) = wanted_deletion(&eviction)?;
+            let (mut options, _) = wanted_deletion(&eviction)?;
+            // A drain may hurry a unique Pod, but only a forced deletion does without its node's confirmation.
+            if options.grace_period_seconds == Some(0) && may_be_unique(record.object()) {
+                options.grace_period_seconds = Some(1);
+            }
             let disrupted = self.disrupted(record);
             // The eviction has been admitted; its deletion is not asked about again.
             let mut planned = self.plan_deletion(target, snapshot, &disrupted, &options, admitted)?;

@@ -7,6 +7,7 @@ use barque_api::fencing::{WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::apps::v1::ControllerRevision;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use barque_api::tolerations::tolerates;
+use barque_runtime::epoch::Standing;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, PodRef, Step};
 use barque_runtime::{DutyContext, Picture, Snapshot, twins};
 use tokio::time::sleep;
@@ -32,6 +33,12 @@ fn origin(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
     serde_json::from_value(revision.data.as_ref()?.0.get("spec")?.get("template")?.clone()).ok()
 }
 
+/// An agent of 0.2.0 runs such a Pod without a lease, even if it can move.
+fn may_have_local_volume(pod: &Pod, snapshot: &Snapshot) -> bool {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.ephemeral.is_some())
+        || twins::volumes(snapshot, pod).iter().any(|(_, it)| it.spec.as_ref().is_some_and(|spec| spec.local.is_some()))
+}
+
 /// Whether a Pod starts only under a lease, and its replacement would go to another node.
 fn needs_lease_and_can_leave(pod: &Pod, node: &Node, snapshot: &Snapshot) -> bool {
     let tolerations = || pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
@@ -44,6 +51,7 @@ fn needs_lease_and_can_leave(pod: &Pod, node: &Node, snapshot: &Snapshot) -> boo
     opts_in(pod.metadata.annotations.as_ref())
         && pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
         && twins::tie(snapshot, pod).is_none()
+        && !may_have_local_volume(pod, snapshot)
         && repelling.any(|taint| !tolerations().any(|toleration| tolerates(toleration, taint)))
         && origin(pod, snapshot).is_some_and(was_created_so)
 }
@@ -55,6 +63,8 @@ impl Fencing {
             all_nodes(picture).into_iter().partition(|it| ready(&it.value) == "True");
         // Other agents ignore the annotation.
         failed.retain(|node| condition(&node.value, WATCHDOG_CONDITION).is_some());
+        // A backup does not know of the leases that were granted after it.
+        failed.retain(|node| Standing::of(&node.record, epoch) == Standing::Settled);
         let writes =
             failed.iter().filter(|_| !well.is_empty()).filter_map(|node| self.unleased_on(picture, node, epoch));
         (!failed.is_empty()).then(|| writes.collect())
