@@ -81,8 +81,7 @@ fn find(kind: Kind, pods: &Value, writing: Option<Writer>, seen: u64) -> Result<
         return Err(format!("{name} is terminating"));
     }
     let host = HOSTS.into_iter().find(|host| pod["spec"]["nodeName"] == *host);
-    // A Compose service cannot learn its Pod's UID.
-    let writer = writing.filter(|writer| metadata["uid"] == writer.pod.as_str() || name == writer.pod);
+    let writer = writing.filter(|writer| metadata["uid"] == writer.pod.as_str());
     let (Some(host), Some(writer), Some("Running")) = (host, writer, status["phase"].as_str()) else {
         return Err(format!("{name} does not write: {status}"));
     };
@@ -108,12 +107,12 @@ mod tests {
 
     #[test]
     fn a_writer_runs_if_its_only_pod_acknowledges() {
-        assert_eq!(host(&[pod("a", "Running")], "a"), Some("h2"));
+        assert_eq!(host(&[pod("a", "Running")], "uid-a"), Some("h2"));
         assert_eq!(host(&[pod("a", "Running"), pod("b", "Failed")], "uid-a"), Some("h2"));
-        assert_eq!(host(&[pod("a", "Running")], "b"), None, "a Pod that a restore has dropped still writes");
-        assert_eq!(host(&[pod("a", "Running"), pod("b", "Pending")], "a"), None);
+        assert_eq!(host(&[pod("a", "Running")], "uid-b"), None, "a Pod that a restore has dropped still writes");
+        assert_eq!(host(&[pod("a", "Running"), pod("b", "Pending")], "uid-a"), None);
         let mut terminating = pod("a", "Running");
         terminating["metadata"]["deletionTimestamp"] = json!("2027-01-01T00:00:00Z");
-        assert_eq!(host(&[terminating], "a"), None);
+        assert_eq!(host(&[terminating], "uid-a"), None);
     }
 }

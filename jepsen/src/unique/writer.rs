@@ -11,6 +11,8 @@ pub const NAMESPACE: &str = "writers";
 /// The Pod label that holds [`Kind::name`]. Compose sets it to the service's name.
 pub const LABEL: &str = "app.kubernetes.io/name";
 const GRACE_SECONDS: u64 = 10;
+/// Compose has no downward API, but the path of a Pod's hosts file contains its UID.
+const FIND_POD_UID: &str = r"POD_UID=$(busybox sed -n 's|.*/\([^/]*\)/etc-hosts.*|\1|p' /proc/self/mountinfo)";
 
 /// Why a writer is unique.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +110,7 @@ pub fn compose_file(version: u64) -> Value {
     let name = Kind::Compose.name();
     let variables = file_variables(name).into_iter().chain([("VERSION", version.to_string())]);
     let environment: Map<String, Value> = variables.map(|(name, value)| (name.to_owned(), json!(value))).collect();
-    let script = LINGERING_SCRIPT.replace('$', "$$");
+    let script = format!("{FIND_POD_UID}\n{LINGERING_SCRIPT}").replace('$', "$$");
     let service = json!({
         "image": IMAGE, "restart": "always", "stop_grace_period": format!("{GRACE_SECONDS}s"),
         "command": ["sh", "-c", script], "environment": environment,

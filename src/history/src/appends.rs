@@ -29,19 +29,17 @@ done
 "#;
 
 /// As [`SCRIPT`], for several writers on a small machine: four records a second, and no sync.
-/// Like a database, it writes for three more seconds after SIGTERM. Without `$POD_UID` it goes by
-/// its host name.
+/// Like a database, it writes for three more seconds after SIGTERM.
 pub const LINGERING_SCRIPT: &str = r#"set -e
 left=-1
 trap 'left=12; trap "" TERM' TERM
-pod=${POD_UID:-$(busybox hostname)}
 incarnation=$(busybox cut -c1-8 /proc/sys/kernel/random/uuid)
 echo >>"$LOG"
 sequence=0
 while [ "$left" != 0 ]; do
   left=$((left - 1))
   sequence=$((sequence + 1))
-  record="$pod ${NODE:-unknown} $incarnation $sequence ."
+  record="$POD_UID ${NODE:-unknown} $incarnation $sequence ."
   echo "$record" >>"$LOG"
   echo "$record" >"$ACK.$incarnation"
   busybox mv -f "$ACK.$incarnation" "$ACK"
