@@ -396,7 +396,9 @@ fn an_unconfirmed_pod_goes_on_but_does_not_begin() {
     let mut off = crashed;
     off.sandbox = Some(sandbox(false));
     for view in [off, Observed::default()] {
-        assert_eq!(decide(&pod, &view, &Memory::default(), at(99)), Decision::default());
+        let mut decision = decide(&pod, &view, &Memory::default(), at(99));
+        assert_eq!(decision.waiting.remove("a").unwrap().reason, "WaitingForTwin");
+        assert_eq!(decision, Decision::default());
     }
 }
 
