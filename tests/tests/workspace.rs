@@ -143,6 +143,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "faults",
             "history",
             "pipeline",
+            "proto",
             "raft",
             "runtime",
             "scheduler",
