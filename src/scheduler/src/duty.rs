@@ -495,6 +495,7 @@ impl<'a> Run<'a> {
             return;
         }
         self.state.nominate(&pod, &node);
+        self.state.storage_mut().assume(&pod.name, &steps, &node);
         let mut given = Vec::new();
         for step in &steps {
             if let Step::Devices(ClaimStep { claim, allocation: Some(allocation), .. }) = step {
@@ -623,7 +624,11 @@ impl<'a> Run<'a> {
                 }
             }
             Done::Prepared(pod, given, result) => {
+                let had_volumes = self.state.storage_mut().forget(&pod.name);
                 if let Err(error) = result {
+                    if had_volumes {
+                        self.queue.wake(Causes::VOLUMES, now);
+                    }
                     for claim in &given {
                         self.state.devices_mut().forget(claim);
                     }

@@ -316,6 +316,8 @@ pub struct Storage {
     telling: HashSet<Arc<str>>,
     /// ... and what they tell.
     capacities: HashMap<ObjectName, Arc<Capacity>>,
+    /// By claim, the Pod and the node of a step that is being written.
+    assumed: HashMap<ObjectName, (ObjectName, Arc<str>)>,
 }
 
 /// Puts a value in a map or takes it out; true if that changes something.
@@ -480,6 +482,20 @@ impl Storage {
         Ok(needs)
     }
 
+    /// Makes later plans keep to a Pod's steps until [`Self::forget`], so that Pods with a common claim choose one node.
+    pub(crate) fn assume(&mut self, pod: &ObjectName, steps: &[Step], node: &Arc<str>) {
+        for step in steps {
+            if let Step::Keep { claim, .. } | Step::Select { claim, .. } = step {
+                self.assumed.insert(claim.clone(), (pod.clone(), Arc::clone(node)));
+            }
+        }
+    }
+
+    /// The steps of a Pod are written, or have failed. Returns whether any were assumed.
+    pub(crate) fn forget(&mut self, pod: &ObjectName) -> bool {
+        self.assumed.extract_if(|_, (of, _)| of == pod).count() > 0
+    }
+
     fn open(&self, claim: &Arc<Claim>, class: &Arc<Class>) -> Open {
         let tells = self.telling.contains(class.provisioner.as_str());
         let enough = |capacity: &&Arc<Capacity>| capacity.class == claim.class && capacity.bytes >= claim.bytes;
@@ -487,6 +503,7 @@ impl Storage {
         let mut open = Open {
             claim: Arc::clone(claim),
             class: Arc::clone(class),
+            selected: self.assumed.get(&claim.name).map(|(_, node)| node).or(claim.selected.as_ref()).cloned(),
             kept: None,
             room,
             by_host: HashMap::new(),
@@ -517,6 +534,8 @@ impl Storage {
 struct Open {
     claim: Arc<Claim>,
     class: Arc<Class>,
+    /// The node that is chosen for it already.
+    selected: Option<Arc<str>>,
     /// The volume that is kept for it already.
     kept: Option<Arc<Volume>>,
     /// Where there is enough storage for a new volume, if anybody tells.
@@ -638,7 +657,7 @@ impl Needs {
         let mut chosen: Vec<&Arc<str>> = Vec::new();
         for open in &self.open {
             let claim = &open.claim;
-            if let Some(selected) = taken.nodes.get(&claim.name).or(claim.selected.as_ref()) {
+            if let Some(selected) = taken.nodes.get(&claim.name).or(open.selected.as_ref()) {
                 if **selected != *node.name {
                     return None;
                 }

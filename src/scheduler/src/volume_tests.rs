@@ -293,3 +293,20 @@ fn of_the_pods_with_one_unique_annotation_one_is_placed() {
     assert_eq!(plan.binds.len(), 2);
     assert!(message(&plan).contains("the other pod with the same barque.dev/unique"), "{}", message(&plan));
 }
+
+#[test]
+fn a_later_plan_keeps_to_the_node_that_is_being_written_on_a_common_claim() {
+    let mut state = three_nodes();
+    set_class(&mut state, late("late", "example.com/disks"));
+    for claim in ["common", "own"] {
+        set_claim(&mut state, open_claim(claim, "late"));
+    }
+    let node = |state: &ClusterState| run(state, [with_claims("q", &["common", "own"])]).preparations[0].node.clone();
+    let preferred = node(&state);
+    let other: Arc<str> = Arc::from(if &*preferred == "c" { "a" } else { "c" });
+    let first = run(&state, [with_claims("p", &["common"])]).preparations.remove(0);
+    state.storage_mut().assume(&first.pod.name, &first.steps, &other);
+    assert_eq!(node(&state), other);
+    assert!(state.storage_mut().forget(&first.pod.name));
+    assert_eq!(node(&state), preferred);
+}
