@@ -195,9 +195,10 @@ async fn write(active: &Active, node: &Record, message: Option<String>) {
     let mut conditions = object.get(&["status", "conditions"]).and_then(Value::as_array).cloned().unwrap_or_default();
     conditions.retain(|condition| condition["type"] != DUPLICATE_CONDITION);
     if let Some(message) = &message {
+        let now = format_time(context.world.now());
         let condition = json!({
             "type": DUPLICATE_CONDITION, "status": "True", "reason": "MachineRefused", "message": message,
-            "lastTransitionTime": format_time(context.world.now()),
+            "lastHeartbeatTime": now, "lastTransitionTime": now,
         });
         conditions.insert(0, condition);
     }

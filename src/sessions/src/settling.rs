@@ -82,7 +82,9 @@ async fn pass(active: &Active) -> Result<(), StatusError> {
     if outcome.is_err() {
         // Then all stay awaited, but can be declared off.
         changed.retain(|(_, from, _)| *from == Standing::Unseen);
-        changed.iter_mut().for_each(|(_, _, to)| *to = Standing::Awaited);
+        for (_, _, to) in &mut changed {
+            *to = Standing::Awaited;
+        }
     }
     let writes = changed.iter().map(|(node, from, to)| record(node, *from, *to, epoch)).collect();
     for ((node, from, _), result) in changed.iter().zip(write_all(writes).await) {

@@ -24,9 +24,18 @@ async fn a_copy_runs_nothing_until_its_original_is_declared_off() {
     hosts.pod_ready("default", "db-0").await;
     let original = hosts.sh("h2", RUNNING).await.ok();
 
-    for directory in ["etc/barque-agent/.", "var/lib/barque-agent/agent"] {
-        let [from, to] = ["h2", "h3"].map(|host| hosts.bed().disk(host).unwrap().join(directory));
+    let copy_from = |host: &str, path: &str| {
+        let [from, to] = [host, "h3"].map(|host| hosts.bed().disk(host).unwrap().join(path));
+        std::fs::create_dir_all(to.parent().unwrap()).unwrap();
         assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
+    };
+    // A master's copy that has never started is not the member either.
+    copy_from("h1", "etc/barque/.");
+    let reset = hosts.barque("h3", &["reset", "--yes", "--server", &hosts.url("h1")]).await.ok();
+    assert!(reset.contains("the original stays in the cluster"), "{reset}");
+
+    for path in ["etc/barque-agent/.", "var/lib/barque-agent/agent", "var/lib/barque-agent/local-address"] {
+        copy_from("h2", path);
     }
     hosts.start("h3", Daemon::Agent);
     let [first, copy] = ["h2", "h3"].map(|host| hosts.ipv4(host).to_string());
@@ -39,6 +48,7 @@ async fn a_copy_runs_nothing_until_its_original_is_declared_off() {
     };
     reports("claims to be it too").await;
     assert!(hosts.log("h3", Daemon::Agent).contains("claims to be it too"));
+    assert!(hosts.barque("h3", &["doctor"]).await.stdout.contains("another one is h2"));
     assert_eq!(hosts.sh("h2", RUNNING).await.ok(), original);
     assert_eq!(hosts.sh("h3", "docker ps --all --quiet").await.ok(), "");
 

@@ -173,6 +173,7 @@ pub async fn examine(
         node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),
     };
     let mut report = before_install(&target).await;
+    report.findings.extend(duplicate(installed));
     let is_witness = installed.master.as_ref().is_some_and(|it| it.role() == MemberRole::Witness);
     let member = if is_witness { capacity::WITNESS } else { capacity::MASTER };
     let minimums = [target.master.is_some().then_some(member), target.node.is_some().then_some(capacity::NODE)];
@@ -186,6 +187,14 @@ pub async fn examine(
     }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)
+}
+
+fn duplicate(installed: &Installed) -> Option<Finding> {
+    let master = installed.master.as_ref().filter(|it| barque_raft::duplicate::is_marked(&it.data_dir));
+    let node = installed.node.as_ref().filter(|it| barque_agent::is_copy(&it.data_dir));
+    let name = master.map(|it| &it.name).or(node.map(|it| &it.node_name))?;
+    let message = format!("the cluster has refused this machine, because another one is {name}");
+    Some(Finding::fail("identity", message, "if this is a copy, run `barque reset`; see docs/operate/unique-pods.md"))
 }
 
 async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Finding> {

@@ -59,6 +59,13 @@ impl Cluster {
         Err(reason)
     }
 
+    /// Whether a member itself responds at its URL.
+    pub async fn responds(&self, id: u64) -> bool {
+        let Some(member) = self.status.members.iter().find(|it| it.id == id && it.reachable) else { return false };
+        let Some(remote) = self.remote.at(&member.url) else { return false };
+        api::status(&remote).await.is_ok_and(|status| status.answered_by == member.name)
+    }
+
     /// Why a member must stay. Known before the operator is asked; the leader has the last word.
     pub fn quorum_problem(&self, leaving: u64) -> Option<String> {
         let rest = || self.status.members.iter().filter(|it| it.voter && it.id != leaving);

@@ -50,6 +50,8 @@ pub struct Plan {
     /// Absent if it cannot be reached, or ends with this machine.
     cluster: Option<Cluster>,
     is_last_master: bool,
+    /// This machine is a copy of a master. The member and the Node are the original's, and must stay.
+    is_duplicate: bool,
 }
 
 impl Plan {
@@ -58,20 +60,16 @@ impl Plan {
         if !detect::is_root() {
             return Err(Error::NotRoot);
         }
-        let mut plan = Self { installed, options, cluster: None, is_last_master: false };
+        let is_duplicate = installed.master.as_ref().is_some_and(|it| barque_raft::duplicate::is_marked(&it.data_dir));
+        let mut plan = Self { installed, options, cluster: None, is_last_master: false, is_duplicate };
         if plan.doomed().is_empty() {
             return Ok(None);
         }
         plan.check_machine().await?;
-        if !plan.is_duplicate() {
+        if !plan.is_duplicate {
             plan.check_cluster().await?;
         }
         Ok(Some(plan))
-    }
-
-    /// Whether this machine is a copy of a master. The member and the Node are then the original's, and must stay.
-    fn is_duplicate(&self) -> bool {
-        self.installed.master.as_ref().is_some_and(|it| barque_raft::duplicate::is_marked(&it.data_dir))
     }
 
     fn refuse(&self, reason: String) -> Result<(), Error> {
@@ -128,6 +126,12 @@ impl Plan {
                 Ok(cluster) => cluster,
                 Err(reason) => return self.refuse(reason),
             };
+        if let Some(master) = self.installed.master.as_ref().filter(|it| pidfile::running(&it.data_dir).is_none())
+            && cluster.responds(master.id).await
+        {
+            self.is_duplicate = true;
+            return Ok(());
+        }
         self.is_last_master = cluster.status.members.iter().all(|it| Some(it.id) == own_id);
         if !self.is_last_master {
             match own_id.and_then(|id| cluster.quorum_problem(id)) {
@@ -211,7 +215,7 @@ impl Plan {
     pub async fn run(self) -> Result<(), Error> {
         let mut left = Vec::new();
         let mut cluster_survives = self.cluster.is_some();
-        let leaves = !self.is_last_master && !self.is_duplicate();
+        let leaves = !self.is_last_master && !self.is_duplicate;
         // First, because the cluster may refuse.
         if let Some(master) = self.installed.master.as_ref().filter(|_| leaves)
             && !self.leave(master).await?
@@ -390,7 +394,7 @@ impl fmt::Display for Plan {
                     let voters = status.members.iter().filter(|it| it.voter && it.id != *id).count();
                     writeln!(f, "  - remove master {name} from the cluster (voters left: {voters})")?;
                 }
-                None if self.is_duplicate() => {
+                None if self.is_duplicate => {
                     writeln!(f, "  - wipe this duplicate of master {name}; the original stays in the cluster")?;
                 }
                 None if self.is_last_master => {
@@ -435,7 +439,13 @@ mod tests {
     #[tokio::test]
     async fn remaining_containers_must_go_before_the_node() {
         let options = Options { kubeconfig: None, server: None, delete_volumes: false, force: true };
-        let plan = Plan { installed: Installed::default(), options, cluster: None, is_last_master: false };
+        let plan = Plan {
+            installed: Installed::default(),
+            options,
+            cluster: None,
+            is_last_master: false,
+            is_duplicate: false,
+        };
         let node = barque_agent::Options { node_name: "n1".into(), ..barque_agent::Options::default() };
         assert!(plan.delete_node(&node, false).await.unwrap().starts_with("# Containers may still run on n1"));
         assert!(plan.delete_node(&node, true).await.unwrap().starts_with("kubectl delete node n1 "));

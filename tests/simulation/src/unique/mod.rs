@@ -47,6 +47,7 @@ const TRACE_LINES: usize = 40;
 
 /// What one run does.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[allow(clippy::unsafe_derive_deserialize, reason = "the unsafe code is inside `select!`")]
 pub struct Plan {
     seed: u64,
     operations: Vec<Operation>,
