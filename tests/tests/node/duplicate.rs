@@ -56,7 +56,11 @@ async fn a_copy_runs_nothing_until_its_original_is_declared_off() {
     reports("may still run Pods that must be unique").await;
     assert_eq!(hosts.sh("h3", "docker ps --all --quiet").await.ok(), "");
     kubectl.ok(&format!("taint node h2 {OUT_OF_SERVICE}=:NoExecute")).await;
-    hosts.node_ready("h2").await;
+    eventually_by_command("the copy is the node", || async {
+        let addresses = hosts.get("/api/v1/nodes/h2").await?["status"]["addresses"].to_string();
+        if addresses.contains(&copy) { Ok(()) } else { Err(addresses) }
+    })
+    .await;
     kubectl.ok(&format!("taint node h2 {OUT_OF_SERVICE}-")).await;
     eventually_by_command("db-0 runs on the copy", || async {
         if hosts.sh("h3", RUNNING).await.ok().is_empty() { Err("it does not") } else { Ok(()) }

@@ -60,9 +60,9 @@ impl Cluster {
     }
 
     /// Whether a member itself responds at its URL.
-    pub async fn responds(&self, id: u64) -> bool {
+    pub async fn responds(&self, client: &Remote, id: u64) -> bool {
         let Some(member) = self.status.members.iter().find(|it| it.id == id && it.reachable) else { return false };
-        let Some(remote) = self.remote.at(&member.url) else { return false };
+        let Some(remote) = client.at(&member.url) else { return false };
         api::status(&remote).await.is_ok_and(|status| status.answered_by == member.name)
     }
 

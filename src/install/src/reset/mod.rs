@@ -127,7 +127,7 @@ impl Plan {
                 Err(reason) => return self.refuse(reason),
             };
         if let Some(master) = self.installed.master.as_ref().filter(|it| pidfile::running(&it.data_dir).is_none())
-            && cluster.responds(master.id).await
+            && cluster.responds(&client, master.id).await
         {
             self.is_duplicate = true;
             return Ok(());
