@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use barque_history::{Violation, gaps};
+use barque_history::gaps;
 use serde::Serialize;
 
 use crate::site::fault::Fault;
-use crate::verdict::Verdict;
 
 /// One fault and what the writer's client saw of it.
 #[derive(Debug, Serialize)]
@@ -26,17 +25,7 @@ pub struct Round {
 }
 
 /// The outcome of a run.
-#[derive(Debug, Default, Serialize)]
-pub struct Summary {
-    pub seed: u64,
-    pub lease_seconds: u64,
-    pub rounds: Vec<Round>,
-    /// The number of acknowledged appends.
-    pub acknowledged: u64,
-    pub violations: Vec<Violation>,
-    /// Why the run was aborted.
-    pub broken: Option<String>,
-}
+pub type Summary = crate::site::run::Summary<Round>;
 
 fn seconds(milliseconds: Option<u64>) -> String {
     milliseconds.map_or_else(|| "-".to_owned(), |time| format!("{:.1}", time as f64 / 1e3))
@@ -62,15 +51,6 @@ impl Round {
 }
 
 impl Summary {
-    pub fn verdict(&self) -> Verdict {
-        Verdict::of(&self.violations, self.broken.is_none())
-    }
-
-    /// The kinds of its violations.
-    pub fn kinds(&self) -> BTreeSet<&'static str> {
-        self.violations.iter().map(|violation| violation.kind).collect()
-    }
-
     /// A table with a row for each fault, and the findings.
     pub fn text(&self) -> String {
         let mut text = "| fault | rounds | moved | reset | write gap, median / worst (s) | fault to takeover (s) |\n\
@@ -105,7 +85,10 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::verdict::Verdict;
 
     #[test]
     fn the_table_has_medians_and_an_aborted_run_no_verdict() {
@@ -119,7 +102,7 @@ mod tests {
             reset: false,
         };
         let rounds = vec![round(9000), round(1000), round(2500)];
-        let summary = Summary { rounds, broken: Some("why".to_owned()), ..Summary::default() };
+        let summary = Summary { rounds, broken: Some("why".to_owned()), ..Summary::new(0, Duration::ZERO) };
         assert!(summary.text().contains("| `power-off` | 3 | 3 | 0 | 2.5 / 9.0 | - / - |"), "{}", summary.text());
         assert_eq!(summary.verdict(), Verdict::Inconclusive);
     }

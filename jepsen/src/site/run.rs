@@ -1,11 +1,14 @@
 //! What all runs on test hosts do alike: planted bugs, verdicts, and failures of the harness.
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use barque_faults::Bug;
 use barque_history::Violation;
 use barque_history::appends::TWO_WRITERS;
 use futures::FutureExt;
+use serde::Serialize;
 
 use crate::cluster::{self, Harness};
 use crate::verdict::Verdict;
@@ -24,14 +27,44 @@ pub fn check_armed(bug: Option<Bug>) -> Harness<()> {
     Ok(())
 }
 
-/// A run with a planted bug passes only if it found two writers.
-pub fn verdict_on(bug: Bug, violations: &[Violation], is_aborted: bool) -> Verdict {
-    let caught = violations.iter().any(|violation| violation.kind == TWO_WRITERS);
-    println!("{} was {}", bug.name(), if caught { "caught" } else { "NOT caught" });
-    match (caught, is_aborted) {
-        (true, _) => Verdict::Passed,
-        (false, false) => Verdict::Failed,
-        (false, true) => Verdict::Inconclusive,
+/// The outcome of a run whose rounds are of type `R`.
+#[derive(Debug, Serialize)]
+pub struct Summary<R> {
+    pub seed: u64,
+    pub lease_seconds: u64,
+    pub rounds: Vec<R>,
+    /// The number of acknowledged appends of all writers.
+    pub acknowledged: u64,
+    pub violations: Vec<Violation>,
+    /// Why the run was aborted.
+    pub broken: Option<String>,
+}
+
+impl<R> Summary<R> {
+    pub fn new(seed: u64, lease: Duration) -> Self {
+        let lease_seconds = lease.as_secs();
+        Self { seed, lease_seconds, rounds: Vec::new(), acknowledged: 0, violations: Vec::new(), broken: None }
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        Verdict::of(&self.violations, self.broken.is_none())
+    }
+
+    /// The kinds of its violations.
+    pub fn kinds(&self) -> BTreeSet<&'static str> {
+        self.violations.iter().map(|violation| violation.kind).collect()
+    }
+
+    /// The command's verdict. A run with a planted bug passes only if it found two writers.
+    pub fn verdict_on(&self, bug: Option<Bug>) -> Verdict {
+        let Some(bug) = bug else { return self.verdict() };
+        let caught = self.kinds().contains(TWO_WRITERS);
+        println!("{} was {}", bug.name(), if caught { "caught" } else { "NOT caught" });
+        match (caught, self.broken.is_some()) {
+            (true, _) => Verdict::Passed,
+            (false, false) => Verdict::Failed,
+            (false, true) => Verdict::Inconclusive,
+        }
     }
 }
 

@@ -26,7 +26,7 @@ use self::step::{Operation, Step};
 use self::summary::{Record, Summary};
 use self::writer::Kind;
 use crate::cluster::Harness;
-use crate::site::run::{check_armed, one_of, verdict_on, without_panic};
+use crate::site::run::{check_armed, one_of, without_panic};
 use crate::site::{HOSTS, Site};
 use crate::verdict::{Verdict, violation};
 
@@ -150,8 +150,7 @@ impl Plan {
 pub async fn execute(options: &Options) -> Harness<Verdict> {
     check_armed(options.bug)?;
     let summary = recorded(&Plan::from_options(options), &options.store).await?;
-    let Some(bug) = options.bug else { return Ok(summary.verdict()) };
-    Ok(verdict_on(bug, &summary.violations, summary.broken.is_some()))
+    Ok(summary.verdict_on(options.bug))
 }
 
 /// Executes a plan, prints its summary, and keeps that and the logs in a new directory of `all`.
@@ -159,7 +158,7 @@ pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
     let store = crate::report::directory(all, plan.seed)?;
     println!("seed {}; {}", plan.seed, store.display());
     let site = without_panic(Site::launch(plan.lease, plan.bug, &Kind::ALL.map(Kind::name))).await?;
-    let mut summary = Summary { seed: plan.seed, lease_seconds: plan.lease.as_secs(), ..Summary::default() };
+    let mut summary = Summary::new(plan.seed, plan.lease);
     let outcome = without_panic(rounds(plan, &site, &mut summary)).await;
     summary.broken = outcome.err().map(|error| error.to_string());
     summary.violations.extend(check_appends(&site));

@@ -1,11 +1,6 @@
 //! What a run with unique Pods found.
 
-use std::collections::BTreeSet;
-
-use barque_history::Violation;
 use serde::Serialize;
-
-use crate::verdict::Verdict;
 
 /// One step and its effect.
 #[derive(Debug, Serialize)]
@@ -28,28 +23,9 @@ impl Record {
 }
 
 /// The outcome of a run.
-#[derive(Debug, Default, Serialize)]
-pub struct Summary {
-    pub seed: u64,
-    pub lease_seconds: u64,
-    pub rounds: Vec<Record>,
-    /// The number of acknowledged appends of all writers.
-    pub acknowledged: u64,
-    pub violations: Vec<Violation>,
-    /// Why the run was aborted.
-    pub broken: Option<String>,
-}
+pub type Summary = crate::site::run::Summary<Record>;
 
 impl Summary {
-    pub fn verdict(&self) -> Verdict {
-        Verdict::of(&self.violations, self.broken.is_none())
-    }
-
-    /// The kinds of its violations.
-    pub fn kinds(&self) -> BTreeSet<&'static str> {
-        self.violations.iter().map(|violation| violation.kind).collect()
-    }
-
     /// The findings and the verdict.
     pub fn text(&self) -> String {
         let mut lines: Vec<String> =
