@@ -35,7 +35,7 @@ FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
 PREVIOUS := $(HOME)/.cache/barque/previous
-REV := f42f5ec
+REV := cf00863
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands
