@@ -18,11 +18,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_model::Object;
-use barque_store::{
-    Draft, FEATURES, Key, Op, Precondition, Record, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome,
-};
-use serde_json::{Value, json};
+use barque_store::tables::{Table, registry};
+use barque_store::{FEATURES, Key, Record, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tracing::info;
 
@@ -38,6 +36,7 @@ pub(crate) const COMPRESSED_ENTRIES: u32 = 2;
 /// elsewhere.
 pub(crate) const LEAN_HISTORY: u32 = 2;
 
+const LEVELS: Table<Level> = Table::new(registry::FEATURES);
 const LEVEL: &str = "level";
 /// For all members to say what they read.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -54,8 +53,14 @@ pub struct TooNew {
     pub reads: u32,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Level {
+    level: u32,
+}
+
+#[cfg(test)]
 pub(crate) fn key() -> Key {
-    Key::new(FEATURES, "", LEVEL)
+    LEVELS.key(LEVEL)
 }
 
 /// Whether a key is that of the record.
@@ -65,9 +70,8 @@ pub(crate) fn is_level(key: &Key) -> bool {
 
 fn level_of(record: Option<&Arc<Record>>) -> u32 {
     let Some(record) = record else { return FIRST_LEVEL };
-    let level = record.object().get(&["level"]).and_then(Value::as_u64);
     // A record that is not understood was written by somebody newer.
-    level.and_then(|level| u32::try_from(level).ok()).unwrap_or(u32::MAX)
+    record.outline(|record| LEVELS.decode(record)).map_or(u32::MAX, |it| it.level)
 }
 
 /// The level that a group is at.
@@ -99,17 +103,11 @@ fn next(now: u32, members: impl IntoIterator<Item = Option<u32>>) -> Option<u32>
 
 /// The transaction that raises the level, unless somebody else did.
 fn raise(snapshot: &Snapshot, to: u32, term: Term) -> Txn {
-    let unchanged = match snapshot.get(&key()) {
-        Some(record) => Precondition::Revision(key(), record.revision()),
-        None => Precondition::Absent(key()),
-    };
-    let object = json!({"metadata": {"name": LEVEL, "uid": "feature-level"}, "level": to});
-    let draft = Draft::encode(&Object::from_value(object).unwrap_or_default());
     Txn {
         request_id: RequestId(rand::random()),
         actor_term: Some(term),
-        preconditions: vec![unchanged],
-        ops: vec![Op::Put(key(), draft)],
+        preconditions: vec![LEVELS.unchanged(snapshot, LEVEL)],
+        ops: vec![LEVELS.put(LEVEL, &Level { level: to })],
     }
 }
 

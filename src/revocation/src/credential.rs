@@ -1,12 +1,13 @@
 //! What revocation needs to know of a certificate, and whether it is revoked.
 
 use barque_model::hex;
+use barque_store::tables::is_removed;
 use barque_store::{MasterId, Snapshot};
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::records::{self, REVOKED_KEYS, RevokedNode};
+use crate::records::{REVOKED_KEYS, RevokedNode};
 
 /// Whom a certificate's common name stands for. This grants nothing: rights also
 /// depend on the organization.
@@ -78,7 +79,7 @@ impl Credential {
             return Err(Revoked::Key(self.subject.clone()));
         }
         match self.holder() {
-            Holder::Member(id) if records::is_removed(snapshot, id) => Err(Revoked::Member(id)),
+            Holder::Member(id) if is_removed(snapshot, id) => Err(Revoked::Member(id)),
             Holder::Node(name) => self.check_node(snapshot, name),
             Holder::Member(_) | Holder::Other => Ok(()),
         }

@@ -1,16 +1,18 @@
 //! Revocations as they are stored. No kind of the API uses these resources.
 
-use barque_model::Object;
-use barque_store::{Draft, Key, MasterId, Op, Precondition, Record, Snapshot};
+use barque_store::tables::{self, Table, registry};
+use barque_store::{FEATURES, MasterId, Op, Precondition, Record, Snapshot};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
+const NODES: Table<RevokedNode> = Table::new(registry::REVOKED_NODES);
+const KEYS: Table<RevokedKey> = Table::new(registry::REVOKED_KEYS);
 /// [`RevokedNode`]s, by node name.
-pub const REVOKED_NODES: &str = "revokednodes.barque";
+pub const REVOKED_NODES: &str = NODES.resource();
 /// [`RevokedKey`]s, by [`Credential::key`](crate::Credential::key).
-pub const REVOKED_KEYS: &str = "revokedkeys.barque";
+pub const REVOKED_KEYS: &str = KEYS.resource();
 /// The member register, which `barque-raft` writes.
-pub(crate) const MEMBERS: &str = "members.barque";
+pub(crate) const MEMBERS: &str = tables::MEMBERS.resource();
 /// From this feature level on, every master enforces revocations.
 pub const FEATURE_LEVEL: u64 = 3;
 /// The annotation of a Node that an agent has registered.
@@ -18,26 +20,17 @@ const REGISTERED: &str = "barque.dev/agent-labels";
 
 /// Whether the cluster has reached [`FEATURE_LEVEL`].
 pub fn is_enforced(snapshot: &Snapshot) -> bool {
-    let record = snapshot.find("features.barque", "", "level");
+    let record = snapshot.find(FEATURES, "", "level");
     record.and_then(|record| record.object().get(&["level"]).and_then(Value::as_u64)) >= Some(FEATURE_LEVEL)
 }
 
-pub(crate) fn is_removed(snapshot: &Snapshot, id: MasterId) -> bool {
-    snapshot.find(MEMBERS, "", &id.to_string()).is_some_and(|record| record.object().text(&["stage"]) == "removed")
-}
-
-/// Ids and names of the removed members.
+/// Ids and names of the members whose certificates are refused.
 pub fn removed_members(snapshot: &Snapshot) -> Vec<(MasterId, String)> {
     let removed = snapshot.list(MEMBERS, None).filter_map(|record| {
         let id = MasterId(record.key().object.name.parse().ok()?);
-        is_removed(snapshot, id).then(|| (id, record.object().text(&["member"]).to_owned()))
+        tables::is_removed(snapshot, id).then(|| (id, record.text(&["member"])))
     });
     removed.collect()
-}
-
-fn put(resource: &str, name: &str, mut value: Value) -> Op {
-    value["metadata"] = json!({"name": name, "uid": format!("revoked-{name}")});
-    Op::Put(Key::new(resource, "", name), Draft::encode(&Object::from_value(value).unwrap_or_default()))
 }
 
 /// A node name whose certificates are refused.
@@ -53,7 +46,7 @@ pub struct RevokedNode {
 impl RevokedNode {
     /// Reads a record. One that cannot be decoded admits no key.
     pub fn of(record: &Record) -> Self {
-        serde_json::from_slice(record.bytes()).unwrap_or_default()
+        NODES.decode(record).unwrap_or_default()
     }
 
     /// The revocation of a name, if there is one.
@@ -63,7 +56,7 @@ impl RevokedNode {
 
     /// The op that stores it.
     pub fn put(&self, node: &str) -> Op {
-        put(REVOKED_NODES, node, json!(self))
+        NODES.put(node, self)
     }
 }
 
@@ -76,14 +69,14 @@ pub struct RevokedKey {
 }
 
 impl RevokedKey {
-    /// Reads a record.
+    /// Reads a record. One that cannot be decoded revokes its key all the same.
     pub fn of(record: &Record) -> Self {
-        serde_json::from_slice(record.bytes()).unwrap_or_default()
+        KEYS.decode(record).unwrap_or_default()
     }
 
     /// The op that stores it.
     pub fn put(&self, key: &str) -> Op {
-        put(REVOKED_KEYS, key, json!(self))
+        KEYS.put(key, self)
     }
 }
 

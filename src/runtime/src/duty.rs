@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
 use barque_faults::Place;
-use barque_store::{Record, RequestId, Store, Term, Txn, View};
+use barque_store::{Op, Precondition, Record, RequestId, Store, StoreError, Term, Txn, TxnOutcome, View};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -65,25 +65,27 @@ pub struct DutyContext {
     pub world: World,
 }
 
-/// How long [`DutyContext::settle`] waits for one answer.
-const SETTLE_WAIT: Duration = Duration::from_secs(5);
+/// How long [`DutyContext::commit`] waits for the outcome.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts, while nothing can be written.
 const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 
 impl DutyContext {
+    /// Writes internal records under the leader's term; false if a precondition failed or the term is over.
+    /// Without operations it confirms leadership.
+    pub async fn commit(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<bool, StoreError> {
+        let request_id = RequestId(self.world.new_request_id());
+        let txn = Txn { request_id, actor_term: Some(self.token.term()), preconditions, ops };
+        Ok(matches!(self.store.propose(txn, COMMIT_TIMEOUT).await?, TxnOutcome::Committed { .. }))
+    }
+
     /// Waits until whatever was written before has been decided. A write without
     /// an answer may be on its way into the log; one that changes nothing goes
     /// the same way behind it, and when that is applied here, so is the other,
     /// or it never will be. Ends early when leadership is lost.
     pub async fn settle(&self) {
         while !self.token.is_revoked() {
-            let txn = Txn {
-                request_id: RequestId(self.world.new_request_id()),
-                actor_term: Some(self.token.term()),
-                preconditions: Vec::new(),
-                ops: Vec::new(),
-            };
-            match self.store.propose(txn, SETTLE_WAIT).await {
+            match self.commit(Vec::new(), Vec::new()).await {
                 Ok(_) => return,
                 Err(error) => debug!(%error, "waiting for earlier writes to commit"),
             }

@@ -29,6 +29,10 @@ struct Metrics {
     panics: Counter,
     fenced_pods: Counter,
     fence_command_failures: Counter,
+    loop_passes: Family<Name, Counter>,
+    loop_failures: Family<Name, Counter>,
+    loop_failing: Family<Name, Gauge>,
+    loop_last_failure: Family<Name, Gauge>,
 }
 
 fn durations() -> Histogram {
@@ -46,6 +50,10 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     panics: Counter::default(),
     fenced_pods: Counter::default(),
     fence_command_failures: Counter::default(),
+    loop_passes: Family::default(),
+    loop_failures: Family::default(),
+    loop_failing: Family::default(),
+    loop_last_failure: Family::default(),
 });
 
 /// Shows the metrics.
@@ -65,6 +73,11 @@ pub fn register(registry: &mut Registry) {
     registry.register("barque_fenced_pods", "Pods released by fencing their node", metrics.fenced_pods.clone());
     let name = "barque_fence_command_failures";
     registry.register(name, "Runs of the fence command that failed", metrics.fence_command_failures.clone());
+    registry.register("barque_loop_passes", "Passes of a loop of the leader", metrics.loop_passes.clone());
+    registry.register("barque_loop_failures", "Passes that reported an error", metrics.loop_failures.clone());
+    registry.register("barque_loop_failing", "1 if a loop's last pass reported an error", metrics.loop_failing.clone());
+    let name = "barque_loop_last_failure_timestamp_seconds";
+    registry.register(name, "Unix time of a loop's last error; 0 for none", metrics.loop_last_failure.clone());
 }
 
 /// Counts Pods that were released by fencing their node.
@@ -96,6 +109,42 @@ impl Leading {
 impl Drop for Leading {
     fn drop(&mut self) {
         self.0.set(0);
+    }
+}
+
+/// The metrics of one loop, for as long as it runs.
+pub(crate) struct LoopMeter {
+    passes: Counter,
+    failures: Counter,
+    failing: Gauge,
+    last_failure: Gauge,
+}
+
+impl LoopMeter {
+    pub(crate) fn new(name: &'static str) -> Self {
+        let (metrics, name) = (&*METRICS, Name { name });
+        Self {
+            passes: metrics.loop_passes.get_or_create_owned(&name),
+            failures: metrics.loop_failures.get_or_create_owned(&name),
+            failing: metrics.loop_failing.get_or_create_owned(&name),
+            last_failure: metrics.loop_last_failure.get_or_create_owned(&name),
+        }
+    }
+
+    /// `failed_at` is in Unix seconds.
+    pub(crate) fn count_pass(&self, failed_at: Option<i64>) {
+        self.passes.inc();
+        self.failing.set(i64::from(failed_at.is_some()));
+        if let Some(time) = failed_at {
+            self.failures.inc();
+            self.last_failure.set(time);
+        }
+    }
+}
+
+impl Drop for LoopMeter {
+    fn drop(&mut self) {
+        self.failing.set(0);
     }
 }
 

@@ -10,10 +10,7 @@ use barque_config::ServerConfig;
 use barque_pki::FRONT_PROXY;
 use barque_pki::certificates::Certificates;
 use barque_process::files::{self, FileError};
-use barque_runtime::{Duty, DutyContext};
-
-/// Pause between looks at whether the cluster's authority was replaced.
-const LOOK_PERIOD: Duration = Duration::from_secs(10);
+use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 
 /// The duty.
 pub struct Aggregation {
@@ -50,20 +47,21 @@ impl Duty for Aggregation {
     }
 
     async fn run(&self, context: DutyContext) {
-        loop {
-            let told = self.certificates.current();
-            let authentication = Authentication { client_ca: told.authority.clone(), proxy: self.proxy.clone() };
-            let keeper =
-                Keeper { pipeline: Arc::clone(&self.pipeline), identity: self.identity.clone(), authentication };
-            let replaced = async {
-                while self.certificates.current().authority == told.authority {
-                    tokio::time::sleep(LOOK_PERIOD).await;
-                }
-            };
-            tokio::select! {
-                () = keeper.run(Some(context.token.term())) => return,
-                () = replaced => {}
-            }
-        }
+        drive(self, &context).await;
+    }
+}
+
+impl Loop for &Aggregation {
+    const NAME: &'static str = "apiservice";
+    const WATCHES: &'static [&'static str] = Keeper::WATCHES;
+    const REST: Duration = Duration::from_millis(200);
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let client_ca = self.certificates.current().authority.clone();
+        let authentication = Authentication { client_ca, proxy: self.proxy.clone() };
+        let keeper = Keeper { pipeline: Arc::clone(&self.pipeline), identity: self.identity.clone(), authentication };
+        keeper.pass(Some(pass.context.token.term()), &pass.context.store.view().snapshot()).await?;
+        pass.again_after(Keeper::CHECK_PERIOD);
+        Ok(())
     }
 }

@@ -12,15 +12,11 @@ use barque_config::{ConfigError, Defaults, ServerConfig, switched_off};
 use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
-use barque_runtime::{Duty, DutyContext, Liveness, Usage};
+use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, drive};
 use barque_sessions::{MachineMonitor, SessionOptions};
-use tracing::warn;
 
 use crate::outside::{AskedMetrics, AskedNamespaces, AskedOwners};
 use crate::signers::Signers;
-
-/// Pause before another attempt at what every cluster starts with.
-const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(500);
 
 /// What a master hears from others, and no log keeps.
 pub struct Heard {
@@ -89,6 +85,7 @@ pub fn all(
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
     duties.push(crate::releases::duty(pipeline));
+    duties.push(crate::cluster_settings::undo::duty(store));
     Ok(duties)
 }
 
@@ -117,15 +114,18 @@ impl Duty for Bootstrap {
     }
 
     async fn run(&self, context: DutyContext) {
-        let request = RequestContext::internal("bootstrap", Some(context.token.term()));
-        while let Err(error) = self.pipeline.bootstrap(&request, Some(self.service.clone())).await {
-            warn!(%error, "cannot create the system namespaces; will retry");
-            tokio::time::sleep(BOOTSTRAP_PAUSE).await;
-        }
-        while let Err(error) = barque_apiserver::reconcile_rbac(&self.pipeline, &request).await {
-            warn!(%error, "cannot create the default roles and bindings; will retry");
-            tokio::time::sleep(BOOTSTRAP_PAUSE).await;
-        }
-        context.token.revoked().await;
+        drive(self, &context).await;
+    }
+}
+
+impl Loop for &Bootstrap {
+    const NAME: &'static str = "bootstrap";
+    const WATCHES: &'static [&'static str] = &[];
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let request = RequestContext::internal("bootstrap", Some(pass.context.token.term()));
+        self.pipeline.bootstrap(&request, Some(self.service.clone())).await?;
+        barque_apiserver::reconcile_rbac(&self.pipeline, &request).await?;
+        Ok(())
     }
 }

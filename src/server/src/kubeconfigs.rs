@@ -131,7 +131,7 @@ impl Kubeconfigs {
     /// How kubeconfigs follow the virtual IP, once the cluster has settings and a new address has a holder.
     fn vip_move(&self) -> Option<VipMove> {
         let snapshot = self.store.view().snapshot();
-        let settings = cluster_settings::settings_in(&snapshot)?;
+        let settings = cluster_settings::read_settings(&snapshot).ok()??;
         let (held, masters) = (vip::addresses(&snapshot), self.masters());
         if self.config.vip.is_some_and(|vip| !held.contains(&vip)) {
             return None;

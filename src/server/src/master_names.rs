@@ -8,26 +8,31 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use barque_api::Object;
-use barque_api::object::texts;
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_pki::{Authority, CertificatePaths, Subject, inspect};
 use barque_process::{errors, files};
 use barque_raft::{MemberRole, RaftStore, feature_level, is_removed};
-use barque_store::{Draft, Key, MasterId, Op, RequestId, Snapshot, Store, StoreError, Txn};
-use serde_json::json;
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{MasterId, Snapshot, Store, StoreError};
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::error::ServerError;
+use crate::records;
 
-/// One record for each master, named by its id. Not served by the API.
-pub(crate) const RESOURCE: &str = "masternames.barque";
+/// By member id.
+pub const NAMES: Table<Published> = Table::new(registry::MASTER_NAMES);
 /// From this feature level on, masters publish their names and verify agents by subject.
 const LEVEL: u32 = 3;
 const PUBLISH_PERIOD: Duration = Duration::from_secs(2);
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The names in a master's certificate.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub struct Published {
+    names: Vec<String>,
+}
 
 /// The reserved names, in canonical form.
 pub struct MasterNames {
@@ -74,20 +79,19 @@ pub fn ensure_in_certificate(config: &ServerConfig, world: &World) -> Result<(),
 
 impl MasterNames {
     /// From this master's configuration and certificate, and what the others have published.
-    pub fn read(config: &ServerConfig, snapshot: &Snapshot) -> Self {
+    pub fn read(config: &ServerConfig, snapshot: &Snapshot) -> Result<Self, DecodeError> {
         let mut hosts = own_names(config).unwrap_or_default();
         for member in &config.members {
             if member.role != MemberRole::Witness && !is_removed(snapshot, MasterId(member.id)) {
                 hosts.extend([member.name.clone(), host(&member.address)]);
             }
         }
-        for record in snapshot.list(RESOURCE, None) {
-            let object = record.object();
-            if object.name().parse().is_ok_and(|id| !is_removed(snapshot, MasterId(id))) {
-                hosts.extend(texts(object.get(&["names"])));
+        for (id, published) in NAMES.all(snapshot)? {
+            if id.parse().is_ok_and(|id| !is_removed(snapshot, MasterId(id))) {
+                hosts.extend(published.names);
             }
         }
-        Self::new(config.services.api_address().as_slice(), &hosts, feature_level(snapshot))
+        Ok(Self::new(config.services.api_address().as_slice(), &hosts, feature_level(snapshot)))
     }
 
     /// From the addresses of the Service `kubernetes` and the masters' own names, at a feature level.
@@ -121,23 +125,20 @@ impl MasterNames {
 }
 
 /// The IP addresses in a master's certificate, as it has published them.
-pub(crate) fn addresses(snapshot: &Snapshot, id: MasterId) -> Vec<IpAddr> {
-    let names = snapshot.find(RESOURCE, "", &id.to_string()).map(|record| texts(record.object().get(&["names"])));
-    names.into_iter().flatten().filter_map(|name| name.parse().ok()).collect()
+pub fn addresses(snapshot: &Snapshot, id: MasterId) -> Result<Vec<IpAddr>, DecodeError> {
+    let names = NAMES.get(snapshot, &id.to_string())?.into_iter().flat_map(|published| published.names);
+    Ok(names.filter_map(|name| name.parse().ok()).collect())
 }
 
 /// Records a master's names, unless the store has them already.
 pub async fn publish(store: &RaftStore, world: &World, id: MasterId, names: &[String]) -> Result<(), StoreError> {
-    let key = Key::new(RESOURCE, "", id.to_string());
-    let snapshot = store.view().snapshot();
-    let is_current = snapshot.get(&key).is_some_and(|record| texts(record.object().get(&["names"])) == names);
-    if is_current || feature_level(&snapshot) < LEVEL {
+    let (snapshot, id, wanted) = (store.view().snapshot(), id.to_string(), Published { names: names.to_vec() });
+    if NAMES.get(&snapshot, &id).is_ok_and(|stored| stored.as_ref() == Some(&wanted))
+        || feature_level(&snapshot) < LEVEL
+    {
         return Ok(());
     }
-    let object = json!({"metadata": {"name": id.to_string(), "uid": format!("names-{id}")}, "names": names});
-    let ops = vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))];
-    let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions: Vec::new(), ops };
-    store.propose(txn, PUBLISH_TIMEOUT).await.map(drop)
+    records::commit(store, world, Vec::new(), vec![NAMES.put(&id, &wanted)]).await.map(drop)
 }
 
 /// Keeps this master's record equal to its certificate, until `shutdown`.

@@ -13,6 +13,7 @@ use barque_process::files;
 use barque_raft::RaftStore;
 use barque_sessions::SessionMetrics;
 use barque_store::Store;
+use barque_store::tables::registry;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -141,6 +142,12 @@ struct ResourceLabel {
     resource: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TableLabels {
+    table: &'static str,
+    charged_to: &'static str,
+}
+
 /// What is stored.
 struct Objects(RaftStore);
 
@@ -159,6 +166,14 @@ impl Collector for Objects {
             let count = i64::try_from(snapshot.count(&resource)).unwrap_or(i64::MAX);
             objects.get_or_create(&ResourceLabel { resource: resource.to_string() }).set(count);
         }
+        let sizes = Family::<TableLabels, Gauge>::default();
+        for schema in registry::ALL {
+            let bytes: usize = snapshot.list(schema.resource, None).map(|record| record.bytes().len()).sum();
+            let labels = TableLabels { table: schema.resource, charged_to: schema.charged_to.as_str() };
+            sizes.get_or_create(&labels).set(bytes as i64);
+        }
+        let help = "Size of Barque's internal records, in bytes";
+        sizes.encode(encoder.encode_descriptor("barque_internal_record_bytes", help, None, sizes.metric_type())?)?;
         let help = "Objects stored, by resource";
         objects.encode(encoder.encode_descriptor("apiserver_storage_objects", help, None, objects.metric_type())?)
     }

@@ -13,6 +13,7 @@ use barque_process::errors;
 use barque_proto::v1::{RenewReply, RenewRequest};
 use barque_sessions::{CertificateIssuer, Identity, SessionServer, ShownCertificate};
 use barque_store::MasterId;
+use barque_store::tables::DecodeError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
@@ -28,7 +29,7 @@ use crate::master_names::MasterNames;
 pub type IsMember = Box<dyn Fn(MasterId) -> bool + Send + Sync>;
 
 /// The names that are reserved for masters now.
-pub type ReservedNames = Box<dyn Fn(&ServerConfig) -> MasterNames + Send + Sync>;
+pub type ReservedNames = Box<dyn Fn(&ServerConfig) -> Result<MasterNames, DecodeError> + Send + Sync>;
 
 /// Renews the certificates of agents and witnesses.
 pub struct Issuer {
@@ -62,7 +63,7 @@ impl Issuer {
             return Err(Status::permission_denied(format!("{:?} is neither an agent nor a member", old.name)));
         }
         // Masters renew their own certificates, so no caller needs their names.
-        let reserved = (self.reserved)(&self.config);
+        let reserved = (self.reserved)(&self.config).map_err(|error| Status::internal(error.to_string()))?;
         let is_too_broad =
             old.names.iter().any(|name| reserved.is_service_name(name)) && authority_key(&self.config.tls.ca).is_some();
         let due = is_too_broad || old.is_due(now) || !inspect::is_signed(&der, &authorities_pem, now);
@@ -192,7 +193,7 @@ mod tests {
         config.tls = tls;
         let is_member = Box::new(|id| id == MasterId(4));
         let reserved: ReservedNames =
-            Box::new(|_| MasterNames::new(&[], &["10.0.0.1".into()], barque_raft::FEATURE_LEVEL));
+            Box::new(|_| Ok(MasterNames::new(&[], &["10.0.0.1".into()], barque_raft::FEATURE_LEVEL)));
         Issuer::new(Certificates::read(&config.tls, None).unwrap(), config, is_member, reserved, world)
     }
 

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_raft::{RaftStore, majority};
-use barque_store::{Key, MasterId, Op, Precondition, Revision, Store, StoreError};
+use barque_store::tables::{Table, registry};
+use barque_store::{MasterId, Store, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::records;
 
-pub(crate) const RESOURCE: &str = "restartlocks.barque";
+const LOCKS: Table<Lock> = Table::new(registry::RESTART_LOCKS);
+const NAME: &str = "members";
 const MAX_TTL: Duration = Duration::from_mins(15);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Log entries that a healthy voter may lack.
@@ -52,14 +54,6 @@ impl Lock {
     fn is_valid(&self, now: i64) -> bool {
         (1..=2 * MAX_TTL.as_secs() as i64).contains(&(self.expires - now))
     }
-}
-
-fn key() -> Key {
-    Key::new(RESOURCE, "", "members")
-}
-
-fn current(store: &RaftStore) -> Option<(Option<Lock>, Revision)> {
-    store.view().snapshot().get(&key()).map(|record| (records::read(record), record.revision()))
 }
 
 /// Whether a voter may restart while so many of the others are unhealthy. One or two
@@ -116,32 +110,28 @@ async fn take(
     keeps_quorum: bool,
 ) -> Result<(), Blocked> {
     store.read_barrier(BARRIER_TIMEOUT).await?;
-    let (held, now) = (current(store), world.now().as_second());
-    if let Some((Some(lock), _)) = &held
+    let (snapshot, now) = (store.view().snapshot(), world.now().as_second());
+    if let Some(lock) = LOCKS.get(&snapshot, NAME).map_err(StoreError::from)?
         && lock.is_valid(now)
         && !lock.belongs_to(member, purpose)
         && let Some(holder) = store.members().into_iter().find(|it| it.id.0 == lock.member)
     {
-        return Err(Blocked::Held { name: holder.name, purpose: lock.purpose.clone() });
+        return Err(Blocked::Held { name: holder.name, purpose: lock.purpose });
     }
     if keeps_quorum {
         check_quorum(store, member).await?;
     }
-    let unchanged = match held {
-        Some((_, revision)) => Precondition::Revision(key(), revision),
-        None => Precondition::Absent(key()),
-    };
+    let unchanged = LOCKS.unchanged(&snapshot, NAME);
     let lock = Lock { member: member.0, purpose: purpose.to_owned(), expires: now + ttl.min(MAX_TTL).as_secs() as i64 };
-    let ops = vec![records::put(key(), &lock)];
+    let ops = vec![LOCKS.put(NAME, &lock)];
     if records::commit(store, world, vec![unchanged], ops).await? { Ok(()) } else { Err(Blocked::Contended) }
 }
 
 /// Gives the lock up, if this master sees it held for that member and purpose.
 pub async fn release(store: &RaftStore, world: &World, member: MasterId, purpose: &str) -> Result<(), StoreError> {
-    if let Some((Some(lock), revision)) = current(store)
-        && lock.belongs_to(member, purpose)
-    {
-        records::commit(store, world, vec![Precondition::Revision(key(), revision)], vec![Op::Delete(key())]).await?;
+    let snapshot = store.view().snapshot();
+    if LOCKS.get(&snapshot, NAME)?.is_some_and(|lock| lock.belongs_to(member, purpose)) {
+        records::commit(store, world, vec![LOCKS.unchanged(&snapshot, NAME)], vec![LOCKS.delete(NAME)]).await?;
     }
     Ok(())
 }

@@ -126,7 +126,8 @@ impl Signers {
     fn reserved_name(&self, certificate: &str) -> Option<String> {
         let issued = inspect::first(certificate).filter(|issued| issued.name.starts_with(NODE_PREFIX))?;
         let reserved = MasterNames::read(&self.config, &self.pipeline.store().view().snapshot());
-        issued.names.into_iter().find(|name| reserved.contains(name))
+        // While the masters' names cannot be read, any name may be one.
+        issued.names.into_iter().find(|name| reserved.as_ref().ok().is_none_or(|reserved| reserved.contains(name)))
     }
 
     /// Whether whoever made a request may have the certificate of a node: of

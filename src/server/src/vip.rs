@@ -16,13 +16,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
 use barque_network::vip::{Announcer, Assigned, RESIGNING, STEP_PERIOD};
 use barque_raft::RaftStore;
-use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Snapshot, Store, Txn};
-use serde_json::{Value, json};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{MasterId, Precondition, RequestId, Revision, Snapshot, Store, Txn};
+use serde::{Deserialize, Serialize};
 use socket2::{SockRef, Socket};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -34,8 +34,8 @@ use tracing::warn;
 use self::contact::Contact;
 use crate::threads::Threads;
 
-/// One record for each address. Not served by the API.
-pub(crate) const RESOURCE: &str = "virtualips.barque";
+/// By address.
+pub const HOLDERS: Table<Holder> = Table::new(registry::VIRTUAL_IPS);
 /// How long the address outlives a crashed master, whose kernel refuses connections.
 const LIFETIME: Duration = Duration::from_secs(4);
 /// A holder is replaced after this long without a claim, which is about four of them.
@@ -52,22 +52,34 @@ const QUIESCE: Duration = Duration::from_secs(1);
 /// Time for the successor to announce itself, and for GOAWAY frames to leave.
 const OVERLAP: Duration = Duration::from_millis(300);
 
-/// The holder and its epoch.
-pub fn holder(snapshot: &Snapshot, address: IpAddr) -> Option<(MasterId, u64)> {
-    let record = snapshot.find(RESOURCE, "", &address.to_string())?;
-    Some((MasterId(record.object().get(&["holder"])?.as_u64()?), record.revision().0))
+/// The master that has an address.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Holder {
+    /// Its member id.
+    #[serde(rename = "holder")]
+    pub id: MasterId,
+    /// Whether it has lost its link to the segment.
+    #[serde(default)]
+    link_down: bool,
+}
+
+/// `None` if no master has held the address.
+pub fn holder(snapshot: &Snapshot, address: IpAddr) -> Result<Option<Holder>, DecodeError> {
+    HOLDERS.get(snapshot, &address.to_string())
 }
 
 /// Every address that a master holds or once held.
 pub fn addresses(snapshot: &Snapshot) -> Vec<IpAddr> {
-    snapshot.list(RESOURCE, None).filter_map(|record| record.key().object.name.parse().ok()).collect()
+    HOLDERS.records(snapshot).filter_map(|record| record.key().object.name.parse().ok()).collect()
 }
 
-/// Whether the holder has recorded that its link is down.
-fn is_link_down(snapshot: &Snapshot, address: IpAddr) -> bool {
-    snapshot
-        .find(RESOURCE, "", &address.to_string())
-        .is_some_and(|it| it.object().get(&["linkDown"]).and_then(Value::as_bool) == Some(true))
+/// The holder and its epoch, and whether its link is down. A record that cannot be decoded names another master,
+/// which is replaced like any other once its claims stop.
+fn claim(snapshot: &Snapshot, address: IpAddr) -> (Option<(MasterId, u64)>, bool) {
+    let Some(record) = HOLDERS.record(snapshot, &address.to_string()) else { return (None, false) };
+    let holder = HOLDERS.decode(record).unwrap_or(Holder { id: MasterId(u64::MAX), link_down: false });
+    (Some((holder.id, record.revision().0)), holder.link_down)
 }
 
 /// This master's part in holding the address.
@@ -101,7 +113,7 @@ impl VirtualIp {
     /// still has it too, so that idle clients are told to reconnect.
     pub async fn hand_over(self, close: impl FnOnce()) {
         let Self { address, store, listener, stop, task } = self;
-        let holds = holder(&store.view().snapshot(), address).is_some_and(|(id, _)| id == store.id());
+        let holds = claim(&store.view().snapshot(), address).0.is_some_and(|(id, _)| id == store.id());
         if holds && store.members().len() > 1 {
             match listener.and_then(|listener| syn_filter::attach(&listener, address)) {
                 Ok(()) => sleep(QUIESCE).await,
@@ -137,10 +149,7 @@ async fn hold(
         let contact = contact.filter(|it| it.is_current(now) && readiness.check().is_ok());
         let is_ready = contact.is_some();
         ready_at = contact.map(|it| it.last).or(ready_at);
-        let (current, link_down) = {
-            let snapshot = store.view().snapshot();
-            (holder(&snapshot, address), is_link_down(&snapshot, address))
-        };
+        let (current, link_down) = claim(&store.view().snapshot(), address);
         if current != known {
             (known, known_since) = (current, now);
         }
@@ -196,14 +205,11 @@ async fn hold(
 /// Names this master as the holder, unless the record has changed since the epoch `seen`.
 async fn write_record(store: &RaftStore, world: &World, address: IpAddr, seen: Option<u64>, link_down: bool) {
     let name = address.to_string();
-    let metadata = json!({"name": name, "uid": format!("vip-{name}")});
-    let object = json!({"metadata": metadata, "holder": store.id().0, "linkDown": link_down});
-    let key = Key::new(RESOURCE, "", name);
     let preconditions = vec![match seen {
-        Some(epoch) => Precondition::Revision(key.clone(), Revision(epoch)),
-        None => Precondition::Absent(key.clone()),
+        Some(epoch) => Precondition::Revision(HOLDERS.key(&name), Revision(epoch)),
+        None => Precondition::Absent(HOLDERS.key(&name)),
     }];
-    let ops = vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))];
+    let ops = vec![HOLDERS.put(&name, &Holder { id: store.id(), link_down })];
     let txn = Txn { request_id: RequestId(world.new_request_id()), actor_term: None, preconditions, ops };
     if let Err(error) = store.propose(txn, WRITE_TIMEOUT).await {
         warn!(%address, %error, "recording the holder of the API's virtual IP failed; retrying");

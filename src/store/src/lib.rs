@@ -19,6 +19,7 @@ pub mod record;
 pub mod replica;
 pub mod snapshot;
 pub mod store;
+pub mod tables;
 pub mod trace;
 pub mod txn;
 pub mod view;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
-use barque_store::{Revision, Snapshot, Term};
+use barque_store::{Snapshot, Term};
 use futures::StreamExt;
 use serde_json::{Value, json};
 use tracing::warn;
@@ -19,20 +19,8 @@ use super::{AUTOMANAGED, Availability, Remote, STORAGE, check, local_services};
 use crate::outbound::SharedIdentity;
 use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext};
 
-/// How often extensions are checked when nothing changes.
-const CHECK_PERIOD: Duration = Duration::from_secs(10);
-/// Pause after a change, in which others may follow.
-const SETTLE: Duration = Duration::from_millis(200);
 /// Extensions checked at the same time.
 const MAX_CHECKS: usize = 8;
-/// What the checks look at.
-const WATCHED: &[&str] = &[
-    STORAGE,
-    "services",
-    "endpoints",
-    "endpointslices.discovery.k8s.io",
-    "customresourcedefinitions.apiextensions.k8s.io",
-];
 /// Where extensions find whom to believe.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
 
@@ -76,33 +64,34 @@ pub struct Keeper {
 }
 
 impl Keeper {
+    /// What a pass reads.
+    pub const WATCHES: &[&str] = &[
+        STORAGE,
+        "services",
+        "endpoints",
+        "endpointslices.discovery.k8s.io",
+        "customresourcedefinitions.apiextensions.k8s.io",
+    ];
+    /// How often extensions are checked when nothing changes.
+    pub const CHECK_PERIOD: Duration = Duration::from_secs(10);
+
     /// Runs until it is dropped.
+    #[deprecated(since = "0.3.0", note = "call `pass` from a `barque_runtime::Loop`")]
     pub async fn run(&self, term: Option<Term>) {
-        let mut changes = self.pipeline.store().view().subscribe_to(WATCHED);
-        let mut seen = Vec::new();
+        let view = self.pipeline.store().view();
+        let mut changes = view.subscribe_to(Self::WATCHES);
         loop {
-            changes.borrow_and_update();
-            let snapshot = self.pipeline.store().view().snapshot();
-            seen.clone_from(&stamps(&snapshot));
-            if let Err(error) = self.pass(term, &snapshot).await {
+            if let Err(error) = self.pass(term, &view.snapshot()).await {
                 warn!(%error, "reconciling API services failed, will retry");
             }
-            let changed = async {
-                while changes.changed().await.is_ok() {
-                    tokio::time::sleep(SETTLE).await;
-                    if stamps(&self.pipeline.store().view().snapshot()) != seen {
-                        return;
-                    }
-                }
-                // The store is gone, and this will be soon.
-                std::future::pending::<()>().await;
-            };
-            // The time is over, or something has changed: look again.
-            let _ = tokio::time::timeout(CHECK_PERIOD, changed).await;
+            if let Ok(Err(_)) = tokio::time::timeout(Self::CHECK_PERIOD, changes.changed()).await {
+                return;
+            }
         }
     }
 
-    async fn pass(&self, term: Option<Term>, snapshot: &Snapshot) -> Result<(), StatusError> {
+    /// Registers what is served here, and checks each extension once.
+    pub async fn pass(&self, term: Option<Term>, snapshot: &Snapshot) -> Result<(), StatusError> {
         self.publish(term, snapshot).await?;
         self.register(term, snapshot).await?;
         let snapshot = self.pipeline.store().view().snapshot();
@@ -204,10 +193,6 @@ fn settled(result: Result<(), StatusError>) -> Result<(), StatusError> {
         Err(error) if matches!(error.reason, Reason::AlreadyExists | Reason::Conflict | Reason::NotFound) => Ok(()),
         other => other,
     }
-}
-
-fn stamps(snapshot: &Snapshot) -> Vec<Revision> {
-    WATCHED.iter().map(|storage| snapshot.changed(storage)).collect()
 }
 
 /// The conditions as they should be; `None` if they are.

@@ -69,7 +69,11 @@ impl TaintEvictionController {
             if pod.value.metadata.deletion_timestamp.is_some() {
                 continue;
             }
-            let awaits_fence = !covered.is_empty() && covered.contains(&PodRef::of(&pod.record));
+            let awaits_fence = match &covered {
+                Ok(covered) => !covered.is_empty() && covered.contains(&PodRef::of(&pod.record)),
+                // The lease may cover any Pod. The loop `fencing-leases` reports the error.
+                Err(_) => true,
+            };
             let Some(mut left) = time_left(&pod.value, &taints, held_back || awaits_fence, context) else { continue };
             // A Pod that is still ready was spared: the masters may be the isolated ones.
             if let Some((taint, wait)) = replacement

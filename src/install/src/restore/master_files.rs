@@ -9,8 +9,9 @@ use barque_config::{ServerConfig, from_value};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::files;
+use barque_raft::recovery::RecoveryError;
 use barque_raft::{Member, MemberRole};
-use barque_server::cluster_settings::settings_in;
+use barque_server::cluster_settings::read_settings;
 use barque_server::policy_files;
 use barque_store::MasterId;
 use serde_json::{Value, json};
@@ -46,7 +47,8 @@ pub(super) fn write(
         has_encryption_keys: bundle.encryption_keys.is_some(),
     };
     let machine = master::configuration(place, newcomer)?;
-    let stored = settings_in(backup.objects.snapshot()).unwrap_or_default();
+    let stored = read_settings(backup.objects.snapshot()).map_err(|error| RecoveryError::Refused(error.to_string()))?;
+    let stored = stored.unwrap_or_default();
     let (config, settings) = configure(&machine, old, &stored, restore)?;
 
     write_keys(bundle, &pki)?;

@@ -21,7 +21,7 @@ const STALE_TERM: &str = "decided under a term that is over";
 const STALE_TERM_CAUSE: &str = "StaleTerm";
 /// Storage name under which answers stand that are no version of their object.
 /// Nobody can watch it.
-const ANSWERS: &str = "answers.barque";
+const ANSWERS: &str = barque_store::tables::registry::ANSWERS.resource;
 /// What deletion may add to an object of the largest size: timestamp, finalizers
 /// and conditions.
 const DELETION_MARGIN_BYTES: usize = 16 << 10;

@@ -10,7 +10,7 @@ use barque_store::{Key, Op, RememberedOutcome, RequestId, View};
 use sha2::{Digest, Sha256};
 
 /// Nothing is ever stored under this resource.
-const FINGERPRINTS: &str = "fingerprints.barque";
+const FINGERPRINTS: &str = barque_store::tables::registry::FINGERPRINTS.resource;
 /// Query parameters that a retry may change.
 const INCIDENTAL: [&str; 2] = ["timeout", "pretty"];
 

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use barque_store::Revision;
+use barque_store::tables::{OnRestore, registry};
 use tracing::warn;
 
 use super::exchange;
@@ -63,7 +64,7 @@ pub fn restore<R: Read>(
         let text = "a witness keeps no objects: restore on a master that does".to_owned();
         return Err(RecoveryError::Refused(text));
     }
-    let (header, contents) = Reader::open(backup)?.contents(key)?;
+    let (header, mut contents) = Reader::open(backup)?.contents(key)?;
     features::check_objects(&contents.objects, options.reads)
         .map_err(|error| RecoveryError::Refused(error.to_string()))?;
     let listed = if plan.members.is_empty() { &header.members } else { &plan.members };
@@ -77,6 +78,7 @@ pub fn restore<R: Read>(
     let others = listed.iter().filter(|member| member.id != options.id).map(|member| member.name.clone()).collect();
     let members: BTreeMap<u64, PeerNode> = listed.iter().map(|m| (m.id.0, m.node())).collect();
     let objects = contents.objects.len();
+    contents.objects.retain(|record| registry::on_restore(&record.key().resource) != OnRestore::Drop);
     let staging = exchange::staging(dir)?;
     let foundation = Foundation {
         master: options.id,

@@ -357,7 +357,10 @@ impl Core {
     async fn add(self: &Arc<Self>, member: &Member) -> Result<(), MembershipError> {
         let new = member.clone();
         let add = move |core: &Self| {
-            let row = rows(&core.view.snapshot()).into_iter().find(|row| row.id == new.id);
+            let row = rows(&core.view.snapshot())
+                .map_err(|error| unrecorded(&error.into()))?
+                .into_iter()
+                .find(|row| row.id == new.id);
             judge_addition(&core.status().members, row.map(|row| row.stage), &new)?;
             // Leaves one alone that is a member already.
             Ok(ChangeMembers::AddNodes(BTreeMap::from([(new.id.0, new.node())])))
@@ -423,7 +426,10 @@ impl Core {
     async fn remove(self: &Arc<Self>, id: MasterId, force: bool) -> Result<(), MembershipError> {
         let status = self.status();
         if status.members.iter().all(|m| m.member.id != id) {
-            let row = rows(&self.view.snapshot()).into_iter().find(|row| row.id == id);
+            let row = rows(&self.view.snapshot())
+                .map_err(|error| unrecorded(&error.into()))?
+                .into_iter()
+                .find(|row| row.id == id);
             return match row.map(|row| row.stage) {
                 // It has not come, and shall not.
                 Some(Stage::Named) => self.give_up_id(id, REGISTER_WAIT).await.map_err(|error| unrecorded(&error)),

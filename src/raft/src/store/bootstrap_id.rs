@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_model::Object;
-use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Term, Txn};
+use barque_store::tables::{Table, registry};
+use barque_store::{MasterId, Precondition, RequestId, Term, Txn};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tonic::Status;
 use tracing::{debug, error, info, warn};
@@ -22,12 +22,17 @@ use crate::peers::introduction::BootstrapId;
 use crate::store::status::majority;
 use crate::store::{Core, identity};
 
-/// Resource of the record; no kind of the API is stored under it.
-const RESOURCE: &str = "bootstrap.barque";
+const TABLE: Table<Stored> = Table::new(registry::BOOTSTRAP);
 const NAME: &str = "id";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request shows that its sender runs. Members call each other every second.
 const CALLER_TTL: Duration = Duration::from_secs(4);
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// In hexadecimal.
+    id: String,
+}
 
 /// The latest requests with a bootstrap id that this master does not have.
 #[derive(Default)]
@@ -50,9 +55,8 @@ impl Core {
     }
 
     fn recorded_bootstrap_id(&self) -> Option<BootstrapId> {
-        let snapshot = self.view.snapshot();
-        let record = snapshot.find(RESOURCE, "", NAME)?;
-        let random = u64::from_str_radix(record.object().text(&["id"]), 16).ok()?;
+        let stored = TABLE.get(&self.view.snapshot(), NAME).inspect_err(|error| error!(%error, "no bootstrap id"));
+        let random = u64::from_str_radix(&stored.ok()??.id, 16).ok()?;
         Some(BootstrapId { epoch: self.epoch, random })
     }
 
@@ -70,13 +74,11 @@ impl Core {
     pub(crate) async fn ensure_bootstrap_id(&self, term: Term) -> bool {
         if self.recorded_bootstrap_id().is_none() {
             let random = self.bootstrap_id().map_or_else(rand::random, |id| id.random);
-            let object = json!({"metadata": {"name": NAME, "uid": "bootstrap-id"}, "id": format!("{random:016x}")});
-            let key = Key::new(RESOURCE, "", NAME);
             let txn = Txn {
                 request_id: RequestId(rand::random()),
                 actor_term: Some(term),
-                preconditions: vec![Precondition::Absent(key.clone())],
-                ops: vec![Op::Put(key, Draft::encode(&Object::from_value(object).unwrap_or_default()))],
+                preconditions: vec![Precondition::Absent(TABLE.key(NAME))],
+                ops: vec![TABLE.put(NAME, &Stored { id: format!("{random:016x}") })],
             };
             if let Err(error) = self.propose(txn, WRITE_TIMEOUT).await {
                 debug!(%error, "the bootstrap id is not committed yet");

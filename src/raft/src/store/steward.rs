@@ -147,7 +147,10 @@ impl Core {
         if planned.is_empty() {
             return;
         }
-        let (status, rows) = (self.status(), rows(&self.view.snapshot()));
+        let (status, rows) = match rows(&self.view.snapshot()) {
+            Ok(rows) => (self.status(), rows),
+            Err(error) => return warn!(%error, "members cannot be added"),
+        };
         for member in planned {
             let known =
                 status.members.iter().any(|m| m.member.id == member.id) || rows.iter().any(|row| row.id == member.id);

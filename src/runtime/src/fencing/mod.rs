@@ -17,11 +17,10 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::Node;
-use barque_store::{Draft, Key, Op, Precondition, Record, Revision, Snapshot};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Key, Op, Precondition, Record, Revision, Snapshot};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::outline::Outline;
 
@@ -29,7 +28,8 @@ pub use release::{Observations, Step, next_step, release_unleased};
 pub use renewal::{Outcome, Refusal, Renewal, renew};
 
 /// [`Lease`]s by node name. The API does not serve them, and the storage quota exempts them.
-pub const LEASES: &str = "fencingleases.barque";
+pub const LEASES: &str = TABLE.resource();
+const TABLE: Table<Lease> = Table::new(registry::FENCING_LEASES);
 
 /// One incarnation of a Pod.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -89,11 +89,16 @@ pub struct Lease {
 
 impl Lease {
     /// Decodes a record, at most once.
-    pub fn of(record: &Record) -> Option<Arc<Self>> {
-        record.outline(|record| serde_json::from_slice::<Self>(record.bytes())).ok()
+    pub fn decode(record: &Record) -> Result<Arc<Self>, DecodeError> {
+        record.outline(|record| TABLE.decode(record))
     }
 
-    /// The lease of a node.
+    /// As [`Lease::decode`], for a caller that acts only on a lease that it can read.
+    pub fn of(record: &Record) -> Option<Arc<Self>> {
+        Self::decode(record).ok()
+    }
+
+    /// The lease of a node, for such a caller.
     pub fn find(snapshot: &Snapshot, node: &str) -> Option<Arc<Self>> {
         Self::of(snapshot.find(LEASES, "", node)?)
     }
@@ -116,9 +121,7 @@ impl Lease {
 
     /// The op that stores it.
     pub fn put(&self, node: &str) -> Op {
-        let mut value = json!(self);
-        value["metadata"] = json!({"name": node, "uid": format!("fencing-{node}")});
-        Op::Put(key(node), Draft::encode(&Object::from_value(value).unwrap_or_default()))
+        TABLE.put(node, self)
     }
 }
 
@@ -133,7 +136,7 @@ pub fn timed_pods(snapshot: &Snapshot, node: &str) -> Option<Vec<PodRef>> {
 
 /// The key of a node's lease.
 pub fn key(node: &str) -> Key {
-    Key::new(LEASES, "", node)
+    TABLE.key(node)
 }
 
 /// The condition that a node's lease still has this revision, or still does not exist.

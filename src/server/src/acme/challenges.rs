@@ -8,14 +8,13 @@ use std::time::Duration;
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
 use barque_store::Store;
+use barque_store::tables::{DecodeError, Table, registry};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
 
-use crate::records;
-
-/// The internal resource. A record has no namespace, is named after the token, and holds the key authorization.
-pub const RESOURCE: &str = "acmechallenges.barque";
+/// Key authorizations by token.
+pub const CHALLENGES: Table<String> = Table::new(registry::ACME_CHALLENGES);
 
 /// Covers an election, and is shorter than the time that Traefik waits.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,20 +38,19 @@ impl ChallengePaths {
         Self { store, is_enabled }
     }
 
-    fn stored(&self, token: &str) -> Option<String> {
-        let snapshot = self.store.view().snapshot();
-        records::read(snapshot.find(RESOURCE, "", token)?)
+    fn stored(&self, token: &str) -> Result<Option<String>, DecodeError> {
+        CHALLENGES.get(&self.store.view().snapshot(), token)
     }
 
     async fn key_authorization(&self, token: &str) -> Result<Option<String>, StatusError> {
-        let found = self.stored(token);
+        let found = self.stored(token)?;
         if found.is_some() || !self.is_enabled {
             return Ok(found);
         }
         // The CA can be faster than replication to this master.
         let barrier = self.store.read_barrier(BARRIER_TIMEOUT).await;
         barrier.map_err(|error| StatusError::new(Reason::ServiceUnavailable, error.to_string()))?;
-        Ok(self.stored(token))
+        Ok(self.stored(token)?)
     }
 }
 
@@ -89,7 +87,7 @@ impl OwnPaths for ChallengePaths {
 
 #[cfg(test)]
 mod tests {
-    use barque_store::{Key, MemoryStore, RequestId, Txn};
+    use barque_store::{MemoryStore, RequestId, Txn};
 
     use super::*;
 
@@ -107,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn a_stored_response_is_found_by_its_token() {
         let store = Arc::new(MemoryStore::default());
-        let ops = vec![records::put(Key::new(RESOURCE, "", TOKEN), &"response")];
+        let ops = vec![CHALLENGES.put(TOKEN, &"response".to_owned())];
         let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops };
         store.propose(txn, BARRIER_TIMEOUT).await.unwrap();
         for is_enabled in [false, true] {

@@ -9,22 +9,26 @@ use barque_api::StatusError;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use barque_config::{AcmeConfig, PublishConfig, ServerConfig};
+use barque_model::backoff::Backoff;
 use barque_process::errors::chain;
-use barque_runtime::{Duty, DutyContext, EventNote, EventType, record_event};
+use barque_runtime::{Duty, DutyContext, EventNote, EventType, Loop, LoopError, Pass, drive, record_event};
 use barque_store::{Op, Revision, Snapshot};
+use futures::future::select_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
-use tracing::warn;
 
+use super::challenges::CHALLENGES;
 use super::metrics::Expirations;
 use super::order::Issuer;
 use super::schedule::{self, Hold};
+use super::secrets;
 use super::state::{Certificate, State};
 use super::wanted::{INGRESSES, Requests, Served, Wanted};
-use super::{challenges, secrets};
-use crate::records;
 
+/// That of Ingresses comes first.
+const WATCHES: [&str; 4] = [INGRESSES, "secrets", "namespaces", CHALLENGES.resource()];
+/// The least time between two passes, and so between two attempts for a certificate.
 const TICK: Duration = Duration::from_secs(1);
 /// Objects are read again when they change, and after this long, which retries failed writes.
 const RESYNC: Duration = Duration::from_mins(1);
@@ -52,17 +56,26 @@ struct Observed {
 }
 
 impl Observed {
+    fn is_unused(&self) -> bool {
+        self.requests.wanted.is_empty() && self.requests.invalid.is_empty() && self.states.is_empty()
+    }
+
+    /// When the next certificate becomes due, or else [`RESYNC`].
+    fn next_due(&self, now: Timestamp) -> Duration {
+        let waiting: Vec<&State> = self.states.values().filter(|state| !state.needs_attempt(now)).collect();
+        let mut delays = (1..RESYNC.as_secs()).map(Duration::from_secs);
+        delays.find(|delay| waiting.iter().any(|state| state.needs_attempt(now + *delay))).unwrap_or(RESYNC)
+    }
+
     /// Secrets change often in a large cluster, and cannot matter while no Ingress is annotated.
     fn is_current(&self, snapshot: &Snapshot) -> bool {
-        let is_unused = self.requests.wanted.is_empty() && self.requests.invalid.is_empty() && self.states.is_empty();
-        let compared = if is_unused { 1 } else { self.stamps.len() };
+        let compared = if self.is_unused() { 1 } else { self.stamps.len() };
         self.stamps[..compared] == stamps(snapshot)[..compared] && self.at.elapsed() < RESYNC
     }
 }
 
-/// That of Ingresses comes first.
 fn stamps(snapshot: &Snapshot) -> [Revision; 4] {
-    [INGRESSES, "secrets", "namespaces", challenges::RESOURCE].map(|resource| snapshot.changed(resource))
+    WATCHES.map(|resource| snapshot.changed(resource))
 }
 
 #[async_trait]
@@ -73,33 +86,62 @@ impl Duty for Acme {
 
     async fn run(&self, context: DutyContext) {
         let issuer = Arc::new(Issuer::new(context.clone(), self.config.clone(), self.publish.dns.clone()));
-        let mut running: Vec<(Wanted, AbortOnDropHandle<()>)> = Vec::new();
-        let mut expirations = Expirations::default();
-        let mut reminders = Reminders::default();
-        let mut last: Option<Observed> = None;
-        loop {
-            // Before the snapshot, which so has the outcome of every attempt that has ended.
-            running.retain(|(_, task)| !task.is_finished());
-            let snapshot = context.store.view().snapshot();
-            let observed = match last.take() {
-                Some(observed) if observed.is_current(&snapshot) => observed,
-                _ => {
-                    let mut observed = self.observe(&issuer, &snapshot);
-                    expirations.show(&observed.requests.served);
-                    observed.copy_failures = copy_all(&context, &observed).await;
-                    remove_challenges(&context, &snapshot, &observed.states).await;
-                    remove_obsolete_state(&context, &issuer, &observed).await;
-                    observed
-                }
-            };
-            let conditions = start_attempts(&issuer, &observed, &snapshot, &mut running, context.world.now());
-            drop(snapshot);
-            for note in reminders.due(conditions, Instant::now()) {
-                record_event(&context, secrets::NAME, note).await;
+        let (expirations, reminders) = (Expirations::default(), Reminders::default());
+        drive(Orders { acme: self, issuer, running: Vec::new(), expirations, reminders, last: None }, &context).await;
+    }
+}
+
+/// The controller in one term.
+struct Orders<'a> {
+    acme: &'a Acme,
+    issuer: Arc<Issuer>,
+    running: Vec<(Wanted, AbortOnDropHandle<()>)>,
+    expirations: Expirations,
+    reminders: Reminders,
+    last: Option<Observed>,
+}
+
+impl Loop for Orders<'_> {
+    const NAME: &'static str = secrets::NAME;
+    const WATCHES: &'static [&'static str] = &WATCHES;
+    const REST: Duration = TICK;
+    const BACKOFF: Backoff = Backoff::new(TICK, Duration::from_secs(10));
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let context = pass.context;
+        // Before the snapshot, which so has the outcome of every attempt that has ended.
+        self.running.retain(|(_, task)| !task.is_finished());
+        let snapshot = context.store.view().snapshot();
+        let (observed, cleaned) = match self.last.take().filter(|observed| observed.is_current(&snapshot)) {
+            Some(observed) => (observed, Ok(())),
+            None => {
+                let mut observed = self.acme.observe(&self.issuer, &snapshot);
+                self.expirations.show(&observed.requests.served);
+                observed.copy_failures = copy_all(context, &observed).await;
+                let cleaned = clean_up(context, &self.issuer, &snapshot, &observed).await;
+                (observed, cleaned)
             }
-            last = Some(observed);
-            sleep(TICK).await;
+        };
+        let conditions = start_attempts(&self.issuer, &observed, &snapshot, &mut self.running, pass);
+        drop(snapshot);
+        for note in self.reminders.due(conditions, Instant::now()) {
+            record_event(context, secrets::NAME, note).await;
         }
+        cleaned?;
+        if !observed.is_unused() {
+            pass.again_after(observed.next_due(context.world.now()));
+        }
+        self.last = Some(observed);
+        Ok(())
+    }
+
+    async fn woken(&mut self) {
+        if self.running.is_empty() {
+            return std::future::pending().await;
+        }
+        let (_, ended, _) = select_all(self.running.iter_mut().map(|(_, task)| task)).await;
+        drop(self.running.swap_remove(ended));
+        sleep(TICK).await;
     }
 }
 
@@ -124,9 +166,9 @@ fn start_attempts(
     observed: &Observed,
     snapshot: &Snapshot,
     running: &mut Vec<(Wanted, AbortOnDropHandle<()>)>,
-    now: Timestamp,
+    pass: &mut Pass<'_>,
 ) -> Vec<EventNote> {
-    let requests = &observed.requests;
+    let (requests, now) = (&observed.requests, pass.context.world.now());
     let answers_http = !requests.wanted.is_empty() && barque_controllers::answers_challenges(snapshot);
     let busy: Vec<&Wanted> = running.iter().map(|(wanted, _)| wanted).collect();
     let plan = schedule::plan(&requests.wanted, &observed.states, &busy, answers_http, now);
@@ -145,6 +187,8 @@ fn start_attempts(
         }
     }
     for (wanted, hold) in plan.held {
+        // Cheaper than being woken by every Pod.
+        pass.again_after(TICK);
         let (reason, cause) = match hold {
             Hold::Ingress => ("WaitingForIngress", "http-01 needs the built-in Traefik, ready and fully rolled out"),
             Hold::RateLimit => ("WaitingForRateLimit", "the cluster has placed too many orders in three hours"),
@@ -220,24 +264,24 @@ async fn copy(
 }
 
 /// An order lists a token before its record is written, so a record that none lists is finished with.
-async fn remove_challenges(context: &DutyContext, snapshot: &Snapshot, states: &BTreeMap<String, State>) {
-    let ops = unlisted_challenges(snapshot, states);
-    if !ops.is_empty()
-        && let Err(error) = records::commit_as_leader(context, Vec::new(), ops).await
-    {
-        warn!(%error, "cannot remove finished ACME challenges, will retry");
-    }
-}
-
 fn unlisted_challenges(snapshot: &Snapshot, states: &BTreeMap<String, State>) -> Vec<Op> {
     let orders = states.values().filter_map(|state| state.order.as_ref());
     let listed: BTreeSet<&str> = orders.flat_map(|order| &order.tokens).map(String::as_str).collect();
-    let keys = snapshot.list(challenges::RESOURCE, None).map(|record| record.key());
+    let keys = CHALLENGES.records(snapshot).map(|record| record.key());
     keys.filter(|key| !listed.contains(&*key.object.name)).map(|key| Op::Delete(key.clone())).collect()
 }
 
-/// One at a time, because the DNS server may be slow. The deletion causes the next pass.
-async fn remove_obsolete_state(context: &DutyContext, issuer: &Issuer, observed: &Observed) {
+/// Removes finished challenges and one obsolete state, because the DNS server may be slow. That causes the next pass.
+async fn clean_up(
+    context: &DutyContext,
+    issuer: &Issuer,
+    snapshot: &Snapshot,
+    observed: &Observed,
+) -> Result<(), LoopError> {
+    let finished = unlisted_challenges(snapshot, &observed.states);
+    if !finished.is_empty() {
+        context.commit(Vec::new(), finished).await?;
+    }
     let now = context.world.now();
     for (name, state) in &observed.states {
         if observed.requests.wanted.contains_key(name) || !state.is_obsolete(now) {
@@ -246,11 +290,9 @@ async fn remove_obsolete_state(context: &DutyContext, issuer: &Issuer, observed:
         if let Some(open) = &state.order {
             issuer.remove_txt_records(open).await;
         }
-        if let Err(error) = secrets::delete(context, name, state.revision).await {
-            warn!(secret = %name, %error, "cannot delete an unused ACME state, will retry");
-        }
-        return;
+        return Ok(secrets::delete(context, name, state.revision).await?);
     }
+    Ok(())
 }
 
 /// When the Event about each current condition was last recorded, by the Ingress's UID and the message.
@@ -304,13 +346,12 @@ mod tests {
 
     #[test]
     fn only_challenges_of_open_orders_stay() {
-        let key = |token: &str| Key::new(challenges::RESOURCE, "", token);
         let mut snapshot = Snapshot::default();
         for token in ["finished", "open"] {
-            snapshot.stage(&records::put(key(token), &"response"));
+            snapshot.stage(&CHALLENGES.put(token, &"response".to_owned()));
         }
         let order = Some(OpenOrder { tokens: BTreeSet::from(["open".to_owned()]), ..OpenOrder::default() });
         let states = BTreeMap::from([("a".to_owned(), State { order, ..State::default() })]);
-        assert_eq!(unlisted_challenges(&snapshot, &states), [Op::Delete(key("finished"))]);
+        assert_eq!(unlisted_challenges(&snapshot, &states), [CHALLENGES.delete("finished")]);
     }
 }

@@ -9,7 +9,6 @@ use barque_model::backoff::Backoff;
 use barque_pki::{inspect, request};
 use barque_process::errors::chain;
 use barque_runtime::{DutyContext, EventType, record_event};
-use barque_store::Key;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
 };
@@ -17,12 +16,12 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::account::Accounts;
+use super::challenges::CHALLENGES;
 use super::error::{Error, describe};
 use super::state::{Certificate, OpenOrder, State};
 use super::wanted::{Method, Wanted, domain};
 use super::{challenges, metrics, secrets};
 use crate::dns_update::DnsClient;
-use crate::records;
 
 /// Not counting the wait for DNS propagation.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -131,8 +130,7 @@ impl Issuer {
             match wanted.method {
                 Method::Http01 if challenges::is_token(&challenge.token) => {
                     open.tokens.insert(challenge.token.clone());
-                    let key = Key::new(challenges::RESOURCE, "", challenge.token.as_str());
-                    ops.push(records::put(key, &response.as_str()));
+                    ops.push(CHALLENGES.put(&challenge.token, &response.as_str().to_owned()));
                 }
                 Method::Dns01 if is_ordered => {
                     txt_records.push((format!("_acme-challenge.{}", domain(&host)), response.dns_value()));
@@ -143,7 +141,7 @@ impl Issuer {
         // Listed in the state first, so that whoever leads later can remove them.
         open.txt_records.extend(txt_records.iter().cloned());
         self.save_order(open, wanted).await?;
-        if !records::commit_as_leader(&self.context, Vec::new(), ops).await? {
+        if !self.context.commit(Vec::new(), ops).await? {
             return Err(Error::NotLeader);
         }
         if !txt_records.is_empty() {

@@ -3,13 +3,13 @@
 
 use barque_api::world::World;
 use barque_raft::{Member, RaftStore};
-use barque_store::{Key, MasterId, Op, Snapshot, Store};
+use barque_store::tables::{Table, registry};
+use barque_store::{MasterId, Snapshot, Store};
 use tracing::debug;
 
 use crate::records;
 
-/// Not served by the API.
-const RESOURCE: &str = "backupfailures.barque";
+const FAILURES: Table<String> = Table::new(registry::BACKUP_FAILURES);
 
 /// What can fail.
 #[derive(Clone, Copy)]
@@ -26,12 +26,12 @@ impl Step {
         }
     }
 
-    fn key(self, master: MasterId) -> Key {
-        Key::new(RESOURCE, "", format!("{master}-{}", self.verb()))
+    fn name(self, master: MasterId) -> String {
+        format!("{master}-{}", self.verb())
     }
 
     fn failure(self, snapshot: &Snapshot, master: MasterId) -> Option<String> {
-        records::read(snapshot.get(&self.key(master))?)
+        FAILURES.get(snapshot, &self.name(master)).unwrap_or_else(|error| Some(error.to_string()))
     }
 }
 
@@ -40,10 +40,10 @@ pub async fn record(store: &RaftStore, world: &World, step: Step, failure: Optio
     if step.failure(&store.view().snapshot(), store.id()) == failure {
         return;
     }
-    let key = step.key(store.id());
+    let name = step.name(store.id());
     let op = match failure {
-        Some(why) => records::put(key, &why),
-        None => Op::Delete(key),
+        Some(why) => FAILURES.put(&name, &why),
+        None => FAILURES.delete(&name),
     };
     if let Err(error) = records::commit(store, world, Vec::new(), vec![op]).await {
         debug!(%error, "recording the state of backups failed");
@@ -71,7 +71,7 @@ mod tests {
     fn only_failures_of_current_members_are_problems() {
         let mut snapshot = Snapshot::default();
         for id in [1, 2] {
-            snapshot.stage(&records::put(Step::Upload.key(MasterId(id)), &"no bucket"));
+            snapshot.stage(&FAILURES.put(&Step::Upload.name(MasterId(id)), &"no bucket".to_owned()));
         }
         let member = Member { id: MasterId(1), name: "m1".to_owned(), ..Member::default() };
         assert_eq!(problems(&snapshot, &[member]), ["m1 fails to upload backups: no bucket"]);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use barque_backup::S3Config;
 use barque_process::errors::chain;
 use barque_raft::{MemberRole, MemberStatus};
-use barque_store::MasterId;
+use barque_store::{MasterId, StoreError};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
@@ -84,7 +84,7 @@ async fn keep_writing(backups: &Backups) {
         let outcome = if backups.options.enabled { write_if_due(backups).await } else { Ok(LOOK) };
         let (failure, pause) = match outcome {
             Ok(pause) => (None, pause),
-            Err(Error::Store(error)) => {
+            Err(Error::Store(error)) if !matches!(error, StoreError::Internal(_)) => {
                 info!(%error, "a scheduled backup waits for a quorum");
                 sleep(SHORT_PAUSE).await;
                 continue;

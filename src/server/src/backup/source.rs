@@ -34,8 +34,9 @@ impl Source {
     /// keys then open the backups too, so a key that nobody has exported takes nothing away.
     pub async fn key(&self) -> Result<Option<RecoveryKey>, StoreError> {
         self.store.read_barrier(BARRIER_TIMEOUT).await?;
-        if self.config.defaults < Defaults::V3 || self.config.storage.encryption_keys.is_none() {
-            return Ok(recovery_key::read(&self.store.view().snapshot()));
+        let stored = recovery_key::read(&self.store.view().snapshot())?;
+        if stored.is_some() || self.config.defaults < Defaults::V3 || self.config.storage.encryption_keys.is_none() {
+            return Ok(stored);
         }
         // A cluster that refuses writes still needs backups.
         let key = recovery_key::ensure(&self.store, &self.world).await;
@@ -57,7 +58,7 @@ impl Source {
     pub async fn prepare_format_1(&self, now: Timestamp) -> Result<Prepared, StoreError> {
         let mut pieces = self.pieces(now).await?;
         let snapshot = self.store.view().snapshot();
-        if self.config.storage.encryption_keys.is_none() && recovery_key::read(&snapshot).is_some() {
+        if self.config.storage.encryption_keys.is_none() && recovery_key::read(&snapshot) != Ok(None) {
             pieces = self.pieces_of(&recovery_key::hidden(&snapshot), pieces.header().clone(), Vault::default());
         }
         Ok(Prepared { header: pieces.header().clone(), key: None, pieces: Box::new(pieces) })

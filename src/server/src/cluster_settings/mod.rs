@@ -12,6 +12,7 @@ mod ranges;
 mod reconciler;
 pub(crate) mod reports;
 pub(crate) mod standby;
+pub(crate) mod undo;
 mod validation;
 pub(crate) mod versions;
 
@@ -19,4 +20,6 @@ pub(crate) use self::active::Active;
 pub(crate) use self::gate::Gate;
 pub(crate) use self::reconciler::Reconciler;
 pub use self::validation::{Loaded, Loader};
-pub use self::versions::{VERSIONS, settings_in, settings_of};
+pub use self::versions::{VERSIONS, read_settings};
+#[expect(deprecated, reason = "kept for callers of 0.2.0")]
+pub use self::versions::{settings_in, settings_of};

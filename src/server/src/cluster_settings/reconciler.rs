@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_admin::settings::{CONFIRM_SECONDS, Failure, Progress};
+use barque_admin::settings::{Failure, Progress};
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
 use barque_config::cluster_settings::digests;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
 use barque_raft::RaftStore;
-use barque_store::{Snapshot, Store, StoreError};
+use barque_store::{Store, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -20,8 +20,9 @@ use super::active::Active;
 use super::ranges::Ranges;
 use super::reports::{self, REPORTS, Report};
 use super::standby;
-use super::versions::{self, VERSIONS, Version};
+use super::versions::{self, AUTHOR, VERSIONS, Version};
 use crate::error::ServerError;
+use crate::records;
 use crate::restart_lock::{self, Blocked};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -33,18 +34,6 @@ const LOCK_PURPOSE: &str = "settings";
 const LOCK_TTL: Duration = Duration::from_mins(2);
 /// How long the leader lets followers restart first.
 const FOLLOWERS_FIRST: Duration = Duration::from_mins(1);
-/// An unconfirmed version is undone after this long, even if masters are still to apply it.
-const MAX_UNCONFIRMED: Duration = Duration::from_mins(10);
-/// The author of versions that no user made.
-const AUTHOR: &str = "barque";
-
-/// The leader's timer for an unconfirmed version.
-struct Unconfirmed {
-    version: u64,
-    seen: Instant,
-    /// When a master was last known not to have applied it.
-    incomplete: Instant,
-}
 
 pub struct Reconciler {
     active: Arc<Active>,
@@ -57,7 +46,6 @@ pub struct Reconciler {
     evaluated: u64,
     /// Since when that version has been waiting for a restart.
     pending: Option<Instant>,
-    unconfirmed: Option<Unconfirmed>,
 }
 
 impl Reconciler {
@@ -66,7 +54,7 @@ impl Reconciler {
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };
         let report = Report { progress, digests: digests(config), ranges: Ranges::of(config), conflict: None };
         let digested = Instant::now();
-        Self { active, store, world, readiness, report, digested, evaluated: 0, pending: None, unconfirmed: None }
+        Self { active, store, world, readiness, report, digested, evaluated: 0, pending: None }
     }
 
     /// To be run once the master listens. It opens the [gate](super::Gate), cancels `restart` for
@@ -107,7 +95,7 @@ impl Reconciler {
     /// So it need not wait for its turn.
     fn lacks_settings(&mut self) -> bool {
         if self.active.is_new
-            && let Some(latest) = versions::latest(&self.store.view().snapshot())
+            && let Ok(Some(latest)) = versions::latest(&self.store.view().snapshot())
         {
             self.evaluate(&latest);
         }
@@ -119,10 +107,9 @@ impl Reconciler {
         if !self.commit_local_copy().await? {
             return Ok(false);
         }
-        let snapshot = self.store.view().snapshot();
-        if let Some(latest) = versions::latest(&snapshot) {
+        // An error is in the cluster's status, and the master keeps the settings that it has.
+        if let Some(latest) = versions::latest(&self.store.view().snapshot())? {
             self.evaluate(&latest);
-            self.undo_if_unconfirmed(&snapshot, &latest).await?;
         }
         self.refresh_digest();
         reports::publish(&self.store, &self.world, &self.report).await?;
@@ -145,11 +132,12 @@ impl Reconciler {
         if proposal.is_none() && snapshot.count(VERSIONS) > 0 {
             return Ok(true);
         }
-        let is_current = versions::latest(&snapshot).is_some_and(|it| it.settings == settings && !it.unconfirmed);
+        let is_current = versions::latest(&snapshot)?.is_some_and(|it| it.settings == settings && !it.unconfirmed);
         if !is_current {
             let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.config.name));
-            let version = versions::next(&snapshot, &self.world, AUTHOR, &note, settings);
-            if !versions::append(&self.store, &self.world, &snapshot, &version).await? {
+            let version = versions::next(&snapshot, &self.world, AUTHOR, &note, settings)?;
+            let (preconditions, ops) = versions::append(&snapshot, &version);
+            if !records::commit(&self.store, &self.world, preconditions, ops).await? {
                 return Ok(false);
             }
         }
@@ -191,10 +179,7 @@ impl Reconciler {
 
     /// Whether another master that is up has yet to apply the latest version.
     fn is_another_behind(&self) -> bool {
-        reports::all(&self.store).into_iter().any(|(status, report)| {
-            let is_behind = report.is_some_and(|it| it.conflict.is_none() && !it.progress.is_done_with(self.evaluated));
-            is_behind && status.connected && status.member.id != self.store.id()
-        })
+        reports::behind(&self.store, self.evaluated).iter().any(|id| *id != self.store.id())
     }
 
     /// A master that cannot use the latest version. The rollout stops there.
@@ -225,30 +210,6 @@ impl Reconciler {
             Err(Blocked::Contended | Blocked::Store(_)) => None,
         };
         turn.is_ok()
-    }
-
-    /// A new leader begins to count anew. The commit fails if a confirmation came first.
-    async fn undo_if_unconfirmed(&mut self, snapshot: &Snapshot, latest: &Version) -> Result<(), StoreError> {
-        let timer = self.unconfirmed.take().filter(|timer| timer.version == latest.version);
-        if !latest.unconfirmed || !self.is_leader() {
-            return Ok(());
-        }
-        let (now, version) = (Instant::now(), latest.version);
-        let mut timer = timer.unwrap_or(Unconfirmed { version, seen: now, incomplete: now });
-        if (self.pending.is_some() || self.is_another_behind()) && self.failed_master().is_none() {
-            timer.incomplete = now;
-        }
-        let is_due = (now - timer.incomplete).as_secs() >= CONFIRM_SECONDS || now - timer.seen >= MAX_UNCONFIRMED;
-        self.unconfirmed = Some(timer);
-        if is_due {
-            let before = versions::all(snapshot).into_iter().rev().nth(1).unwrap_or_default();
-            let note = format!("undo of version {version}, which its author did not confirm");
-            let undo = versions::next(snapshot, &self.world, AUTHOR, &note, before.settings);
-            if versions::append(&self.store, &self.world, snapshot, &undo).await? {
-                warn!(version, user = latest.user, "undid a change of settings that was not confirmed");
-            }
-        }
-        Ok(())
     }
 }
 

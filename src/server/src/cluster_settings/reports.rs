@@ -7,6 +7,7 @@ use barque_admin::settings::Progress;
 use barque_api::world::World;
 use barque_config::cluster_settings::COMPARED;
 use barque_raft::{MemberRole, MemberStatus, RaftStore};
+use barque_store::tables::{Table, registry};
 use barque_store::{Key, MasterId, Op, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +15,10 @@ use super::ranges::Ranges;
 use super::versions;
 use crate::records;
 
-/// One record for each master, named by its id. Not served by the API.
-pub const REPORTS: &str = "settingsreports.barque";
+/// By member id.
+const TABLE: Table<Report> = Table::new(registry::SETTINGS_REPORTS);
+/// Their resource.
+pub const REPORTS: &str = TABLE.resource();
 const MANUAL: &str = "see docs/operate/cluster-settings.md";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,12 +32,12 @@ pub struct Report {
     pub conflict: Option<String>,
 }
 
-fn key(id: MasterId) -> Key {
-    Key::new(REPORTS, "", id.to_string())
-}
-
+/// A master's report. One that cannot be decoded is that of a master which has applied nothing, for that reason.
 pub fn of(snapshot: &Snapshot, id: MasterId) -> Option<Report> {
-    records::read(snapshot.get(&key(id))?)
+    TABLE.get(snapshot, &id.to_string()).unwrap_or_else(|error| {
+        let progress = Progress { waiting: Some(error.to_string()), ..Progress::default() };
+        Some(Report { progress, ..Report::default() })
+    })
 }
 
 /// Every master but witnesses, by id. Older versions publish no report.
@@ -53,6 +56,14 @@ pub fn published(store: &RaftStore) -> Vec<Report> {
     all(store).into_iter().filter_map(|(_, report)| report).collect()
 }
 
+/// The masters that are up, and have yet to apply a version.
+pub fn behind(store: &RaftStore, version: u64) -> Vec<MasterId> {
+    let is_behind = |report: &Report| report.conflict.is_none() && !report.progress.is_done_with(version);
+    let behind =
+        all(store).into_iter().filter(|(status, report)| status.connected && report.as_ref().is_some_and(is_behind));
+    behind.map(|(status, _)| status.member.id).collect()
+}
+
 /// The name of a master that has tried a version in vain.
 pub fn failed_master(all: &[Report], version: u64) -> Option<String> {
     all.iter().find(|it| it.progress.error(version).is_some()).map(|it| it.progress.name.clone())
@@ -68,7 +79,7 @@ pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Resul
         |key: &Key| key.object.name.parse().is_ok_and(|id| barque_raft::is_removed(&snapshot, MasterId(id)));
     let mut ops: Vec<Op> =
         snapshot.list(REPORTS, None).map(|record| record.key().clone()).filter(is_removed).map(Op::Delete).collect();
-    ops.push(records::put(key(store.id()), report));
+    ops.push(TABLE.put(&store.id().to_string(), report));
     records::commit(store, world, Vec::new(), ops).await.map(drop)
 }
 
@@ -106,7 +117,10 @@ fn describe(name: &str, report: Option<&Report>, all: &[Report], latest: u64) ->
 
 /// Lines for `barque cluster status`.
 pub fn problems(store: &RaftStore) -> Vec<String> {
-    let latest = versions::latest(&store.view().snapshot()).map_or(0, |latest| latest.version);
+    let latest = match versions::latest(&store.view().snapshot()) {
+        Ok(latest) => latest.map_or(0, |latest| latest.version),
+        Err(error) => return vec![error.to_string()],
+    };
     let (masters, reports) = (all(store), published(store));
     masters
         .iter()

@@ -2,46 +2,64 @@
 
 use barque_api::world::{World, format_time};
 use barque_config::cluster_settings::ClusterSettings;
-use barque_raft::RaftStore;
-use barque_store::{Key, Op, Precondition, Record, Snapshot, StoreError};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Op, Precondition, Record, Snapshot};
 
-use crate::records;
-
+const TABLE: Table<Version> = Table::new(registry::SETTINGS);
 /// The resource of the versions. Not served by the API.
-pub const VERSIONS: &str = "clustersettings.barque";
+pub const VERSIONS: &str = TABLE.resource();
+/// The author of versions that no user made.
+pub(super) const AUTHOR: &str = "barque";
 /// Versions that are kept.
 const HISTORY: usize = 20;
 
+/// One version.
 pub type Version = barque_admin::settings::Version<ClusterSettings>;
+/// A transaction that fails if the settings have changed since it was planned.
+pub type Change = (Vec<Precondition>, Vec<Op>);
 
 /// Padded, so that the store lists them in order.
-fn key(version: u64) -> Key {
-    Key::new(VERSIONS, "", format!("{version:020}"))
+fn name(version: u64) -> String {
+    format!("{version:020}")
 }
 
 /// All that are kept, oldest first.
-pub fn all(snapshot: &Snapshot) -> Vec<Version> {
-    snapshot.list(VERSIONS, None).filter_map(|record| records::read(record)).collect()
+pub fn all(snapshot: &Snapshot) -> Result<Vec<Version>, DecodeError> {
+    TABLE.records(snapshot).map(|record| TABLE.decode(record)).collect()
 }
 
-pub fn latest(snapshot: &Snapshot) -> Option<Version> {
-    records::read(snapshot.list(VERSIONS, None).last()?)
+/// `None` if the cluster has no settings.
+pub fn latest(snapshot: &Snapshot) -> Result<Option<Version>, DecodeError> {
+    TABLE.records(snapshot).last().map(|record| TABLE.decode(record)).transpose()
 }
 
 /// The settings in a record of [`VERSIONS`].
+#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent")]
 pub fn settings_of(record: &Record) -> Option<ClusterSettings> {
-    records::read::<Version>(record).map(|version| version.settings)
+    TABLE.decode(record).ok().map(|version| version.settings)
 }
 
 /// The cluster's settings, if it has any.
+#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_settings`")]
 pub fn settings_in(snapshot: &Snapshot) -> Option<ClusterSettings> {
-    latest(snapshot).map(|version| version.settings)
+    read_settings(snapshot).ok()?
+}
+
+/// The cluster's settings, if it has any.
+pub fn read_settings(snapshot: &Snapshot) -> Result<Option<ClusterSettings>, DecodeError> {
+    Ok(latest(snapshot)?.map(|version| version.settings))
 }
 
 /// The version that would follow the latest one.
-pub fn next(snapshot: &Snapshot, world: &World, user: &str, note: &str, settings: ClusterSettings) -> Version {
-    let before = latest(snapshot).unwrap_or_default();
-    Version {
+pub fn next(
+    snapshot: &Snapshot,
+    world: &World,
+    user: &str,
+    note: &str,
+    settings: ClusterSettings,
+) -> Result<Version, DecodeError> {
+    let before = latest(snapshot)?.unwrap_or_default();
+    Ok(Version {
         version: before.version + 1,
         time: format_time(world.now()),
         user: user.to_owned(),
@@ -49,33 +67,26 @@ pub fn next(snapshot: &Snapshot, world: &World, user: &str, note: &str, settings
         changed: settings.changes_since(&before.settings),
         unconfirmed: false,
         settings,
-    }
+    })
 }
 
 /// The latest version is still as in the snapshot.
 fn unchanged(snapshot: &Snapshot, next: u64) -> Vec<Precondition> {
-    let latest = snapshot.list(VERSIONS, None).last();
+    let latest = TABLE.records(snapshot).last();
     let same = latest.map(|record| Precondition::Revision(record.key().clone(), record.revision()));
-    same.into_iter().chain([Precondition::Absent(key(next))]).collect()
+    same.into_iter().chain([Precondition::Absent(TABLE.key(&name(next)))]).collect()
 }
 
-/// Commits what [`next`] made from the same snapshot; false if the settings have changed since.
-pub async fn append(store: &RaftStore, world: &World, snapshot: &Snapshot, new: &Version) -> Result<bool, StoreError> {
+/// Stores what [`next`] made from the same snapshot.
+pub fn append(snapshot: &Snapshot, new: &Version) -> Change {
     let excess = (snapshot.count(VERSIONS) + 1).saturating_sub(HISTORY);
-    let mut ops: Vec<Op> =
-        snapshot.list(VERSIONS, None).take(excess).map(|old| Op::Delete(old.key().clone())).collect();
-    ops.push(records::put(key(new.version), new));
-    records::commit(store, world, unchanged(snapshot, new.version), ops).await
+    let mut ops: Vec<Op> = TABLE.records(snapshot).take(excess).map(|old| Op::Delete(old.key().clone())).collect();
+    ops.push(TABLE.put(&name(new.version), new));
+    (unchanged(snapshot, new.version), ops)
 }
 
-/// Marks the snapshot's latest version as confirmed; false if the settings have changed since.
-pub async fn confirm(
-    store: &RaftStore,
-    world: &World,
-    snapshot: &Snapshot,
-    latest: Version,
-) -> Result<bool, StoreError> {
+/// Marks the snapshot's latest version as confirmed.
+pub fn confirm(snapshot: &Snapshot, latest: Version) -> Change {
     let confirmed = Version { unconfirmed: false, ..latest };
-    let ops = vec![records::put(key(confirmed.version), &confirmed)];
-    records::commit(store, world, unchanged(snapshot, confirmed.version + 1), ops).await
+    (unchanged(snapshot, confirmed.version + 1), vec![TABLE.put(&name(confirmed.version), &confirmed)])
 }

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use barque_runtime::{DutyContext, EventNote, EventType, ObjectName};
-use barque_store::{Key, Op, Snapshot, StoreError};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Op, Snapshot, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::dns_update::DnsError;
+use crate::leadership;
 use crate::program::ProgramError;
-use crate::{leadership, records};
 
 /// Storage name of Services.
 pub const SERVICES: &str = "services";
@@ -41,18 +42,17 @@ impl Method {
         }
     }
 
-    /// Its records, which the API does not serve.
-    pub fn resource(self) -> &'static str {
-        match self {
-            Self::Dns => "publishednames.barque",
-            Self::Hook => "publishedhooks.barque",
-        }
+    /// Its records, by job key.
+    pub const fn table(self) -> Table<Publication> {
+        Table::new(match self {
+            Self::Dns => registry::PUBLISHED_NAMES,
+            Self::Hook => registry::PUBLISHED_HOOKS,
+        })
     }
 
     /// What is recorded, by job key.
-    pub fn recorded(self, snapshot: &Snapshot) -> BTreeMap<String, Publication> {
-        let all = snapshot.list(self.resource(), None);
-        all.filter_map(|record| Some((record.key().object.name.to_string(), records::read(record)?))).collect()
+    pub fn recorded(self, snapshot: &Snapshot) -> Result<BTreeMap<String, Publication>, DecodeError> {
+        Ok(self.table().all(snapshot)?.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
     }
 }
 
@@ -210,7 +210,7 @@ impl PublishError {
 }
 
 async fn commit(context: &DutyContext, ops: Vec<Op>) -> Result<(), PublishError> {
-    if records::commit_as_leader(context, Vec::new(), ops).await? { Ok(()) } else { Err(PublishError::NotLeader) }
+    if context.commit(Vec::new(), ops).await? { Ok(()) } else { Err(PublishError::NotLeader) }
 }
 
 /// Has a quorum confirm that the duty's term is not over.
@@ -225,12 +225,11 @@ pub async fn record(
     key: &str,
     wanted: &Publication,
 ) -> Result<(), PublishError> {
-    let key = Key::new(method.resource(), "", key);
-    let stored = context.store.view().snapshot().get(&key).and_then(|record| records::read::<Publication>(record));
+    let stored = method.table().get(&context.store.view().snapshot(), key).map_err(StoreError::from)?;
     if stored.as_ref() == Some(wanted) {
         return Ok(());
     }
-    match commit(context, vec![records::put(key, wanted)]).await {
+    match commit(context, vec![method.table().put(key, wanted)]).await {
         // A full store must not prevent a failover, and an outdated record still leads to the removal.
         Err(PublishError::Store(StoreError::DiskFull(_))) if stored.is_some() => Ok(()),
         outcome => outcome,
@@ -239,5 +238,5 @@ pub async fn record(
 
 /// Deletes a job's record.
 pub async fn forget(context: &DutyContext, method: Method, key: &str) -> Result<(), PublishError> {
-    commit(context, vec![Op::Delete(Key::new(method.resource(), "", key))]).await
+    commit(context, vec![method.table().delete(key)]).await
 }

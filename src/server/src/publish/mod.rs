@@ -11,7 +11,7 @@ mod masters;
 pub mod metrics;
 mod plan;
 mod queue;
-pub mod status;
+mod status;
 mod targets;
 
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ use async_trait::async_trait;
 use barque_config::{DnsUpdateConfig, ServerConfig};
 use barque_process::errors::chain;
 use barque_raft::RaftStore;
-use barque_runtime::{Duty, DutyContext, EventNote, EventType, Liveness, record_event};
-use barque_store::Snapshot;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use barque_runtime::{Duty, DutyContext, EventNote, EventType, Liveness, Loop, LoopError, Pass, drive, record_event};
+use barque_store::tables::DecodeError;
+use barque_store::{Revision, Snapshot};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::job::{Action, INGRESSES, Kind, Method, Problem, PublishError, SERVICES};
@@ -40,9 +40,11 @@ use crate::program::Program;
 use crate::vip;
 
 const NAME: &str = "publish";
+/// What a plan is made of, besides Nodes and what is known of machines.
+const WATCHES: [&str; 5] =
+    [SERVICES, INGRESSES, vip::HOLDERS.resource(), Method::Dns.table().resource(), Method::Hook.table().resource()];
+/// Between two looks at which machines live, which changes nothing in the store.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Without DNS and a hook, there are only annotations to warn about.
-const IDLE_PERIOD: Duration = Duration::from_secs(5);
 /// Repairs what others have changed in DNS.
 const DNS_CHECK_PERIOD: Duration = Duration::from_mins(5);
 /// A shorter problem is not reported: a new Service has no address for a moment.
@@ -51,6 +53,7 @@ const PROBLEM_DELAY: Duration = Duration::from_secs(3);
 const MAX_WAITING_EVENTS: usize = 1_024;
 
 /// The duty, with this master's settings.
+#[derive(Clone)]
 pub struct Publisher {
     store: RaftStore,
     liveness: Arc<dyn Liveness>,
@@ -73,8 +76,85 @@ impl Duty for Publisher {
                 record_event(&context, NAME, note).await;
             }
         };
-        let (failures, lines) = watch::channel(Vec::new());
-        tokio::join!(self.reconcile(&context, sender, failures), record_events, status::record(&context, lines));
+        let publishing = Publishing {
+            publisher: Arc::new(self.clone()),
+            began: Instant::now(),
+            names: Worker::new(Method::Dns),
+            hooks: Worker::new(Method::Hook),
+            masters: Masters::default(),
+            problems: Problems::default(),
+            planned_for: None,
+            running: JoinSet::new(),
+            events: sender,
+        };
+        tokio::join!(drive(publishing, &context), record_events);
+    }
+}
+
+/// The duty in one term.
+struct Publishing {
+    publisher: Arc<Publisher>,
+    began: Instant,
+    names: Worker,
+    hooks: Worker,
+    masters: Masters,
+    problems: Problems,
+    planned_for: Option<([Revision; WATCHES.len()], Health, Revision)>,
+    running: JoinSet<Finished>,
+    events: mpsc::Sender<EventNote>,
+}
+
+impl Loop for Publishing {
+    const NAME: &'static str = NAME;
+    const WATCHES: &'static [&'static str] = &WATCHES;
+    /// With DNS or a hook, [`PERIOD`] comes first. Without, there are only annotations to warn about.
+    const REST: Duration = Duration::from_secs(5);
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let (publisher, now, snapshot) = (&self.publisher, Instant::now(), pass.context.store.view().snapshot());
+        let is_configured = publisher.dns.is_some() || publisher.hook.is_some();
+        // Nodes change all the time in a large cluster, and matter only if something can be published.
+        let machines =
+            is_configured.then(|| (snapshot.changed(NODES), publisher.health(&snapshot, &mut self.masters, now)));
+        let (nodes, health) = machines.unwrap_or_default();
+        let inputs = (WATCHES.map(|resource| snapshot.changed(resource)), health, nodes);
+        if self.planned_for.as_ref() != Some(&inputs) {
+            let (plan, found) = publisher.plan(&snapshot, &inputs.1)?;
+            self.names.queue.set(plan.dns, now);
+            self.hooks.queue.set(plan.hook, now);
+            self.problems.set(found, now);
+            self.planned_for = Some(inputs);
+        }
+        for Problem { subject, reason, message } in self.problems.take_due(now) {
+            warn!(kind = subject.kind.as_str(), object = %subject.object, problem = %message, "cannot publish");
+            let _ = self.events.try_send(subject.note(EventType::Warning, reason, message));
+        }
+        for worker in [&mut self.names, &mut self.hooks] {
+            for attempt in worker.queue.start(now) {
+                self.running.spawn(Arc::clone(publisher).attempt(pass.context.clone(), worker.method, attempt));
+            }
+            worker.pending.set(worker.queue.pending());
+        }
+        let lines = [&self.names, &self.hooks].map(|worker| status::line(worker.method, worker.queue.failures()));
+        for line in lines.into_iter().flatten().chain(self.problems.api_lines()) {
+            pass.report_line(&line);
+        }
+        if is_configured {
+            pass.again_after(PERIOD);
+        } else if self.problems.0.values().any(Option::is_some) {
+            pass.again_after(PROBLEM_DELAY);
+        }
+        Ok(())
+    }
+
+    async fn woken(&mut self) {
+        let Some(ended) = self.running.join_next().await else { return std::future::pending().await };
+        // The queue would wait for it forever, so the duty starts again.
+        let Finished { method, attempt, outcome } = ended.expect("an attempt does not panic");
+        let worker = if method == Method::Dns { &mut self.names } else { &mut self.hooks };
+        if let Some(note) = worker.finish(&attempt, outcome, self.publisher.repeat_at(method, &attempt, self.began)) {
+            let _ = self.events.try_send(note);
+        }
     }
 }
 
@@ -88,76 +168,22 @@ impl Publisher {
         Self { store, liveness, api, dns: config.publish.dns.clone(), hook, hook_timeout }
     }
 
-    async fn reconcile(
-        &self,
-        context: &DutyContext,
-        events: mpsc::Sender<EventNote>,
-        failures: watch::Sender<Vec<String>>,
-    ) {
-        let began = Instant::now();
-        let is_configured = self.dns.is_some() || self.hook.is_some();
-        let mut tick = interval(if is_configured { PERIOD } else { IDLE_PERIOD });
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut names, mut hooks) = (Worker::new(Method::Dns), Worker::new(Method::Hook));
-        let (mut masters, mut problems, mut planned_for) = (Masters::default(), Problems::default(), None);
-        let mut running = FuturesUnordered::new();
-        while !context.token.is_revoked() {
-            for worker in [&mut names, &mut hooks] {
-                for attempt in worker.queue.start(Instant::now()) {
-                    running.push(self.attempt(context, worker.method, attempt));
-                }
-                worker.pending.set(worker.queue.pending());
-            }
-            let finished = tokio::select! {
-                _ = tick.tick() => None,
-                Some(finished) = running.next() => Some(finished),
-            };
-            let now = Instant::now();
-            if let Some(Finished { method, attempt, outcome }) = finished {
-                let worker = if method == Method::Dns { &mut names } else { &mut hooks };
-                if let Some(note) = worker.finish(&attempt, outcome, self.repeat_at(method, &attempt, began)) {
-                    let _ = events.try_send(note);
-                }
-                continue;
-            }
-            let snapshot = context.store.view().snapshot();
-            // Nodes change all the time in a large cluster, and matter only if something can be published.
-            let machines = is_configured.then(|| (snapshot.changed(NODES), self.health(&snapshot, &mut masters, now)));
-            let (nodes, health) = machines.unwrap_or_default();
-            let read = [SERVICES, INGRESSES, vip::RESOURCE, Method::Dns.resource(), Method::Hook.resource()];
-            let inputs = (read.map(|resource| snapshot.changed(resource)), health, nodes);
-            if planned_for.as_ref() != Some(&inputs) {
-                let (plan, found) = self.plan(&snapshot, &inputs.1);
-                names.queue.set(plan.dns, now);
-                hooks.queue.set(plan.hook, now);
-                problems.set(found, now);
-                planned_for = Some(inputs);
-            }
-            for Problem { subject, reason, message } in problems.take_due(now) {
-                warn!(kind = subject.kind.as_str(), object = %subject.object, problem = %message, "cannot publish");
-                let _ = events.try_send(subject.note(EventType::Warning, reason, message));
-            }
-            let lines = [&names, &hooks].map(|worker| status::line(worker.method, worker.queue.failures()));
-            failures.send_replace(lines.into_iter().flatten().chain(problems.api_lines()).collect());
-        }
-    }
-
     fn health(&self, snapshot: &Snapshot, masters: &mut Masters, now: Instant) -> Health {
         let nodes = snapshot.list(NODES, None).map(|record| &*record.key().object.name);
         let down = nodes.filter(|name| self.liveness.is_down(name)).map(str::to_owned).collect();
         Health { masters: masters.live(self.store.status().members, now), down }
     }
 
-    fn plan(&self, snapshot: &Snapshot, health: &Health) -> (Plan, Vec<Problem>) {
+    fn plan(&self, snapshot: &Snapshot, health: &Health) -> Result<(Plan, Vec<Problem>), DecodeError> {
         let mut problems = Vec::new();
-        let targets = targets::read(snapshot, self.api.as_ref(), health, &mut problems);
-        let (names, hooks) = (Method::Dns.recorded(snapshot), Method::Hook.recorded(snapshot));
+        let targets = targets::read(snapshot, self.api.as_ref(), health, &mut problems)?;
+        let (names, hooks) = (Method::Dns.recorded(snapshot)?, Method::Hook.recorded(snapshot)?);
         let means = Means { dns: self.dns.as_ref(), has_hook: self.hook.is_some(), names, hooks };
-        (plan::plan(&targets, &means, &mut problems), problems)
+        Ok((plan::plan(&targets, &means, &mut problems), problems))
     }
 
-    async fn attempt(&self, context: &DutyContext, method: Method, attempt: Attempt) -> Finished {
-        let outcome = self.apply(context, method, &attempt).await;
+    async fn attempt(self: Arc<Self>, context: DutyContext, method: Method, attempt: Attempt) -> Finished {
+        let outcome = self.apply(&context, method, &attempt).await;
         Finished { method, attempt, outcome }
     }
 

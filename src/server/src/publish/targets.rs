@@ -7,6 +7,7 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_api::{Object, names};
 use barque_network::addresses::NodeAddresses;
 use barque_network::balancer::Holder;
+use barque_store::tables::DecodeError;
 use barque_store::{MasterId, Record, Snapshot};
 use serde_json::Value;
 
@@ -43,6 +44,7 @@ pub struct Health {
 }
 
 /// How the API is published.
+#[derive(Clone)]
 pub struct Api {
     /// `publish.apiName`
     pub name: Option<String>,
@@ -64,7 +66,12 @@ pub struct Target {
 }
 
 /// All targets: the API first, then the oldest. Adds to `problems` what cannot be one.
-pub fn read(snapshot: &Snapshot, api: Option<&Api>, health: &Health, problems: &mut Vec<Problem>) -> Vec<Target> {
+pub fn read(
+    snapshot: &Snapshot,
+    api: Option<&Api>,
+    health: &Health,
+    problems: &mut Vec<Problem>,
+) -> Result<Vec<Target>, DecodeError> {
     let mut annotated = Vec::new();
     for (kind, resource) in [(Kind::Service, SERVICES), (Kind::Ingress, INGRESSES)] {
         for record in snapshot.list(resource, None).filter(|record| mentions(record, ANNOTATION)) {
@@ -79,12 +86,12 @@ pub fn read(snapshot: &Snapshot, api: Option<&Api>, health: &Health, problems: &
         }
     }
     if annotated.is_empty() && api.is_none() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
     annotated.sort_by_cached_key(|(_, object, _)| object.text(&["metadata", "creationTimestamp"]).to_owned());
     let nodes = Nodes::read(snapshot, &health.down);
     let mut targets: Vec<Target> =
-        api.map(|api| api_target(snapshot, api, health, &nodes, problems)).into_iter().collect();
+        api.map(|api| api_target(snapshot, api, health, &nodes, problems)).transpose()?.into_iter().collect();
     for (subject, object, value) in annotated {
         let shown = texts(object, &["status", "loadBalancer", "ingress"], "ip")
             .into_iter()
@@ -94,7 +101,7 @@ pub fn read(snapshot: &Snapshot, api: Option<&Api>, health: &Health, problems: &
         let machines = addresses.iter().filter_map(|address| nodes.serving.get(address)).flatten().cloned().collect();
         targets.push(Target { subject, names: requested_names(object, value), addresses, machines });
     }
-    targets
+    Ok(targets)
 }
 
 /// Saves decoding the objects that cannot matter.
@@ -129,15 +136,21 @@ fn requested_names(object: &Object, annotation: &str) -> Result<BTreeSet<String>
     Ok(requested)
 }
 
-fn api_target(snapshot: &Snapshot, api: &Api, health: &Health, nodes: &Nodes, problems: &mut Vec<Problem>) -> Target {
+fn api_target(
+    snapshot: &Snapshot,
+    api: &Api,
+    health: &Health,
+    nodes: &Nodes,
+    problems: &mut Vec<Problem>,
+) -> Result<Target, DecodeError> {
     let subject = Subject::api();
-    let holder = api.vip.and_then(|address| vip::holder(snapshot, address)).map(|(id, _)| id);
+    let holder = api.vip.map(|address| vip::holder(snapshot, address)).transpose()?.flatten().map(|holder| holder.id);
     let mut machines = BTreeSet::new();
     for master in health.masters.iter().filter(|master| api.vip.is_none() || holder == Some(master.id)) {
         let name = master.name.clone();
         if let Some(own) = master.address {
             // Any node can report the master's internal address, so only the certificate says whose the external one is.
-            let mut certified = master_names::addresses(snapshot, master.id).into_iter();
+            let mut certified = master_names::addresses(snapshot, master.id)?.into_iter();
             let external = certified.find(|address| nodes.external.contains(&(own, *address)));
             machines.insert(Machine { name, address: external.unwrap_or(own) });
         } else {
@@ -148,7 +161,7 @@ fn api_target(snapshot: &Snapshot, api: &Api, health: &Health, nodes: &Nodes, pr
         Some(address) => BTreeSet::from([address]),
         None => machines.iter().map(|machine| machine.address).collect(),
     };
-    Target { subject, names: Ok(api.name.iter().cloned().collect()), addresses, machines }
+    Ok(Target { subject, names: Ok(api.name.iter().cloned().collect()), addresses, machines })
 }
 
 #[derive(Default)]
@@ -222,7 +235,7 @@ mod tests {
             value["metadata"]["uid"] = json!(name);
             let key = Key::new(
                 resource,
-                if [NODES, master_names::RESOURCE].contains(&resource) { "" } else { "default" },
+                if [NODES, master_names::NAMES.resource()].contains(&resource) { "" } else { "default" },
                 name,
             );
             snapshot.stage(&Op::Put(key, Draft::encode(&Object::from_value(value).unwrap())));
@@ -244,7 +257,7 @@ mod tests {
     fn a_dead_node_is_left_out_before_the_status_drops_it() {
         let snapshot = snapshot(vec![(SERVICES, "db", exposed("db.example.com", &["203.0.113.1", "203.0.113.2"]))]);
         let health = Health { down: BTreeSet::from(["n1".to_owned()]), ..Health::default() };
-        let targets = read(&snapshot, None, &health, &mut Vec::new());
+        let targets = read(&snapshot, None, &health, &mut Vec::new()).unwrap();
         assert_eq!(targets[0].addresses, BTreeSet::from([ip("203.0.113.2")]));
         assert_eq!(machines(&targets[0]), ["n2"]);
     }
@@ -258,7 +271,7 @@ mod tests {
         let mut ingress = exposed("true", &["192.0.2.9"]);
         ingress["spec"] = json!({"rules": [{"host": "*.example.com"}, {}]});
         let snapshot = snapshot(vec![(SERVICES, "traefik", service), (INGRESSES, "web", ingress)]);
-        let targets = read(&snapshot, None, &Health::default(), &mut Vec::new());
+        let targets = read(&snapshot, None, &Health::default(), &mut Vec::new()).unwrap();
         assert_eq!(targets.len(), 1);
         assert_eq!(targets[0].names, Ok(BTreeSet::from(["*.example.com".to_owned()])));
         assert_eq!(machines(&targets[0]), ["n2"]);
@@ -279,11 +292,11 @@ mod tests {
             json!({"apiVersion": "v1", "kind": "Node", "status": {"addresses": addresses}})
         };
         let snapshot = snapshot(vec![
-            (master_names::RESOURCE, "1", json!({"names": ["m1", "10.0.0.1", "203.0.113.1"]})),
+            (master_names::NAMES.resource(), "1", json!({"names": ["m1", "10.0.0.1", "203.0.113.1"]})),
             (NODES, "stranger1", claim("10.0.0.1")),
             (NODES, "stranger2", claim("10.0.0.7")),
         ]);
-        let targets = read(&snapshot, Some(&api), &Health { masters, ..Health::default() }, &mut problems);
+        let targets = read(&snapshot, Some(&api), &Health { masters, ..Health::default() }, &mut problems).unwrap();
         assert_eq!(targets[0].addresses, BTreeSet::from([ip("10.0.0.7"), ip("203.0.113.1")]));
         assert!(problems[0].message.contains("m3"));
     }

@@ -5,14 +5,13 @@ use std::time::Duration;
 use barque_api::StatusError;
 use barque_apiserver::pipeline::releases::{self, Phase, RELEASES, Release, WORKLOADS, stuck_pods};
 use barque_runtime::{DeleteOptions, DutyContext, EventNote, EventSource, EventType, Write, WriteKind, record_event};
-use barque_store::{Op, Precondition, Record, Revision, Snapshot};
+use barque_store::tables::DecodeError;
+use barque_store::{Record, Revision, Snapshot};
 use tracing::{debug, info};
-
-use crate::records;
 
 /// The controller's name.
 pub const NAME: &str = "releases";
-/// How often rollouts are looked at.
+/// How often rollouts are looked at, while there are any.
 pub const TICK: Duration = Duration::from_millis(500);
 /// An Event's message may have 1 KiB.
 const MAX_EVENT_BYTES: usize = 1_000;
@@ -22,23 +21,24 @@ const MAX_EVENT_BYTES: usize = 1_000;
 pub struct Progressing {
     stamp: Revision,
     heads: Vec<Release>,
+    /// Revisions that may be progressing too.
+    pub undecodable: Vec<DecodeError>,
 }
 
 impl Progressing {
     pub fn in_snapshot(&mut self, snapshot: &Snapshot) -> &[Release] {
         if self.stamp != snapshot.changed(RELEASES) {
             self.stamp = snapshot.changed(RELEASES);
-            self.heads = releases::heads(snapshot);
-            self.heads.retain(|head| head.phase == Phase::Progressing);
+            (self.heads, self.undecodable) = (Vec::new(), Vec::new());
+            for head in releases::read_heads(snapshot) {
+                match head {
+                    Ok(head) => self.heads.extend((head.phase == Phase::Progressing).then_some(head)),
+                    Err(error) => self.undecodable.push(error),
+                }
+            }
         }
         &self.heads
     }
-}
-
-/// Whether it committed. Callers decide again at their next look, so a failure is only logged.
-pub async fn commit(context: &DutyContext, preconditions: Vec<Precondition>, ops: Vec<Op>) -> bool {
-    let result = records::commit_as_leader(context, preconditions, ops).await;
-    result.inspect_err(|error| debug!(%error, "cannot write a release record")).unwrap_or(false)
 }
 
 /// Whether a refused rollback may succeed when repeated.

@@ -14,15 +14,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_apiserver::Pipeline;
-use barque_apiserver::pipeline::releases::{self, Phase, UNWATCHED};
-use barque_runtime::{Duty, DutyContext};
+use barque_apiserver::pipeline::releases::{self, Phase, RELEASES, UNWATCHED};
+use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use barque_store::{Op, Snapshot, Term};
 
-use actions::{NAME, TICK, commit};
+use actions::NAME;
 use revisions::Revisions;
 use workloads::Workloads;
 
-const TRIM_PERIOD: Duration = Duration::from_mins(1);
 const DELETIONS_PER_TRANSACTION: usize = 100;
 
 /// The controller.
@@ -35,8 +34,8 @@ pub fn problem(snapshot: &Snapshot, term: u64) -> Option<String> {
     if releases::is_watched(snapshot, Term(term)) {
         return None;
     }
-    let heads = releases::heads(snapshot);
-    let armed = heads.iter().filter(|head| head.phase == Phase::Progressing && head.policy.rollback).count();
+    let heads = releases::read_heads(snapshot);
+    let armed = heads.iter().flatten().filter(|head| head.phase == Phase::Progressing && head.policy.rollback).count();
     (armed > 0).then(|| format!("{armed} progressing releases would not be rolled back, because {UNWATCHED}"))
 }
 
@@ -51,22 +50,25 @@ impl Duty for Releases {
     }
 
     async fn run(&self, context: DutyContext) {
-        while !commit(&context, Vec::new(), vec![releases::watcher(context.token.term())]).await {
-            tokio::time::sleep(TICK).await;
-        }
         let revisions = Revisions::new(Arc::clone(&self.pipeline), context.clone());
         let workloads = Workloads::new(Arc::clone(&self.pipeline), context.clone());
-        tokio::join!(revisions.run(), workloads.run(), trim(&context));
+        tokio::join!(drive(revisions, &context), drive(workloads, &context), drive(Trim, &context));
     }
 }
 
-async fn trim(context: &DutyContext) {
-    loop {
-        let expired = releases::expired(&context.store.view().snapshot());
+/// Deletes the revisions that are no longer kept.
+struct Trim;
+
+impl Loop for Trim {
+    const NAME: &'static str = "release-history";
+    const WATCHES: &'static [&'static str] = &[RELEASES, "namespaces"];
+    const REST: Duration = Duration::from_mins(1);
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let expired = releases::expired(&pass.context.store.view().snapshot());
         for keys in expired.chunks(DELETIONS_PER_TRANSACTION) {
-            let ops: Vec<Op> = keys.iter().cloned().map(Op::Delete).collect();
-            commit(context, Vec::new(), ops).await;
+            pass.context.commit(Vec::new(), keys.iter().cloned().map(Op::Delete).collect()).await?;
         }
-        tokio::time::sleep(TRIM_PERIOD).await;
+        Ok(())
     }
 }

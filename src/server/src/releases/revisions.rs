@@ -1,22 +1,25 @@
 //! Watches the newest revision of each release until it is healthy, has failed or is rolled back.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::StatusError;
-use barque_apiserver::pipeline::releases::{self, Changed, Health, Member, Phase, Release, Undo, WORKLOADS, health};
+use barque_apiserver::pipeline::releases::{
+    self, Changed, Health, Member, Phase, RELEASES, Release, Undo, WORKLOADS, health,
+};
 use barque_apiserver::{Pipeline, RequestContext, User, is_stale_term};
-use barque_runtime::DutyContext;
-use barque_store::{Key, Precondition, Record, RequestId, Snapshot};
+use barque_runtime::{DutyContext, Loop, LoopError, Pass};
+use barque_store::tables::DecodeError;
+use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::actions::{Progressing, TICK, commit, is_transient, unblock, warn_about};
+use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
 use super::judge::{Judge, Moment, Verdict};
-use crate::records;
 
 const MAX_CONCURRENT_ROLLBACKS: usize = 8;
 /// How long a rollback is repeated, as while a webhook is down.
@@ -37,8 +40,8 @@ struct Rollout {
 }
 
 impl Rollout {
-    fn of(snapshot: &Snapshot, head: &Release) -> Self {
-        let all = releases::list(snapshot, &head.namespace, Some(head.name.as_str()));
+    fn of(snapshot: &Snapshot, head: &Release) -> Result<Self, DecodeError> {
+        let all = releases::read_list(snapshot, &head.namespace, Some(head.name.as_str()))?;
         let revisions = releases::undecided(&all);
         let mut changes = releases::changes(snapshot, revisions).unwrap_or_default();
         let mut members = BTreeMap::new();
@@ -49,14 +52,14 @@ impl Rollout {
         }
         let first = revisions.first().unwrap_or(head);
         let with_steps = |(key, member): (Key, Member)| (member, changes.remove(&key).unwrap_or_default());
-        Self {
+        Ok(Self {
             workloads: members.into_iter().map(with_steps).collect(),
             to: first.revision.saturating_sub(1),
             has_changes: revisions.iter().any(|release| release.changed > 0),
             since: first.created,
             judge: Judge::default(),
             rollback: None,
-        }
+        })
     }
 
     /// The workloads by name, and the names of those that somebody else has changed since. The health
@@ -80,6 +83,7 @@ pub struct Revisions {
     pipeline: Arc<Pipeline>,
     context: DutyContext,
     started: Instant,
+    progressing: Progressing,
     rollouts: HashMap<Key, Rollout>,
     rollbacks: JoinSet<()>,
     /// Held for one attempt, so that rollbacks that keep failing do not keep others waiting.
@@ -92,34 +96,21 @@ impl Revisions {
             pipeline,
             context,
             started: Instant::now(),
+            progressing: Progressing::default(),
             rollouts: HashMap::new(),
             rollbacks: JoinSet::new(),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ROLLBACKS)),
         }
     }
 
-    pub async fn run(mut self) {
-        let mut progressing = Progressing::default();
-        loop {
-            while self.rollbacks.try_join_next().is_some() {}
-            let snapshot = self.context.store.view().snapshot();
-            let heads = progressing.in_snapshot(&snapshot);
-            let keys: HashSet<Key> = heads.iter().map(Release::key).collect();
-            self.rollouts.retain(|key, _| keys.contains(key));
-            for head in heads {
-                self.look_at(&snapshot, head).await;
-                tokio::task::yield_now().await;
-            }
-            drop(snapshot);
-            tokio::time::sleep(TICK).await;
-        }
-    }
-
-    async fn look_at(&mut self, snapshot: &Snapshot, head: &Release) {
+    async fn look_at(&mut self, snapshot: &Snapshot, head: &Release) -> Result<(), StoreError> {
         let context = &self.context;
-        let rollout = self.rollouts.entry(head.key()).or_insert_with(|| Rollout::of(snapshot, head));
+        let rollout = match self.rollouts.entry(head.key()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(Rollout::of(snapshot, head)?),
+        };
         if rollout.rollback.as_ref().is_some_and(|task| !task.is_finished()) {
-            return;
+            return Ok(());
         }
         let now = context.world.now().as_second();
         let (live, foreign) = rollout.live(snapshot);
@@ -132,7 +123,7 @@ impl Revisions {
         }
         let moment = Moment::new(self.started, head.created, now);
         let reason = match rollout.judge.judge(&states, head.policy, moment) {
-            Verdict::Undecided => return,
+            Verdict::Undecided => return Ok(()),
             Verdict::Healthy => {
                 let skipped = format!("not checked, because changed since: {}", foreign.join(", "));
                 let message = if foreign.is_empty() { head.message.clone() } else { skipped };
@@ -141,38 +132,70 @@ impl Revisions {
             Verdict::Failed(reason) => reason,
         };
         if !head.policy.rollback {
-            settle(context, head, Phase::Failed, reason).await;
+            settle(context, head, Phase::Failed, reason).await
         } else if !rollout.has_changes {
             settle(context, head, Phase::Failed, format!("{reason}; it changed nothing that could be rolled back"))
-                .await;
+                .await
         } else if moment.is_late(head.policy) {
             settle(context, head, Phase::Failed, format!("{reason}; not rolled back: no leader watched it in time"))
-                .await;
+                .await
         } else {
             let culprit = live.into_iter().find(|(name, _)| reason.contains(&format!("{name}: "))).map(|(_, it)| it);
             let (pipeline, permits) = (Arc::clone(&self.pipeline), Arc::clone(&self.permits));
             let task = roll_back(pipeline, permits, context.clone(), head.clone(), rollout.to, reason, culprit);
             rollout.rollback = Some(self.rollbacks.spawn(task));
+            Ok(())
         }
     }
 }
 
+impl Loop for Revisions {
+    const NAME: &'static str = NAME;
+    const WATCHES: &'static [&'static str] = &[RELEASES];
+    const REST: Duration = TICK;
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let (snapshot, term) = (self.context.store.view().snapshot(), self.context.token.term());
+        if !releases::is_watched(&snapshot, term) {
+            self.context.commit(Vec::new(), vec![releases::watcher(term)]).await?;
+        }
+        while self.rollbacks.try_join_next().is_some() {}
+        let mut progressing = std::mem::take(&mut self.progressing);
+        let heads = progressing.in_snapshot(&snapshot);
+        let keys: HashSet<Key> = heads.iter().map(Release::key).collect();
+        self.rollouts.retain(|key, _| keys.contains(key));
+        for head in heads {
+            pass.again_after(TICK);
+            if let Err(error) = self.look_at(&snapshot, head).await {
+                pass.report(&error);
+            }
+            tokio::task::yield_now().await;
+        }
+        for error in &progressing.undecodable {
+            pass.report(error);
+        }
+        self.progressing = progressing;
+        Ok(())
+    }
+}
+
 /// The precondition that a revision is still progressing, unless it no longer is.
-fn still_progressing(context: &DutyContext, head: &Release) -> Option<Precondition> {
+fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<Precondition>, DecodeError> {
     let snapshot = context.store.view().snapshot();
-    let record = snapshot.get(&head.key())?;
-    let stored: Release = records::read_once(record)?;
-    (stored.phase == Phase::Progressing).then(|| Precondition::Revision(head.key(), record.revision()))
+    let Some(record) = snapshot.get(&head.key()) else { return Ok(None) };
+    let is_progressing = Release::decode(record)?.phase == Phase::Progressing;
+    Ok(is_progressing.then(|| Precondition::Revision(head.key(), record.revision())))
 }
 
 /// Ends a revision's watch, unless a newer revision has done so.
-async fn settle(context: &DutyContext, head: &Release, phase: Phase, message: String) {
-    let Some(unchanged) = still_progressing(context, head) else { return };
+async fn settle(context: &DutyContext, head: &Release, phase: Phase, message: String) -> Result<(), StoreError> {
+    let Some(unchanged) = still_progressing(context, head)? else { return Ok(()) };
     let settled = Release { phase, message, ..head.clone() };
-    if commit(context, vec![unchanged], vec![records::put(head.key(), &settled)]).await {
+    if context.commit(vec![unchanged], vec![settled.put()]).await? {
         let Release { namespace, name, revision, message: reason, .. } = settled;
         info!(%namespace, release = %name, revision, ?phase, %reason, "release finished");
     }
+    Ok(())
 }
 
 async fn roll_back(
@@ -193,7 +216,8 @@ async fn roll_back(
         }
         Some(Err(error)) => {
             warn!(%namespace, %release, revision, %reason, %error, "rollback of a release refused");
-            settle(&context, &head, Phase::Failed, format!("{reason}; rollback refused: {error}")).await;
+            // If this fails, the revision is still progressing, and the next pass tries again.
+            let _ = settle(&context, &head, Phase::Failed, format!("{reason}; rollback refused: {error}")).await;
             ("RollbackFailed", format!("Revision {revision} of release {release} was not rolled back: {reason}"))
         }
     };
@@ -220,7 +244,7 @@ async fn commit_rollback(
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let permit = permits.acquire().await.ok()?;
-        let is_open = still_progressing(context, head).is_some();
+        let is_open = still_progressing(context, head) != Ok(None);
         let result = pipeline.roll_back(&request, head, to, reason).await;
         drop(permit);
         match result {

@@ -3,29 +3,30 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use barque_api::{Object, cron, hex};
 use barque_apiserver::pipeline::releases::{Policy, Release, health, previous_template};
 use barque_apiserver::{Pipeline, RequestContext};
-use barque_runtime::{DutyContext, Index};
-use barque_store::{Key, Op, Record, Revision, Snapshot};
+use barque_runtime::{DutyContext, Index, Loop, LoopError, Pass};
+use barque_store::tables::{Table, registry};
+use barque_store::{Op, Record, Revision, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::warn;
 
-use super::actions::{NAME, Progressing, TICK, commit, is_transient, unblock, warn_about};
+use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
 use super::judge::{Judge, Moment, Verdict};
-use crate::records;
 
 const ENABLED: &str = "barque.dev/rollback-on-failure";
 const HEALTH_TIMEOUT: &str = "barque.dev/health-timeout";
 const STABLE_FOR: &str = "barque.dev/stable-for";
 /// A Job's template cannot change.
 const RESOURCES: [&str; 3] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
-/// The internal resource of [`State`] records, by the workload's uid.
-const STATES: &str = "workloadrollbacks.barque";
+/// By the workload's uid.
+const STATES: Table<State> = Table::new(registry::WORKLOAD_ROLLBACKS);
 /// A template's first Pods can be this much older than our first look at it, as after an election.
 const NOTICE_SECONDS: i64 = 60;
 const DELETIONS_PER_TICK: usize = 100;
@@ -105,46 +106,57 @@ fn opt_in(record: &Record) -> Vec<Arc<str>> {
     }
 }
 
-fn state_key(uid: &str) -> Key {
-    Key::new(STATES, "", uid)
-}
-
 pub struct Workloads {
     pipeline: Arc<Pipeline>,
     context: DutyContext,
     started: Instant,
+    indexes: [Index; RESOURCES.len()],
+    progressing: Progressing,
     /// By uid.
     judges: HashMap<String, Judge>,
     /// By uid: the version at which there was nothing to do.
     settled: HashMap<String, Revision>,
 }
 
+impl Loop for Workloads {
+    const NAME: &'static str = "workload-rollbacks";
+    const WATCHES: &'static [&'static str] = &RESOURCES;
+    const REST: Duration = TICK;
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let view = pass.context.store.view();
+        let snapshot = view.snapshot();
+        let workloads: Vec<_> = self.indexes.iter().flat_map(|index| index.lookup(view, &snapshot, ENABLED)).collect();
+        let mut progressing = std::mem::take(&mut self.progressing);
+        for workload in &workloads {
+            if self.settled.get(workload.uid()) != Some(&workload.revision()) {
+                pass.again_after(TICK);
+                if let Err(error) = self.look_at(&snapshot, workload, progressing.in_snapshot(&snapshot)).await {
+                    pass.report(&*error);
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        self.progressing = progressing;
+        let obsolete = self.forget_others(&snapshot, &workloads);
+        if !obsolete.is_empty() {
+            pass.again_after(TICK);
+            pass.context.commit(Vec::new(), obsolete).await?;
+        }
+        Ok(())
+    }
+}
+
 impl Workloads {
     pub fn new(pipeline: Arc<Pipeline>, context: DutyContext) -> Self {
-        Self { pipeline, context, started: Instant::now(), judges: HashMap::new(), settled: HashMap::new() }
-    }
-
-    pub async fn run(mut self) {
-        let indexes = RESOURCES.map(|resource| Index::new(resource, opt_in));
-        let mut progressing = Progressing::default();
-        loop {
-            let snapshot = self.context.store.view().snapshot();
-            let mut workloads = Vec::new();
-            for index in &indexes {
-                workloads.extend(index.lookup(self.context.store.view(), &snapshot, ENABLED));
-            }
-            let obsolete = self.forget_others(&snapshot, &workloads);
-            if !obsolete.is_empty() {
-                commit(&self.context, Vec::new(), obsolete).await;
-            }
-            for workload in workloads {
-                if self.settled.get(workload.uid()) != Some(&workload.revision()) {
-                    self.look_at(&snapshot, &workload, progressing.in_snapshot(&snapshot)).await;
-                    tokio::task::yield_now().await;
-                }
-            }
-            drop(snapshot);
-            tokio::time::sleep(TICK).await;
+        Self {
+            pipeline,
+            context,
+            started: Instant::now(),
+            indexes: RESOURCES.map(|resource| Index::new(resource, opt_in)),
+            progressing: Progressing::default(),
+            judges: HashMap::new(),
+            settled: HashMap::new(),
         }
     }
 
@@ -153,30 +165,32 @@ impl Workloads {
         let uids: HashSet<&str> = workloads.iter().map(|workload| workload.uid()).collect();
         self.judges.retain(|uid, _| uids.contains(uid.as_str()));
         self.settled.retain(|uid, _| uids.contains(uid.as_str()));
-        let obsolete = snapshot.list(STATES, None).filter(|state| !uids.contains(&*state.key().object.name));
+        let obsolete = STATES.records(snapshot).filter(|state| !uids.contains(&*state.key().object.name));
         obsolete.take(DELETIONS_PER_TICK).map(|state| Op::Delete(state.key().clone())).collect()
     }
 
-    async fn save(&self, workload: &Record, state: &State) -> bool {
-        commit(&self.context, Vec::new(), vec![records::put(state_key(workload.uid()), state)]).await
+    async fn save(&self, workload: &Record, state: &State) -> Result<(), LoopError> {
+        let is_saved = self.context.commit(Vec::new(), vec![STATES.put(workload.uid(), state)]).await?;
+        if is_saved { Ok(()) } else { Err("this master is no longer the leader".into()) }
     }
 
-    async fn look_at(&mut self, snapshot: &Snapshot, workload: &Record, releases: &[Release]) {
+    async fn look_at(&mut self, snapshot: &Snapshot, workload: &Record, releases: &[Release]) -> Result<(), LoopError> {
         let (object, uid, now) = (workload.object_once(), workload.uid(), self.context.world.now().as_second());
-        let stored: Option<State> = snapshot.get(&state_key(uid)).and_then(|record| records::read_once(record));
+        let stored = STATES.get(snapshot, uid)?;
         let state = State::next(stored.clone(), &object, now);
         let (policy, invalid) = policy_of(&object);
         if stored.as_ref() != Some(&state) {
             self.judges.remove(uid);
-            if self.save(workload, &state).await && !invalid.is_empty() {
+            self.save(workload, &state).await?;
+            if !invalid.is_empty() {
                 let message = format!("Ignoring {}: expected a duration such as 90s", invalid.join(" and "));
                 warn_about(&self.context, workload, "InvalidRollbackPolicy", &message).await;
             }
-            return;
+            return Ok(());
         }
         if state.stage == Stage::Settled || object.is_terminating() {
             self.settled.insert(uid.to_owned(), workload.revision());
-            return;
+            return Ok(());
         }
         if state.stage == Stage::Restored {
             unblock(&self.context, snapshot, workload).await;
@@ -187,25 +201,32 @@ impl Workloads {
         // A release that is watching decides first. Otherwise it would take our rollback for its success.
         let is_in_release = || releases.iter().flat_map(|it| &it.objects).any(|it| it.applied && it.uid == uid);
         match verdict {
-            Verdict::Undecided => {}
+            Verdict::Undecided => Ok(()),
             Verdict::Healthy => {
                 let good = object.get(TEMPLATE).cloned();
-                self.save(workload, &State { good, stage: Stage::Settled, ..state }).await;
+                self.save(workload, &State { good, stage: Stage::Settled, ..state }).await
             }
             Verdict::Failed(_) if state.stage == Stage::Restored => {
-                self.save(workload, &State { stage: Stage::Settled, ..state }).await;
+                self.save(workload, &State { stage: Stage::Settled, ..state }).await
             }
-            Verdict::Failed(_) if is_in_release() => {}
+            Verdict::Failed(_) if is_in_release() => Ok(()),
             Verdict::Failed(reason) => self.revert(snapshot, workload, state, &reason, moment.is_late(policy)).await,
         }
     }
 
-    async fn revert(&self, snapshot: &Snapshot, workload: &Record, mut state: State, reason: &str, is_late: bool) {
+    async fn revert(
+        &self,
+        snapshot: &Snapshot,
+        workload: &Record,
+        mut state: State,
+        reason: &str,
+        is_late: bool,
+    ) -> Result<(), LoopError> {
         if state.good.is_none() {
             // Saved first, so that the restored template is recognized and never replaced by the failed one.
             state.good = previous_template(snapshot, workload);
-            if state.good.is_some() && !self.save(workload, &state).await {
-                return;
+            if state.good.is_some() {
+                self.save(workload, &state).await?;
             }
         }
         let key = workload.key();
@@ -215,27 +236,26 @@ impl Workloads {
             Some(good) => {
                 let request = RequestContext::internal(NAME, Some(self.context.token.term()));
                 match self.pipeline.restore_template(&request, workload, good).await {
-                    Ok(None) => return,
+                    Ok(None) => return Ok(()),
                     Ok(Some(restored)) => {
                         warn!(resource = %key.resource, workload = %key.object, reason, "workload rolled back");
                         // Admission may have made another template of it, which is not tried either.
                         let next = State::next(Some(state.clone()), &restored, self.context.world.now().as_second());
-                        self.save(workload, &State { stage: Stage::Restored, ..next }).await;
+                        let saved = self.save(workload, &State { stage: Stage::Restored, ..next }).await;
                         let message = format!("Restored the previous Pod template: {reason}");
-                        return warn_about(&self.context, workload, "RolledBack", &message).await;
+                        warn_about(&self.context, workload, "RolledBack", &message).await;
+                        return saved;
                     }
-                    Err(error) if is_transient(&error) => {
-                        debug!(workload = %key.object, %error, "rollback of a workload failed, will retry");
-                        return;
-                    }
+                    Err(error) if is_transient(&error) => return Err(format!("rolling back {key}: {error}").into()),
                     Err(error) => error.message,
                 }
             }
         };
         warn!(resource = %key.resource, workload = %key.object, reason, %refusal, "workload not rolled back");
-        self.save(workload, &State { stage: Stage::Settled, ..state }).await;
+        self.save(workload, &State { stage: Stage::Settled, ..state }).await?;
         warn_about(&self.context, workload, "RollbackFailed", &format!("Not rolled back, as {refusal}: {reason}"))
             .await;
+        Ok(())
     }
 }
 

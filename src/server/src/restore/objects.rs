@@ -4,27 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
-use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_apiserver::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
 use barque_raft::backup::{Header, Item, Reader, Writer};
 use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
-use barque_raft::{Epoch, FEATURE_LEVEL, MEMBERS, Member, Options, TooNew, Vault, feature_level};
-use barque_store::{Draft, Key, Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
-use serde_json::json;
+use barque_raft::{Epoch, FEATURE_LEVEL, Member, Options, TooNew, Vault, feature_level};
+use barque_store::tables::{self, MEMBERS, OnRestore, Stage, registry};
+use barque_store::{Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 
-use crate::{cluster, cluster_settings, master_names, restart_lock, vip};
-
-/// Internal records that describe the old machines, or work that they had begun.
-const STALE: [&str; 7] = [
-    cluster::CA_ROTATIONS,
-    cluster::JOIN_TOKENS,
-    cluster::KEY_ROTATIONS,
-    cluster_settings::reports::REPORTS,
-    master_names::RESOURCE,
-    restart_lock::RESOURCE,
-    vip::RESOURCE,
-];
 /// Member ids that are skipped: masters that joined after the backup have certificates for some.
 const ID_GAP: u64 = 100;
 
@@ -33,6 +20,8 @@ pub struct Objects {
     header: Header,
     snapshot: Snapshot,
     remembered: Vec<Remembered>,
+    /// Names by id of all that are or were members.
+    old_members: BTreeMap<u64, String>,
 }
 
 impl Objects {
@@ -50,7 +39,11 @@ impl Objects {
         if level > FEATURE_LEVEL {
             return Err(RecoveryError::Refused(TooNew { level, reads: FEATURE_LEVEL }.to_string()));
         }
-        Ok(Self { header, snapshot, remembered: contents.remembered })
+        // The register follows the membership with a delay.
+        let registered = MEMBERS.all(&snapshot).map_err(|error| RecoveryError::Refused(error.to_string()))?;
+        let registered = registered.into_iter().filter_map(|(id, member)| Some((id.parse().ok()?, member.name)));
+        let old_members = registered.chain(header.members.iter().map(|it| (it.id.0, it.name.clone()))).collect();
+        Ok(Self { header, snapshot, remembered: contents.remembered, old_members })
     }
 
     /// What it is a backup of.
@@ -65,15 +58,7 @@ impl Objects {
 
     /// An id that no member of the old cluster had.
     pub fn new_member_id(&self) -> MasterId {
-        MasterId(self.old_members().into_keys().max().unwrap_or(0).saturating_add(ID_GAP))
-    }
-
-    /// Names by id of all that are or were members. The register follows the membership with a delay.
-    fn old_members(&self) -> BTreeMap<u64, String> {
-        let registered = self.snapshot.list(MEMBERS, None).filter_map(|record| {
-            Some((record.object().name().parse().ok()?, record.object().text(&["member"]).to_owned()))
-        });
-        registered.chain(self.header.members.iter().map(|it| (it.id.0, it.name.clone()))).collect()
+        MasterId(self.old_members.keys().max().unwrap_or(&0).saturating_add(ID_GAP))
     }
 
     fn changes(&self, survivors: &BTreeSet<String>, now: Timestamp) -> Vec<Op> {
@@ -82,13 +67,12 @@ impl Objects {
         let identities = snapshot
             .list("leases.coordination.k8s.io", Some(IDENTITY_NAMESPACE))
             .filter(|lease| lease.object().label(IDENTITY_LABEL) == Some("kube-apiserver"));
-        let stale = STALE.into_iter().flat_map(|resource| snapshot.list(resource, None)).chain(identities);
+        let dropped = registry::ALL.iter().filter(|table| table.on_restore != OnRestore::Keep);
+        let stale = dropped.flat_map(|table| snapshot.list(table.resource, None)).chain(identities);
         let mut ops: Vec<Op> = stale.map(|record| Op::Delete(record.key().clone())).collect();
         // The first leader would record this too, but only after its ports are open.
-        for (id, name) in self.old_members() {
-            let metadata = json!({"name": id.to_string(), "uid": format!("member-{id}")});
-            let row = Object::from_value(json!({"metadata": metadata, "member": name, "stage": "removed"}));
-            ops.push(Op::Put(Key::new(MEMBERS, "", id.to_string()), Draft::encode(&row.unwrap_or_default())));
+        for (id, name) in &self.old_members {
+            ops.push(MEMBERS.put(&id.to_string(), &tables::Member::new(name.as_str(), Stage::Removed)));
         }
         ops.extend(barque_controllers::nodes_after_restore(snapshot, survivors, now));
         ops
@@ -140,8 +124,10 @@ impl Objects {
 
 #[cfg(test)]
 mod tests {
+    use barque_api::Object;
     use barque_raft::is_removed;
-    use serde_json::Value;
+    use barque_store::{Draft, Key};
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -171,9 +157,10 @@ mod tests {
     #[test]
     fn old_members_are_removed_stale_records_go_and_the_rest_is_untouched() {
         let old = backup(&[
-            (MEMBERS, "7", json!({"member": "joining", "stage": "named"})),
-            (cluster::JOIN_TOKENS, "abcdef", json!({})),
-            (vip::RESOURCE, "192.0.2.9", json!({"holder": 1})),
+            (MEMBERS.resource(), "7", json!({"member": "joining", "stage": "named"})),
+            (registry::JOIN_TOKENS.resource, "abcdef", json!({})),
+            (registry::BACKUP_FAILURES.resource, "1-upload", json!({"value": "no bucket"})),
+            (registry::VIRTUAL_IPS.resource, "192.0.2.9", json!({"holder": 1})),
             ("namespaces", "shop", json!({})),
             ("nodes", "n1", json!({})),
         ]);
@@ -184,7 +171,8 @@ mod tests {
 
         let snapshot = new.snapshot();
         assert!(is_removed(snapshot, MasterId(1)) && is_removed(snapshot, MasterId(7)));
-        assert_eq!(STALE.map(|resource| snapshot.count(resource)), [0; STALE.len()]);
+        let left: Vec<_> = snapshot.resources().iter().map(ToString::to_string).collect();
+        assert_eq!(left, ["members.barque", "namespaces", "nodes"]);
         assert_eq!(snapshot.find("namespaces", "", "shop").unwrap().revision(), Revision(3));
         assert!(snapshot.find("nodes", "", "n1").unwrap().revision().0 > 1_799_999_999_000_000);
         assert!(new.header().revision < 1_800_000_000_000_000, "the new epoch begins at the clock");

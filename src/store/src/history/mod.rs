@@ -32,7 +32,7 @@ use crate::snapshot::Snapshot;
 use crate::view::{Event, View};
 
 /// Storage name of the record that holds a cluster's feature level.
-pub const FEATURES: &str = "features.barque";
+pub const FEATURES: &str = crate::tables::registry::FEATURES.resource;
 /// From this feature level on, [`Limits::history_bytes`] and
 /// [`Limits::remembered_bytes`] apply, and there are archives.
 pub const BUDGETED_HISTORY: u32 = 3;

@@ -29,7 +29,7 @@ impl Api {
             return Err(StatusError::bad_request("the query parameter revision needs the name of a release"));
         }
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
-        let all = releases::list(&snapshot, namespace, name);
+        let all = releases::read_list(&snapshot, namespace, name)?;
         let mut items = Vec::new();
         for (index, release) in all.iter().enumerate() {
             if wanted.is_some_and(|wanted| u64::try_from(wanted) != Ok(release.revision))

@@ -1,6 +1,6 @@
 //! When the operator's fence command runs: for one node at a time, with backoff.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,13 +8,15 @@ use async_trait::async_trait;
 use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_model::backoff::Backoff;
-use barque_runtime::fencing::Lease;
-use barque_runtime::{DutyContext, EventType, Liveness, Revision, Snapshot, metrics, record_event};
+use barque_runtime::fencing::{Lease, unchanged};
+use barque_runtime::{
+    DutyContext, EventType, Liveness, Loop, LoopError, Pass, Revision, Snapshot, metrics, record_event,
+};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::{Fencing, PERIOD, SOURCE, propose};
+use super::{Fencing, RETRY, SOURCE};
 use crate::indexes::{Typed, decode};
 use crate::node::{NODES, NodeLifecycleOptions, condition, ready};
 use crate::patch;
@@ -91,48 +93,88 @@ async fn tell(context: &DutyContext, node: &Typed<Node>, kind: EventType, reason
     let _ = timeout(EVENT_TIMEOUT, record_event(context, SOURCE, note)).await;
 }
 
-impl Fencing {
-    /// Runs the command for the published targets.
-    pub(super) async fn run_commands(&self, context: &DutyContext, mut targets: watch::Receiver<Vec<Target>>) {
-        let Some(command) = &self.options.command else { return std::future::pending().await };
-        // By node: the last delay, and when it ends.
-        let mut delays: HashMap<Arc<str>, (Duration, Instant)> = HashMap::new();
-        loop {
-            let Ok(all) = targets.wait_for(|all| !all.is_empty()).await.map(|all| Vec::clone(&all)) else { return };
-            let now = Instant::now();
-            delays.retain(|_, (_, end)| now < *end + BACKOFF.max);
-            // The one that has waited longest: a command that keeps timing out must not starve the others.
-            let end = |target: &Target| delays.get(&target.node).map(|(_, end)| *end);
-            let next = all.into_iter().filter(|target| end(target) <= Some(now)).min_by_key(end);
-            if let Some(target) = next
-                && let Some(node) = self.confirm(context, &target).await
-            {
-                self.power_off(context, command.as_ref(), &target, &node).await;
-                let delay = BACKOFF.next(delays.get(&target.node).map_or(Duration::ZERO, |(delay, _)| *delay));
-                delays.insert(target.node, (delay, Instant::now() + delay));
-            }
-            sleep(PERIOD).await;
+/// A node's last run of the command.
+struct Run {
+    delay: Duration,
+    /// When the delay ends.
+    next: Instant,
+    /// Why the machine is not known to be off.
+    failure: Option<String>,
+}
+
+/// Runs the command for the published targets.
+pub(super) struct Commands<'a> {
+    fencing: &'a Fencing,
+    targets: watch::Receiver<Vec<Target>>,
+    runs: BTreeMap<Arc<str>, Run>,
+}
+
+impl<'a> Commands<'a> {
+    pub(super) fn new(fencing: &'a Fencing, targets: watch::Receiver<Vec<Target>>) -> Self {
+        Self { fencing, targets, runs: BTreeMap::new() }
+    }
+}
+
+impl Loop for Commands<'_> {
+    const NAME: &'static str = "fencing-command";
+    const WATCHES: &'static [&'static str] = &[];
+    const BACKOFF: Backoff = RETRY;
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let (fencing, context, now) = (self.fencing, pass.context, Instant::now());
+        let all = self.targets.borrow_and_update().clone();
+        let Some(command) = &fencing.options.command else { return Ok(()) };
+        self.runs.retain(|_, run| now < run.next + BACKOFF.max);
+        // The one that has waited longest: a command that keeps timing out must not starve the others.
+        let end = |target: &&Target| self.runs.get(&target.node).map(|run| run.next);
+        if let Some(target) = all.iter().filter(|target| end(target) <= Some(now)).min_by_key(end)
+            // An empty transaction proves at one point in the log both that this master leads and that the lease is unchanged.
+            && context.commit(vec![unchanged(&target.node, Some(target.revision))], Vec::new()).await?
+            && let Some(node) = fencing.confirm(context, target)
+        {
+            let failure = fencing.power_off(context, command.as_ref(), target, &node).await.err();
+            let delay = BACKOFF.next(self.runs.get(&target.node).map_or(Duration::ZERO, |run| run.delay));
+            self.runs.insert(Arc::clone(&target.node), Run { delay, next: Instant::now() + delay, failure });
         }
+        for Target { node, .. } in &all {
+            if let Some(failure) = self.runs.get(node).and_then(|run| run.failure.as_ref()) {
+                pass.report_line(&format!("node {node} is not powered off: {failure}"));
+            }
+        }
+        Ok(())
     }
 
-    /// The Node, if it is still to be powered off. An empty transaction proves at one
-    /// point in the log both that this master leads and that the lease is unchanged.
-    async fn confirm(&self, context: &DutyContext, target: &Target) -> Option<Typed<Node>> {
-        if propose(context, &target.node, Some(target.revision), Vec::new()).await != Ok(true) {
-            return None;
+    /// The targets are published with every pass over the leases.
+    async fn woken(&mut self) {
+        if self.fencing.options.command.is_none() || self.targets.changed().await.is_err() {
+            std::future::pending::<()>().await;
         }
+    }
+}
+
+impl Fencing {
+    /// The Node, if it is still to be powered off.
+    fn confirm(&self, context: &DutyContext, target: &Target) -> Option<Typed<Node>> {
         let snapshot = context.store.view().snapshot();
         let lease = Lease::find(&snapshot, &target.node)?;
         let node = find_node(&snapshot, &target.node).filter(|node| node.record.uid() == lease.node_uid)?;
         is_unreachable(&snapshot, &target.node, &lease, &self.nodes, self.liveness.as_ref()).then_some(node)
     }
 
-    async fn power_off(&self, context: &DutyContext, command: &dyn FenceCommand, target: &Target, node: &Typed<Node>) {
+    /// The error is a text for the cluster's status.
+    async fn power_off(
+        &self,
+        context: &DutyContext,
+        command: &dyn FenceCommand,
+        target: &Target,
+        node: &Typed<Node>,
+    ) -> Result<(), String> {
         let name = &*target.node;
         if command.would_cost_quorum(&node.value) {
             warn!(node = name, "not running the fence command: the quorum needs the master on that machine");
             let message = "The node is unreachable, but is not powered off: the quorum needs its master".to_owned();
-            return tell(context, node, EventType::Warning, "FenceCommandWithheld", message).await;
+            tell(context, node, EventType::Warning, "FenceCommandWithheld", message).await;
+            return Err("the quorum needs its master".to_owned());
         }
         warn!(node = name, "running the fence command");
         let message = "The node is unreachable; running the fence command".to_owned();
@@ -144,12 +186,14 @@ impl Fencing {
                 info!(node = name, "fence command succeeded");
                 let message = "The fence command succeeded".to_owned();
                 tell(context, node, EventType::Normal, "FenceCommandSucceeded", message).await;
+                Ok(())
             }
             Err(error) => {
                 metrics::count_fence_command_failure();
                 warn!(node = name, %error, "fence command failed");
                 let message = format!("The fence command failed: {error}");
                 tell(context, node, EventType::Warning, "FenceCommandFailed", message).await;
+                Err(format!("the fence command failed: {error}"))
             }
         }
     }

@@ -18,21 +18,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::fencing::WATCHDOG_CONDITION;
+use barque_model::backoff::Backoff;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, Observations, PodRef, Step};
 use barque_runtime::{
-    Duty, DutyContext, Liveness, Picture, ReconcileContext, Record, Revision, Snapshot, Term, View, metrics,
-    run_controller,
+    Duty, DutyContext, Liveness, Loop, LoopError, Pass, Picture, ReconcileContext, Record, Revision, Snapshot, Term,
+    View, drive, metrics, run_controller,
 };
-use barque_store::{Op, RequestId, StoreError, Txn, TxnOutcome};
+use barque_store::tables::DecodeError;
+use barque_store::{Op, StoreError};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
-use self::command::{Target, is_unreachable};
+use self::command::{Commands, Target, is_unreachable};
 use self::fenced_pods::{FencedPods, attachments_to_release};
 use self::suspensions::Suspensions;
+use self::unleased::Unleased;
 use super::outage::OutageGuard;
 use super::{Ears, NODES, NodeLifecycleOptions};
 use crate::indexes::Indexes;
@@ -47,9 +50,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(10);
 /// A lease is suspended after so many heartbeat periods of silence, and no sooner than [`MIN_SILENCE`].
 const MISSED_HEARTBEATS: u32 = 3;
 const MIN_SILENCE: Duration = Duration::from_secs(3);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a write has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// After a write has failed. It is short, because a failover waits.
+const RETRY: Backoff = Backoff::new(PERIOD, Duration::from_secs(1));
 
 /// What the duty `fencing` needs besides the controllers' options.
 pub struct FencingOptions {
@@ -73,7 +75,9 @@ pub struct Fencing {
 
 /// The result of a pass over all leases.
 #[derive(Default)]
-struct Pass {
+struct Plan {
+    /// Leases that are left as they are.
+    undecodable: Vec<DecodeError>,
     writes: Vec<LeaseWrite>,
     /// Nodes for the fence command.
     targets: Vec<Target>,
@@ -102,13 +106,13 @@ impl Fencing {
     }
 
     /// `outage` is `None` without a fence command.
-    fn plan(&self, picture: &Picture, epoch: u32, outage: Option<&OutageGuard>, now: Instant) -> Pass {
+    fn plan(&self, picture: &Picture, epoch: u32, outage: Option<&OutageGuard>, now: Instant) -> Plan {
         let period = (self.options.heartbeat_period)(picture.count(NODES));
         let late_after = MIN_SILENCE.max(period * MISSED_HEARTBEATS);
         let has_ready_node = picture.list(NODES, None).any(|node| fencing::is_ready(node));
-        let mut pass = Pass::default();
+        let mut pass = Plan::default();
         for record in picture.list(LEASES, None) {
-            let Some(lease) = Lease::of(record) else { continue };
+            let Ok(lease) = Lease::decode(record).map_err(|error| pass.undecodable.push(error)) else { continue };
             let (node, revision) = (&record.key().object.name, record.revision());
             let facts = Facts::read(picture, node, epoch, lease.pods());
             let suspension = self.suspensions.lock().get(node, revision);
@@ -137,82 +141,68 @@ impl Fencing {
         }
         pass
     }
+}
 
-    async fn watch_leases(&self, context: &DutyContext, targets: watch::Sender<Vec<Target>>) {
-        let (view, started) = (context.store.view(), Instant::now());
-        let epoch = (self.options.epoch_of)(context.token.term());
-        let mut changes = view.subscribe_to(&[LEASES]);
-        let (mut outage, mut outage_due) = (None::<OutageGuard>, started);
-        loop {
-            changes.mark_unchanged();
-            let picture = self.observe(view);
-            if picture.count(LEASES) == 0 {
-                drop(picture);
-                targets.send_replace(Vec::new());
-                outage = None;
-                if changes.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            }
-            let now = Instant::now();
-            let has_pods = |record: &Arc<Record>| Lease::of(record).is_some_and(|it| !it.terms.pods.is_empty());
-            let is_active = picture.list(LEASES, None).any(has_pods);
-            if !is_active || self.options.command.is_none() {
-                outage = None;
-            } else if now >= outage_due {
-                // The same input as the node lifecycle controller's guard, and so the same verdict.
-                outage_due = now + self.nodes.monitor_period;
-                let input = ReconcileContext {
-                    picture: picture.clone(),
-                    now: context.world.now(),
-                    running_for: now - started,
-                    world: context.world.clone(),
-                };
-                let ears = Ears::new(&self.nodes, self.liveness.as_ref(), &input);
-                outage.get_or_insert_default().observe(&ears, &input, &self.indexes, true);
-            }
-            let pass = self.plan(&picture, epoch, outage.as_ref(), now);
-            drop(picture);
-            targets.send_replace(pass.targets);
-            let results = join_all(pass.writes.iter().map(|write| commit(context, write))).await;
-            if results.contains(&false) {
-                self.observe(view);
-                sleep(RETRY_PAUSE).await;
-            } else if let Ok(Err(_)) = timeout(if is_active { PERIOD } else { IDLE_PERIOD }, changes.changed()).await {
-                return;
-            }
+/// Suspends and releases leases, and names the targets of the fence command.
+struct Leases<'a> {
+    fencing: &'a Fencing,
+    targets: watch::Sender<Vec<Target>>,
+    started: Instant,
+    outage: Option<OutageGuard>,
+    outage_due: Instant,
+}
+
+impl Loop for Leases<'_> {
+    const NAME: &'static str = "fencing-leases";
+    const WATCHES: &'static [&'static str] = &[LEASES];
+    const BACKOFF: Backoff = RETRY;
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let (fencing, context, now) = (self.fencing, pass.context, Instant::now());
+        let picture = fencing.observe(context.store.view());
+        let has_pods = |record: &Arc<Record>| Lease::of(record).is_some_and(|it| !it.terms.pods.is_empty());
+        let is_active = picture.list(LEASES, None).any(has_pods);
+        if !is_active || fencing.options.command.is_none() {
+            self.outage = None;
+        } else if now >= self.outage_due {
+            // The same input as the node lifecycle controller's guard, and so the same verdict.
+            self.outage_due = now + fencing.nodes.monitor_period;
+            let input = ReconcileContext {
+                picture: picture.clone(),
+                now: context.world.now(),
+                running_for: now - self.started,
+                world: context.world.clone(),
+            };
+            let ears = Ears::new(&fencing.nodes, fencing.liveness.as_ref(), &input);
+            self.outage.get_or_insert_default().observe(&ears, &input, &fencing.indexes, true);
         }
+        if picture.count(LEASES) == 0 {
+            self.targets.send_replace(Vec::new());
+            return Ok(());
+        }
+        // Heartbeats and the wait change nothing in the store.
+        pass.again_after(if is_active { PERIOD } else { IDLE_PERIOD });
+        let plan = fencing.plan(&picture, (fencing.options.epoch_of)(context.token.term()), self.outage.as_ref(), now);
+        drop(picture);
+        for error in &plan.undecodable {
+            pass.report(error);
+        }
+        self.targets.send_replace(plan.targets);
+        let results = join_all(plan.writes.iter().map(|write| commit(context, write))).await;
+        // A wait that has just begun does not wait for a backoff.
+        fencing.observe(context.store.view());
+        Ok(results.into_iter().collect::<Result<(), _>>()?)
     }
 }
 
-/// Commits `ops` under the leader's term; false if the lease has changed or the term is over.
-async fn propose(
-    context: &DutyContext,
-    node: &str,
-    revision: Option<Revision>,
-    ops: Vec<Op>,
-) -> Result<bool, StoreError> {
-    let txn = Txn {
-        request_id: RequestId(context.world.new_request_id()),
-        actor_term: Some(context.token.term()),
-        preconditions: vec![fencing::unchanged(node, revision)],
-        ops,
-    };
-    Ok(matches!(context.store.propose(txn, WRITE_TIMEOUT).await?, TxnOutcome::Committed { .. }))
-}
-
-/// Whether the write committed.
-async fn commit(context: &DutyContext, write: &LeaseWrite) -> bool {
+/// Does nothing if the lease has changed or the term is over.
+async fn commit(context: &DutyContext, write: &LeaseWrite) -> Result<(), StoreError> {
     let (node, pods) = (&*write.node, write.pods);
     let op = match &write.step {
         Step::Suspend(lease) | Step::Release(lease) | Step::Expire(lease) => lease.put(node),
         Step::Remove => Op::Delete(fencing::key(node)),
     };
-    let committed = propose(context, node, write.revision, vec![op]).await.unwrap_or_else(|error| {
-        warn!(node, %error, "writing a fencing lease failed; retrying");
-        false
-    });
+    let committed = context.commit(vec![fencing::unchanged(node, write.revision)], vec![op]).await?;
     match write.step {
         Step::Suspend(_) if committed => info!(node, pods, "fencing lease suspended"),
         Step::Release(_) if committed => {
@@ -221,17 +211,21 @@ async fn commit(context: &DutyContext, write: &LeaseWrite) -> bool {
         }
         _ => {}
     }
-    committed
+    Ok(())
 }
 
 /// The Pods that only fencing may take from a node that is not ready. An eviction would
 /// let a ReplicaSet start their replacements while they still run.
-pub(super) fn awaiting_fence(snapshot: &Snapshot, node: &Record, has_command: bool) -> BTreeSet<PodRef> {
-    let lease = Lease::find(snapshot, &node.key().object.name);
+pub(super) fn awaiting_fence(
+    snapshot: &Snapshot,
+    node: &Record,
+    has_command: bool,
+) -> Result<BTreeSet<PodRef>, DecodeError> {
+    let lease = snapshot.find(LEASES, "", &node.key().object.name).map(|record| Lease::decode(record)).transpose()?;
     // With a watchdog, a lease without a wait means a planned stop of the agent, and its Pods keep running.
     let can_fence = has_command || node.object().has_condition(WATCHDOG_CONDITION, "True");
     let lease = lease.filter(|lease| lease.node_uid == node.uid() && (can_fence || lease.terms.wait_ms.is_some()));
-    lease.map(|lease| lease.terms.pods.clone()).unwrap_or_default()
+    Ok(lease.map(|lease| lease.terms.pods.clone()).unwrap_or_default())
 }
 
 #[async_trait]
@@ -242,10 +236,11 @@ impl Duty for Fencing {
 
     async fn run(&self, context: DutyContext) {
         let (targets, pending) = watch::channel(Vec::new());
+        let started = Instant::now();
         tokio::select! {
-            () = self.watch_leases(&context, targets) => {}
-            () = self.run_commands(&context, pending) => {}
-            () = self.release_unleased(&context) => {}
+            () = drive(Leases { fencing: self, targets, started, outage: None, outage_due: started }, &context) => {}
+            () = drive(Commands::new(self, pending), &context) => {}
+            () = drive(Unleased(self), &context) => {}
             () = run_controller(Arc::new(FencedPods), context.clone()) => {}
         }
     }

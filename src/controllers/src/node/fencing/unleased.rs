@@ -7,13 +7,13 @@ use barque_api::fencing::{WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::apps::v1::ControllerRevision;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use barque_api::tolerations::tolerates;
+use barque_model::backoff::Backoff;
 use barque_runtime::epoch::Standing;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, PodRef, Step};
-use barque_runtime::{DutyContext, Picture, Snapshot, twins};
-use tokio::time::sleep;
+use barque_runtime::{Loop, LoopError, Pass, Picture, Snapshot, twins};
 
 use super::fenced_pods::attachments_to_release;
-use super::{Fencing, LeaseWrite, commit};
+use super::{Fencing, LeaseWrite, RETRY, commit};
 use crate::indexes::Typed;
 use crate::node::replacement::template;
 use crate::node::{NODES, all_nodes, condition, node_taints, ready};
@@ -86,23 +86,25 @@ impl Fencing {
         let revision = record.map(|record| record.revision());
         Some(LeaseWrite { node: name.clone(), revision, step: Step::Release(next), pods: released })
     }
+}
 
-    pub(super) async fn release_unleased(&self, context: &DutyContext) {
-        let (view, epoch) = (context.store.view(), (self.options.epoch_of)(context.token.term()));
-        let mut changes = view.subscribe_to(&[NODES]);
-        loop {
-            sleep(PERIOD).await;
-            changes.mark_unchanged();
-            let planned = self.plan_unleased(&Picture::of(view), epoch);
-            match planned {
-                Some(writes) => {
-                    for write in &writes {
-                        commit(context, write).await;
-                    }
-                }
-                None if changes.changed().await.is_err() => return,
-                None => {}
-            }
+/// See the module's documentation.
+pub(super) struct Unleased<'a>(pub &'a Fencing);
+
+impl Loop for Unleased<'_> {
+    const NAME: &'static str = "fencing-unleased";
+    const WATCHES: &'static [&'static str] = &[NODES];
+    const REST: Duration = PERIOD;
+    const BACKOFF: Backoff = RETRY;
+
+    async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
+        let context = pass.context;
+        let epoch = (self.0.options.epoch_of)(context.token.term());
+        let Some(writes) = self.0.plan_unleased(&Picture::of(context.store.view()), epoch) else { return Ok(()) };
+        pass.again_after(PERIOD);
+        for write in &writes {
+            commit(context, write).await?;
         }
+        Ok(())
     }
 }

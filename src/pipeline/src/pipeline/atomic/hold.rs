@@ -10,17 +10,18 @@
 
 use std::time::Duration;
 
-use barque_store::{Key, Op, RequestId, Snapshot, Txn, View};
+use barque_store::tables::{Table, registry};
+use barque_store::{Key, Op, Record, RequestId, Snapshot, Txn, View};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
+use tracing::warn;
 
 use super::{Item, addresses};
 use crate::pipeline::Pipeline;
 use crate::pipeline::releases::WORKLOADS;
-use crate::records;
 
-const HOLDS: &str = "applyholds.barque";
+const HOLDS: Table<Held> = Table::new(registry::APPLY_HOLDS);
 /// How long a hold lasts, and the longest delay of one write.
 const DURATION: Duration = Duration::from_secs(2);
 const DURATION_MS: i64 = DURATION.as_millis() as i64;
@@ -75,7 +76,9 @@ impl Held {
 
 /// How much longer an object is held, if it is.
 fn held_for(snapshot: &Snapshot, key: &Key, now_ms: i64) -> Option<Duration> {
-    let holds = snapshot.list(HOLDS, None).filter_map(|record| records::read::<Held>(record));
+    // Without its end, a hold would delay writes for good. The next one deletes it.
+    let decode = |record: &Record| HOLDS.decode(record).inspect_err(|error| warn!(%error, "ignoring a hold")).ok();
+    let holds = HOLDS.records(snapshot).filter_map(|record| decode(record));
     let holds = holds.filter(|held| held.is_in_force(now_ms) && held.keys.contains(key));
     holds.map(|held| Duration::from_millis(held.until.abs_diff(now_ms))).max()
 }
@@ -86,7 +89,7 @@ async fn await_release(view: &View, budget: &DelayBudget, key: &Key, now_ms: imp
     if held_for(&view.snapshot(), key, now_ms()).is_none() {
         return;
     }
-    let (mut changes, end) = (view.subscribe_to(&[HOLDS]), Instant::now() + DURATION);
+    let (mut changes, end) = (view.subscribe_to(&[HOLDS.resource()]), Instant::now() + DURATION);
     loop {
         let now = Instant::now();
         let Some(left) = held_for(&view.snapshot(), key, now_ms()).filter(|_| now < end) else { return };
@@ -99,9 +102,9 @@ async fn await_release(view: &View, budget: &DelayBudget, key: &Key, now_ms: imp
 
 /// The holds that requests which never committed have left behind.
 fn expired(snapshot: &Snapshot, now_ms: i64) -> Vec<Op> {
-    snapshot
-        .list(HOLDS, None)
-        .filter(|record| records::read::<Held>(record).is_none_or(|held| !held.is_in_force(now_ms)))
+    HOLDS
+        .records(snapshot)
+        .filter(|record| !HOLDS.decode(record).is_ok_and(|held| held.is_in_force(now_ms)))
         .map(|record| Op::Delete(record.key().clone()))
         .collect()
 }
@@ -125,9 +128,9 @@ impl Hold {
         }
         let now_ms = pipeline.world.now().as_millisecond();
         let keys = addresses(items).map(|address| &address.key).filter(|key| is_workload(key)).cloned().collect();
-        let key = Key::new(HOLDS, "", pipeline.world.new_uid());
+        let key = HOLDS.key(&pipeline.world.new_uid());
         let mut ops = expired(&pipeline.store.view().snapshot(), now_ms);
-        ops.push(records::put(key.clone(), &Held { until: now_ms + DURATION_MS, keys }));
+        ops.push(HOLDS.put(&key.object.name, &Held { until: now_ms + DURATION_MS, keys }));
         self.latest = Some((key, now + DURATION));
         self.taken += 1;
         let request_id = RequestId(pipeline.world.new_request_id());
@@ -168,10 +171,10 @@ mod tests {
     #[tokio::test]
     async fn a_delayed_write_goes_on_with_the_revision_that_ends_the_hold() {
         let (store, budget) = (MemoryStore::default(), DelayBudget::default());
-        let (web, hold) = (Key::new("deployments.apps", "shop", "web"), Key::new(HOLDS, "", "a"));
+        let (web, hold) = (Key::new("deployments.apps", "shop", "web"), HOLDS.key("a"));
         let txn =
             |id, op| Txn { request_id: RequestId(id), actor_term: None, preconditions: Vec::new(), ops: vec![op] };
-        let put = records::put(hold.clone(), &Held { until: DURATION_MS, keys: vec![web.clone()] });
+        let put = HOLDS.put(&hold.object.name, &Held { until: DURATION_MS, keys: vec![web.clone()] });
         store.propose(txn(1, put), DURATION).await.unwrap();
         let mut write = pin!(await_release(store.view(), &budget, &web, || 0));
         assert!(write.as_mut().now_or_never().is_none());
@@ -192,7 +195,7 @@ mod tests {
     fn a_hold_covers_its_keys_until_it_ends_and_distrusts_other_clocks() {
         let [web, other] = ["web", "other"].map(|name| Key::new("deployments.apps", "shop", name));
         let mut snapshot = Snapshot::default();
-        snapshot.stage(&records::put(Key::new(HOLDS, "", "a"), &Held { until: 10_000, keys: vec![web.clone()] }));
+        snapshot.stage(&HOLDS.put("a", &Held { until: 10_000, keys: vec![web.clone()] }));
         for (now_ms, in_force) in [(5_999, false), (6_000, true), (9_999, true), (10_000, false)] {
             let left = in_force.then(|| Duration::from_millis(10_000_i64.abs_diff(now_ms)));
             assert_eq!(held_for(&snapshot, &web, now_ms), left, "{now_ms}");

@@ -229,7 +229,7 @@ impl Pipeline {
                     let outcome = self.committed(request, request_id, items)?;
                     return Ok((
                         outcome,
-                        Recorded { warnings: recorded.warnings, ..self.recorded(request_id, intent) },
+                        Recorded { warnings: recorded.warnings, ..self.recorded(request_id, intent)? },
                     ));
                 }
                 TxnOutcome::PreconditionFailed { current, .. } => {
@@ -361,7 +361,7 @@ impl Pipeline {
         intent: Option<&Intent>,
     ) -> Result<(Outcome, Recorded), StatusError> {
         self.barrier(Instant::now() + self.timeout(request)).await?;
-        Ok((self.committed(request, id, items)?, self.recorded(id, intent)))
+        Ok((self.committed(request, id, items)?, self.recorded(id, intent)?))
     }
 
     /// The results of a committed transaction. They come from the store, not from

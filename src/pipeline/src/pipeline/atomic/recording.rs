@@ -12,7 +12,6 @@ use crate::admission::NAMESPACES;
 use crate::pipeline::releases::protect::Protected;
 use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, revert};
 use crate::pipeline::{Pipeline, RequestContext};
-use crate::records;
 
 /// Objects that a release remembers, including those that are left for pruning.
 const MAX_MEMBERS: usize = 2_000;
@@ -20,7 +19,7 @@ const MAX_MEMBERS: usize = 2_000;
 const MAX_KEPT: usize = 200;
 /// Nothing is stored under this resource. The store remembers a deletion in it, which tells a request
 /// that needed no new revision from one that was not allowed to record any.
-const UNCHANGED: &str = "unchangedreleases.barque";
+const UNCHANGED: &str = barque_store::tables::registry::UNCHANGED_RELEASES.resource;
 
 /// The revision that a request is to record.
 #[derive(Debug, Default)]
@@ -111,7 +110,7 @@ impl Pipeline {
         intent: &mut Intent,
     ) -> Result<(), StatusError> {
         let snapshot = self.store.view().snapshot();
-        let head = releases::head(&snapshot, &intent.namespace, &intent.name);
+        let head = releases::read_head(&snapshot, &intent.namespace, &intent.name)?;
         intent.based_on = Some(head.as_ref().map_or(0, |head| head.revision));
         // An object without an address would look as if it were left out.
         let Some(head) = head.filter(|_| items.iter().all(|item| item.address.is_ok())) else { return Ok(()) };
@@ -124,8 +123,10 @@ impl Pipeline {
             let key = member.key();
             let live = snapshot.get(&key).filter(|live| live.uid() == member.uid && !applied.contains(&key));
             let Some(live) = live else { continue };
-            let protected = protected
-                .get_or_insert_with(|| Protected::new(&snapshot, &self.registry(), &head.namespace, &head.name));
+            let protected = match &mut protected {
+                Some(protected) => protected,
+                none => none.insert(Protected::new(&snapshot, &self.registry(), &head.namespace, &head.name)?),
+            };
             match protected.reason(live) {
                 Some(why) => intent.kept.push(format!("{}: {why}", member.display)),
                 None => items.extend(self.item_for(request, member, Action::Prune { uid: member.uid.clone() })),
@@ -142,7 +143,7 @@ impl Pipeline {
         intent: &Intent,
         stage: &mut Stage,
     ) -> Result<Recorded, StatusError> {
-        let head = releases::head(&stage.base, &intent.namespace, &intent.name);
+        let head = releases::read_head(&stage.base, &intent.namespace, &intent.name)?;
         let newest = head.as_ref().map_or(0, |head| head.revision);
         if intent.based_on.is_some_and(|expected| expected != newest) {
             let why = format!("the newest revision of release {:?} is now {newest}; nothing was changed", intent.name);
@@ -182,24 +183,25 @@ impl Pipeline {
     }
 
     /// What a committed request recorded, according to the store: another copy of it may be the one that committed.
-    pub(super) fn recorded(&self, id: RequestId, intent: Option<&Intent>) -> Recorded {
+    pub(super) fn recorded(&self, id: RequestId, intent: Option<&Intent>) -> Result<Recorded, StatusError> {
         let view = self.store.view();
         let (Some(intent), Some(RememberedOutcome::Committed { results, .. })) = (intent, view.remembered_outcome(id))
         else {
-            return Recorded::default();
+            return Ok(Recorded::default());
         };
         let snapshot = view.snapshot();
         let last = |resource: &str| results.iter().rfind(|result| &*result.key.resource == resource);
-        match last(RELEASES) {
+        Ok(match last(RELEASES) {
             Some(result) => {
-                let release = snapshot.get(&result.key).and_then(|record| records::read_once(record));
+                let release = snapshot.get(&result.key).map(|record| Release::decode(record)).transpose()?;
                 Recorded { release, created: true, warnings: Vec::new() }
             }
-            None if last(UNCHANGED).is_some() => {
-                Recorded { release: releases::head(&snapshot, &intent.namespace, &intent.name), ..Recorded::default() }
-            }
+            None if last(UNCHANGED).is_some() => Recorded {
+                release: releases::read_head(&snapshot, &intent.namespace, &intent.name)?,
+                ..Recorded::default()
+            },
             None => Recorded::default(),
-        }
+        })
     }
 }
 
@@ -207,7 +209,7 @@ fn stage_revision(
     intent: &Intent,
     head: Option<Release>,
     mut release: Release,
-    contents: &[Changed],
+    contents: &Vec<Changed>,
     stage: &mut Stage,
 ) -> Result<Recorded, StatusError> {
     let mut warnings = Vec::new();
@@ -246,11 +248,11 @@ fn stage_revision(
             head.phase = Phase::Superseded;
             head.message = format!("superseded by revision {}", release.revision);
         }
-        ops.push(records::put(head.key(), &head));
+        ops.push(head.put());
     }
 
     let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
-    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&records::put(release.key(), &release));
+    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put());
     let too_large = |what: &str| {
         let why = format!("with {what}, the objects take more than {MAX_STORED_BYTES} bytes; split the release");
         StatusError::new(Reason::RequestEntityTooLarge, why)
@@ -259,7 +261,7 @@ fn stage_revision(
         return intent.unrecorded(too_large("the release's records"));
     }
     if !contents.is_empty() {
-        let op = records::put(release.contents_key(), &contents);
+        let op = release.put_contents(contents);
         if used + size(&op) <= MAX_STORED_BYTES {
             ops.push(op);
         } else if intent.policy.rollback {
@@ -270,7 +272,7 @@ fn stage_revision(
         }
     }
     // Last, where `Pipeline::recorded` looks for it.
-    ops.push(records::put(release.key(), &release));
+    ops.push(release.put());
     stage.preconditions.extend(preconditions);
     stage.ops.extend(ops);
     Ok(Recorded { release: Some(release), created: true, warnings })

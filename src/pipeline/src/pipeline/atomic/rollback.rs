@@ -30,7 +30,7 @@ impl Pipeline {
             return Err(StatusError::bad_request(format!("the revision to return to must be below {latest}")));
         }
         let snapshot = self.store.view().snapshot();
-        let mut revisions = releases::list(&snapshot, namespace, Some(name));
+        let mut revisions = releases::read_list(&snapshot, namespace, Some(name))?;
         revisions.retain(|release| (to..=latest).contains(&release.revision));
         let Some(head) = revisions.last().filter(|head| head.revision == latest) else {
             let why = format!("release {name:?} in namespace {namespace:?} has no revision {latest}");
@@ -53,7 +53,7 @@ impl Pipeline {
             None if to == 0 => Vec::new(),
             None => former_members(head, &changes),
         };
-        let (items, kept) = self.undo_items(request, &snapshot, head, changes);
+        let (items, kept) = self.undo_items(request, &snapshot, head, changes)?;
         let intent = Intent {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
@@ -74,9 +74,10 @@ impl Pipeline {
         snapshot: &Snapshot,
         head: &Release,
         changes: BTreeMap<Key, Vec<Changed>>,
-    ) -> (Vec<Item>, Vec<String>) {
+    ) -> Result<(Vec<Item>, Vec<String>), StatusError> {
         let deletes = changes.values().any(|steps| was_created(steps));
-        let protected = deletes.then(|| Protected::new(snapshot, &self.registry(), &head.namespace, &head.name));
+        let protected =
+            deletes.then(|| Protected::new(snapshot, &self.registry(), &head.namespace, &head.name)).transpose()?;
         let protection = |live: &Record| protected.as_ref().and_then(|protected| protected.reason(live));
         // Workloads that stay as they are, and still need what was created for them.
         let mut staying = Vec::new();
@@ -107,7 +108,7 @@ impl Pipeline {
                 kept.push(format!("{}: its kind is no longer served", member.display));
             }
         }
-        (items, kept)
+        Ok((items, kept))
     }
 
     /// Rolls a release back for the leader, with the rights of the request's user. What that user may

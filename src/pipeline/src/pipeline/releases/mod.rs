@@ -14,8 +14,11 @@ mod watcher;
 
 pub use health::{Health, WORKLOADS, health, previous_template, stuck_pods};
 pub use record::{
-    Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, head, heads, list, undecided,
+    Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, read_head, read_heads, read_list,
+    undecided,
 };
+#[expect(deprecated, reason = "kept for callers of 0.2.0")]
+pub use record::{head, heads, list};
 pub use retention::expired;
 pub use revert::{Undo, undo};
 pub use watcher::{UNWATCHED, is_watched, watcher};

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use barque_api::resource::split_api_version;
 use barque_api::{Object, Registry, crd};
+use barque_store::tables::DecodeError;
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
-use super::record::heads;
+use super::record::read_heads;
 use crate::admission::NAMESPACES;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -69,7 +70,7 @@ pub struct Protected(HashMap<String, String>);
 
 impl Protected {
     /// For the release of this namespace and name. It reads all claims and releases.
-    pub fn new(snapshot: &Snapshot, registry: &Registry, namespace: &str, name: &str) -> Self {
+    pub fn new(snapshot: &Snapshot, registry: &Registry, namespace: &str, name: &str) -> Result<Self, DecodeError> {
         let mut reasons = HashMap::new();
         let mut dependents: Vec<Arc<Record>> =
             snapshot.list(CLAIMS, None).chain(snapshot.list(NAMESPACES, None)).cloned().collect();
@@ -88,12 +89,13 @@ impl Protected {
                 reasons.insert(owner.uid, "it owns a claim or a namespace".to_owned());
             }
         }
-        for other in heads(snapshot).into_iter().filter(|other| other.namespace != namespace || other.name != name) {
+        let heads = read_heads(snapshot).into_iter().collect::<Result<Vec<_>, _>>()?;
+        for other in heads.into_iter().filter(|other| other.namespace != namespace || other.name != name) {
             for member in other.objects.into_iter().filter(|member| member.applied) {
                 reasons.entry(member.uid).or_insert_with(|| "another release has applied it".to_owned());
             }
         }
-        Self(reasons)
+        Ok(Self(reasons))
     }
 
     /// Why an object must not be deleted, if so.

@@ -4,21 +4,23 @@
 //! Both are named `NAMESPACE-UID.NAME.REVISION`, outside any namespace: the namespace controller
 //! would wait for them forever.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use barque_store::{Key, ObjectName, Record, Snapshot};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Key, ObjectName, Op, Record, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::admission::NAMESPACES;
 use crate::auth::User;
-use crate::records;
 
+const REVISIONS: Table<Release> = Table::new(registry::RELEASES);
+const CHANGES: Table<Vec<Changed>> = Table::new(registry::RELEASE_CONTENTS);
 /// The internal resource of [`Release`] records.
-pub const RELEASES: &str = "releases.barque";
+pub const RELEASES: &str = REVISIONS.resource();
 /// The internal resource that holds a list of [`Changed`] under the name of its [`Release`].
-pub const CONTENTS: &str = "releasecontents.barque";
+pub const CONTENTS: &str = CHANGES.resource();
 
 /// One revision of a release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -171,25 +173,41 @@ pub struct Changed {
 impl Release {
     /// Where it is stored.
     pub fn key(&self) -> Key {
-        self.key_in(RELEASES)
+        REVISIONS.key(&self.record_name())
     }
 
     /// Where its contents are stored.
     pub fn contents_key(&self) -> Key {
-        self.key_in(CONTENTS)
+        CHANGES.key(&self.record_name())
     }
 
     /// Padded, so that the store lists revisions in order.
-    fn key_in(&self, resource: &str) -> Key {
-        Key::new(resource, "", format!("{}.{}.{:010}", self.namespace_uid, self.name, self.revision))
+    fn record_name(&self) -> String {
+        format!("{}.{}.{:010}", self.namespace_uid, self.name, self.revision)
     }
 
-    /// What it changed; `None` if that is not recorded.
+    /// The value in a record of [`RELEASES`].
+    pub fn decode(record: &Record) -> Result<Self, DecodeError> {
+        REVISIONS.decode(record)
+    }
+
+    /// The operation that stores it.
+    pub fn put(&self) -> Op {
+        REVISIONS.put(&self.record_name(), self)
+    }
+
+    /// The operation that stores what it changed.
+    pub(in crate::pipeline) fn put_contents(&self, contents: &Vec<Changed>) -> Op {
+        CHANGES.put(&self.record_name(), contents)
+    }
+
+    /// What it changed; `None` if that is not recorded in a form that can be undone.
     pub fn contents(&self, snapshot: &Snapshot) -> Option<Vec<Changed>> {
         if self.changed == 0 {
             return Some(Vec::new());
         }
-        records::read_once(snapshot.get(&self.contents_key())?)
+        let contents = CHANGES.get(snapshot, &self.record_name());
+        contents.inspect_err(|error| tracing::error!(%error, "a revision cannot be undone")).ok()?
     }
 }
 
@@ -207,26 +225,41 @@ fn stored(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Arc<R
 }
 
 /// The revisions of one release or of all in a namespace, by name and then ascending.
-pub fn list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Release> {
-    stored(snapshot, namespace, name).iter().filter_map(|record| records::read_once(record)).collect()
+pub fn read_list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Result<Vec<Release>, DecodeError> {
+    stored(snapshot, namespace, name).iter().map(|record| Release::decode(record)).collect()
 }
 
 /// The newest revision of a release.
-pub fn head(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Release> {
-    records::read_once(stored(snapshot, namespace, Some(name)).last()?)
+pub fn read_head(snapshot: &Snapshot, namespace: &str, name: &str) -> Result<Option<Release>, DecodeError> {
+    stored(snapshot, namespace, Some(name)).last().map(|record| Release::decode(record)).transpose()
 }
 
-/// The newest revision of every release.
+/// The newest revision of every release whose namespace exists.
+pub fn read_heads(snapshot: &Snapshot) -> Vec<Result<Release, DecodeError>> {
+    let namespaces: HashSet<&str> = snapshot.list(NAMESPACES, None).map(|record| record.uid()).collect();
+    let mut newest: BTreeMap<(&str, &str), &Record> = BTreeMap::new();
+    for record in REVISIONS.records(snapshot).filter(|record| namespaces.contains(identity(record).0)) {
+        newest.insert(identity(record), record);
+    }
+    newest.into_values().map(Release::decode).collect()
+}
+
+/// See [`read_list`].
+#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_list`")]
+pub fn list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Release> {
+    stored(snapshot, namespace, name).iter().flat_map(|record| Release::decode(record)).collect()
+}
+
+/// See [`read_head`].
+#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_head`")]
+pub fn head(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Release> {
+    read_head(snapshot, namespace, name).ok()?
+}
+
+/// See [`read_heads`].
+#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_heads`")]
 pub fn heads(snapshot: &Snapshot) -> Vec<Release> {
-    let newest: BTreeMap<(&str, &str), &Arc<Record>> =
-        snapshot.list(RELEASES, None).fold(BTreeMap::new(), |mut newest, record| {
-            newest.insert(identity(record), record);
-            newest
-        });
-    let is_current = |release: &Release| {
-        snapshot.find(NAMESPACES, "", &release.namespace).is_some_and(|record| record.uid() == release.namespace_uid)
-    };
-    newest.into_values().filter_map(|record| records::read_once::<Release>(record)).filter(is_current).collect()
+    read_heads(snapshot).into_iter().flatten().collect()
 }
 
 /// The revisions that stand or fall with the last one: itself and, if it is armed, the armed ones

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use barque_store::{Key, Record, Snapshot};
 
-use super::record::{CONTENTS, Phase, RELEASES, heads, identity};
+use super::record::{CONTENTS, Phase, RELEASES, Release, identity};
 use crate::admission::NAMESPACES;
 
 /// Revisions of one release.
@@ -21,15 +21,15 @@ const CONTENT_BYTES_PER_NAMESPACE: usize = 64 << 20;
 /// The records to delete: old revisions, and those of deleted namespaces.
 pub fn expired(snapshot: &Snapshot) -> Vec<Key> {
     let namespaces: HashSet<&str> = snapshot.list(NAMESPACES, None).map(|record| record.uid()).collect();
-    let mut progressing = heads(snapshot);
-    progressing.retain(|head| head.phase == Phase::Progressing);
-    let progressing: HashSet<(&str, &str)> =
-        progressing.iter().map(|head| (head.namespace_uid.as_str(), head.name.as_str())).collect();
-
     // By namespace: each revision with the number of newer ones of its release.
     let mut by_namespace: BTreeMap<&str, Vec<(usize, &Arc<Record>)>> = BTreeMap::new();
     let all: Vec<&Arc<Record>> = snapshot.list(RELEASES, None).collect();
+    let mut progressing: HashSet<(&str, &str)> = HashSet::new();
     for revisions in all.chunk_by(|a, b| identity(a) == identity(b)) {
+        let head = revisions[revisions.len() - 1];
+        // One that cannot be decoded may be progressing.
+        let has_ended = || Release::decode(head).is_ok_and(|head| head.phase != Phase::Progressing);
+        progressing.extend(Some(identity(head)).filter(|(uid, _)| namespaces.contains(uid) && !has_ended()));
         by_namespace.entry(identity(revisions[0]).0).or_default().extend(revisions.iter().rev().copied().enumerate());
     }
 
@@ -61,8 +61,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pipeline::releases::{Release, head, list};
-    use crate::records;
+    use crate::pipeline::releases::{read_head, read_heads, read_list};
 
     #[test]
     fn old_revisions_and_those_of_deleted_namespaces_expire() {
@@ -81,18 +80,25 @@ mod tests {
                     phase,
                     ..Release::default()
                 };
-                snapshot.stage(&records::put(release.key(), &release));
-                snapshot.stage(&records::put(release.contents_key(), &json!([])));
+                snapshot.stage(&release.put());
+                snapshot.stage(&release.put_contents(&Vec::new()));
             }
         }
-        assert_eq!((list(&snapshot, "shop", None).len(), heads(&snapshot).len()), (24, 2));
+        assert_eq!((read_list(&snapshot, "shop", None).unwrap().len(), read_heads(&snapshot).len()), (24, 2));
 
         for key in expired(&snapshot) {
             snapshot.stage(&Op::Delete(key));
         }
 
         assert_eq!((snapshot.count(RELEASES), snapshot.count(CONTENTS)), (22, 22));
-        assert_eq!(list(&snapshot, "shop", Some("web"))[0].revision, 3);
-        assert_eq!(head(&snapshot, "shop", "web").unwrap().revision, 12);
+        assert_eq!(read_list(&snapshot, "shop", Some("web")).unwrap()[0].revision, 3);
+        assert_eq!(read_head(&snapshot, "shop", "web").unwrap().unwrap().revision, 12);
+
+        // An apply must not take such a release for a new one.
+        let table = barque_store::tables::Table::new(barque_store::tables::registry::RELEASES);
+        snapshot.stage(&table.put("new.web.0000000013", &json!({"phase": "Later"})));
+        assert!(read_head(&snapshot, "shop", "web").is_err() && read_list(&snapshot, "shop", None).is_err());
+        assert_eq!(read_heads(&snapshot).iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true]);
+        assert_eq!(expired(&snapshot), []);
     }
 }

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use barque_api::{Reason, StatusError};
-use barque_store::{Key, Op, Snapshot, Store, Term};
+use barque_store::tables::{Table, registry};
+use barque_store::{Op, Snapshot, Store, Term};
 use tokio::time::timeout;
 
 use crate::pipeline::Pipeline;
-use crate::records;
 
 /// What to tell people while [`is_watched`] is false.
 pub const UNWATCHED: &str =
@@ -16,26 +16,23 @@ pub const UNWATCHED: &str =
 
 /// How long a new leader may take to start the controller.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-const WATCHERS: &str = "releasewatchers.barque";
-
-fn key() -> Key {
-    Key::new(WATCHERS, "", "leader")
-}
+const WATCHERS: Table<Term> = Table::new(registry::RELEASE_WATCHERS);
+const LEADER: &str = "leader";
 
 /// The operation with which the controller announces itself.
 pub fn watcher(term: Term) -> Op {
-    records::put(key(), &term)
+    WATCHERS.put(LEADER, &term)
 }
 
-/// Whether the controller has started in this term.
+/// Whether the controller is known to have started in this term. It overwrites any other record.
 pub fn is_watched(snapshot: &Snapshot, term: Term) -> bool {
-    snapshot.get(&key()).and_then(|record| records::read::<Term>(record)) == Some(term)
+    WATCHERS.get(snapshot, LEADER) == Ok(Some(term))
 }
 
 /// Waits until the present leader watches releases. False if the store shuts down first.
 async fn until_watched(store: &dyn Store) -> bool {
     // A master may learn of a term before or after it applies that term's record.
-    let (mut changes, mut leadership) = (store.view().subscribe_to(&[WATCHERS]), store.leadership());
+    let (mut changes, mut leadership) = (store.view().subscribe_to(&[WATCHERS.resource()]), store.leadership());
     loop {
         let term = leadership.borrow_and_update().term;
         if is_watched(&store.view().snapshot(), term) {

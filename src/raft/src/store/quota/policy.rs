@@ -5,6 +5,7 @@
 //! never what a deletion needs. `docs/operate/datastore-quota.md` summarizes the bounds for operators.
 
 use barque_model::json;
+use barque_store::tables::registry;
 use barque_store::{Draft, Key, Op, Record, Snapshot, Txn};
 
 /// Counted for each object on top of its weight: its key, and entries in maps and indexes.
@@ -40,9 +41,9 @@ fn draft_bytes(key: &Key, draft: &Draft) -> u64 {
     draft.weight(key) + OBJECT_OVERHEAD_BYTES
 }
 
-/// Members, join tokens, revocations. A CRD cannot have this group: it has no dot.
+/// Members, join tokens, revocations.
 fn is_system(key: &Key) -> bool {
-    key.resource.split_once('.').is_some_and(|(_, group)| group == "barque")
+    registry::is_own_group(&key.resource)
 }
 
 /// What a transaction asks of the store.
