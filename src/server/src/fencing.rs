@@ -6,13 +6,12 @@ use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_config::ServerConfig;
 use barque_controllers::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};
+use barque_process::run::{Program, RunError};
 use barque_raft::{MemberStatus, RaftStore, majority};
 use barque_runtime::{Duty, Liveness};
 use barque_sessions::SessionOptions;
 use barque_store::Term;
 use tracing::warn;
-
-use crate::program::{Failure, Program, ProgramError};
 
 /// The duty, with this master's fence command if it has one.
 pub fn duty(
@@ -63,14 +62,14 @@ fn is_needed(node: &Node, members: &[MemberStatus]) -> bool {
 
 async fn power_off(program: &Program, node: &str, address: &str) -> Result<(), FenceError> {
     let environment = [("BARQUE_NODE", node), ("BARQUE_NODE_ADDRESS", address)];
-    let Err(Failure { error, stderr }) = program.run(&[], &environment).await else { return Ok(()) };
-    if !stderr.is_empty() {
-        warn!(node, %stderr, "output of the failed fence command");
+    let Err(error) = program.run(&[], &environment).await else { return Ok(()) };
+    if !error.stderr().is_empty() {
+        warn!(node, stderr = %error.stderr(), "output of the failed fence command");
     }
     Err(match error {
-        ProgramError::Io(kind) => FenceError::Io(kind),
-        ProgramError::Failed(status) => FenceError::Failed(status),
-        ProgramError::Timeout(after) => FenceError::Timeout(after),
+        RunError::Failed { status, .. } => FenceError::Failed(status),
+        RunError::TimedOut { after, .. } => FenceError::Timeout(after),
+        error => FenceError::Io(std::io::Error::from(error).kind()),
     })
 }
 

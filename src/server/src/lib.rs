@@ -27,7 +27,6 @@ mod nodes;
 mod otlp;
 mod outside;
 pub mod policy_files;
-mod program;
 mod publish;
 mod readiness;
 mod records;

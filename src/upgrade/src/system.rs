@@ -4,12 +4,11 @@
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
+use barque_process::run::{Run, RunError};
 use nix::unistd::{AccessFlags, access};
-use tokio::process::Command;
-use tokio::runtime::Handle;
 
 use crate::error::{Error, failed};
 
@@ -19,26 +18,23 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// Of a program's output in a report.
 const MAX_OUTPUT_BYTES: usize = 4 << 10;
 
-fn run<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: impl IntoIterator<Item = S>) -> io::Result<Output> {
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    Handle::current().block_on(async {
-        tokio::time::timeout(TIMEOUT, command.output()).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
-    })
+fn run<S: AsRef<OsStr>>(
+    program: impl AsRef<OsStr>,
+    arguments: impl IntoIterator<Item = S>,
+) -> Result<String, RunError> {
+    Run::new(Command::new(program).args(arguments), TIMEOUT).output_blocking()
 }
 
-fn tail(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(MAX_OUTPUT_BYTES)..]).trim().to_owned()
+fn tail(text: &str) -> String {
+    text[text.ceil_char_boundary(text.len().saturating_sub(MAX_OUTPUT_BYTES))..].trim().to_owned()
 }
 
 /// A program's output, or why it failed.
-fn stdout(result: io::Result<Output>) -> Result<String, String> {
-    let output = result.map_err(|error| error.to_string())?;
-    if output.status.success() {
-        Ok(tail(&output.stdout))
-    } else {
-        Err(format!("{} {}", output.status, tail(&output.stderr)).trim_end().to_owned())
-    }
+fn stdout(result: Result<String, RunError>) -> Result<String, String> {
+    result.map(|output| tail(&output)).map_err(|error| match error {
+        RunError::Failed { status, stderr, .. } => format!("{status} {}", tail(&stderr)).trim_end().to_owned(),
+        error => io::Error::from(error).to_string(),
+    })
 }
 
 /// systemd's id of this start of the service.
@@ -69,7 +65,7 @@ pub fn supervisor() -> Result<String, Error> {
 pub fn restart(unit: &str) -> Result<(), Error> {
     match run("systemctl", ["restart", "--no-block", "--", unit]) {
         // It runs in the unit's cgroup, so the restart itself may end it.
-        Ok(output) if output.status.code().is_none() => Ok(()),
+        Err(RunError::Failed { status, .. }) if status.code().is_none() => Ok(()),
         result => stdout(result).map(drop).map_err(Error::Restart),
     }
 }
@@ -84,11 +80,9 @@ pub fn journal(instance: &str) -> String {
 pub fn check_replaceable(path: &Path) -> Result<(), Error> {
     for (manager, query) in [("dpkg-query", "--search"), ("rpm", "-qf")] {
         match run(manager, [OsStr::new(query), path.as_os_str()]) {
-            Ok(output) if output.status.success() => return Err(Error::Packaged(path.to_owned())),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("run", Path::new(manager))(error).into());
-            }
-            _ => {}
+            Ok(_) => return Err(Error::Packaged(path.to_owned())),
+            Err(RunError::NotFound(_) | RunError::Failed { .. }) => {}
+            Err(error) => return Err(failed("run", Path::new(manager))(io::Error::from(error)).into()),
         }
     }
     let directory = path.parent().unwrap_or(path);

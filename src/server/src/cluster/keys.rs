@@ -8,18 +8,19 @@
 //! the name of the new key is stored: whoever is asked next goes on with it.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, OwnRequest};
 use barque_process::errors::chain;
 use barque_process::files::{self, FileError};
+use barque_process::run::{Run, RunError};
 use barque_raft::{KeyRing, Member, MemberRole, MemberStatus};
 use barque_store::{Draft, Key, Op, Store};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use tokio::process::Command;
 use tracing::{debug, info};
 
 use super::orders::{finished, progress, refused, report};
@@ -35,6 +36,7 @@ const MAX_FORMER: usize = 32;
 const LOCK_PURPOSE: &str = "key rotation";
 /// How long an interrupted rotation keeps others from restarting a master.
 const LOCK_TTL: Duration = Duration::from_mins(2);
+const CHECK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What a master has. Keys are lines of their file; the first one encrypts.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -118,12 +120,13 @@ fn keep(path: &Path, keys: &[String]) -> Result<(), FileError> {
 /// Whether this master would start again as it was started; if not, why.
 async fn would_start() -> Result<(), String> {
     let checking = async {
-        let program = barque_process::program::path()?;
-        Command::new(program).args(std::env::args_os().skip(1)).arg("--check").output().await
+        let mut command = Command::new(barque_process::program::path()?);
+        command.args(std::env::args_os().skip(1)).arg("--check");
+        Run::new(&mut command, CHECK_TIMEOUT).output().await
     };
     match checking.await {
-        Ok(output) if output.status.success() => Ok(()),
-        Ok(output) => Err(format!("it would not start again: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        Ok(_) => Ok(()),
+        Err(RunError::Failed { stderr, .. }) => Err(format!("it would not start again: {stderr}")),
         Err(error) => Err(format!("cannot validate its configuration: {error}")),
     }
 }

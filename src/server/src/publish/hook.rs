@@ -3,20 +3,20 @@
 //! A quorum confirms leadership before each call, and the call is killed when the term ends.
 //! The term is an argument too, for a hook that can refuse a late call.
 
+use barque_process::run::Program;
 use barque_runtime::DutyContext;
 use tracing::warn;
 
 use super::job::{Action, Job, PublishError, confirm_leadership};
-use crate::program::Program;
 
 /// Carries out a job.
 pub async fn apply(context: &DutyContext, program: &Program, job: &Job) -> Result<(), PublishError> {
     confirm_leadership(context).await?;
     program.run(&arguments(job, context.token.term().0), &[]).await.map_err(|failure| {
-        if !failure.stderr.is_empty() {
-            warn!(object = %job.publication.subject.object, stderr = %failure.stderr, "output of the failed address hook");
+        if !failure.stderr().is_empty() {
+            warn!(object = %job.publication.subject.object, stderr = %failure.stderr(), "output of the failed address hook");
         }
-        PublishError::Hook(failure.error)
+        PublishError::Hook(failure)
     })
 }
 

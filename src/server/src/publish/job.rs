@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use barque_process::run::RunError;
 use barque_runtime::{DutyContext, EventNote, EventType, ObjectName};
 use barque_store::{Key, Op, Snapshot, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::dns_update::DnsError;
-use crate::program::ProgramError;
 use crate::{leadership, records};
 
 /// Storage name of Services.
@@ -199,7 +199,7 @@ pub enum PublishError {
     OtherCluster(String),
     /// The hook failed.
     #[error("{0}; its output is in the leader's log")]
-    Hook(ProgramError),
+    Hook(RunError),
 }
 
 impl PublishError {

@@ -21,6 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_config::{DnsUpdateConfig, ServerConfig};
 use barque_process::errors::chain;
+use barque_process::run::Program;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, Liveness, record_event};
 use barque_store::Snapshot;
@@ -36,7 +37,6 @@ use self::metrics::Pending;
 use self::plan::{Means, Plan};
 use self::queue::{Attempt, Queue};
 use self::targets::{Api, Health, NODES};
-use crate::program::Program;
 use crate::vip;
 
 const NAME: &str = "publish";
