@@ -61,6 +61,7 @@ async fn bench() -> Option<Bench> {
     let lock = std::fs::File::open(BUSYBOX).expect("opens");
     lock.lock().expect("locks");
     if docker.inspect_image(IMAGE).await.is_err() {
+        #[expect(clippy::disallowed_methods, reason = "the output is binary, and the test has a timeout")]
         let tar = std::process::Command::new("tar").args(["-c", "-C", "/", "bin/busybox"]).output().expect("tar runs");
         assert!(tar.status.success(), "{tar:?}");
         let (repository, tag) = IMAGE.split_once(':').expect("has a tag");

@@ -5,11 +5,14 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::{CPU_PERIOD, Error, Group, Resources, Version, drop_ins};
 
 /// systemd stores quotas in whole percent. In microseconds of a period.
 pub(crate) const QUOTA_STEP: u64 = CPU_PERIOD / 100;
+/// Well above systemd's 90 s for starting or stopping a unit.
+const TIMEOUT: Duration = Duration::from_mins(5);
 /// A call of the manager, up to the method's name.
 const CALL: [&str; 6] = [
     "busctl",
@@ -33,13 +36,9 @@ pub(crate) struct Systemd {
 impl Systemd {
     pub(crate) fn system() -> Self {
         let client: Run = Box::new(|line| {
-            let output =
-                Command::new(line[0]).args(&line[1..]).output().map_err(|error| format!("{}: {error}", line[0]))?;
-            if output.status.success() {
-                Ok(())
-            } else {
-                Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
-            }
+            let result =
+                barque_process::run::Run::new(Command::new(line[0]).args(&line[1..]), TIMEOUT).output_blocking();
+            result.map(drop).map_err(|error| format!("{}: {}", line[0], error.message()))
         });
         Self { client, runtime: PathBuf::from("/run/systemd") }
     }

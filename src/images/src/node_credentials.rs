@@ -3,31 +3,25 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use barque_process::run::{Run, RunError};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
 
 use crate::keyring::{self, Credentials, field};
 use crate::reference::Reference;
 
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_HELPER_OUTPUT_BYTES: u64 = 64 * 1024;
 const LEGACY_FILE: &str = ".dockercfg";
 
 /// A helper's output is never quoted, as it may hold a password.
 #[derive(Debug, thiserror::Error)]
 enum HelperError {
     #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("it ended with {0}")]
-    Failed(ExitStatus),
+    Run(RunError),
     #[error("its output is not JSON with Username and Secret")]
     Output,
-    #[error("it timed out")]
-    Timeout,
 }
 
 /// Where to look for the configuration; the first usable file counts.
@@ -44,8 +38,7 @@ pub async fn lookup(files: &[PathBuf], image: &Reference) -> Vec<Credentials> {
     let config = read(files).await;
     let mut found = Vec::new();
     if let Some(helper) = helper_for(&config, image) {
-        let response = tokio::time::timeout(HELPER_TIMEOUT, run_helper(helper, image.server())).await;
-        match response.unwrap_or(Err(HelperError::Timeout)) {
+        match run_helper(helper, image.server()).await {
             Ok(credentials) => found.extend(credentials),
             Err(error) => tracing::warn!(helper, registry = image.registry(), %error, "credential helper failed"),
         }
@@ -78,19 +71,11 @@ fn helper_for<'a>(config: &'a Value, image: &Reference) -> Option<&'a str> {
 
 async fn run_helper(name: &str, server: &str) -> Result<Option<Credentials>, HelperError> {
     let mut command = Command::new(format!("docker-credential-{name}"));
-    let mut child = command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A helper for a single registry may exit without reading.
-        let _ = stdin.write_all(server.as_bytes()).await;
-    }
-    let mut output = String::new();
-    if let Some(stdout) = child.stdout.take() {
-        stdout.take(MAX_HELPER_OUTPUT_BYTES).read_to_string(&mut output).await?;
-    }
-    match child.wait().await? {
-        status if status.success() => parse_response(&output, server).map(Some).ok_or(HelperError::Output),
-        _ if output.contains("credentials not found") => Ok(None),
-        status => Err(HelperError::Failed(status)),
+    let run = Run::new(command.arg("get"), HELPER_TIMEOUT).input(server).own_group();
+    match run.stdio(Stdio::piped(), Stdio::piped(), Stdio::inherit()).output().await {
+        Ok(output) => parse_response(&output, server).map(Some).ok_or(HelperError::Output),
+        Err(RunError::Failed { stdout, .. }) if stdout.contains("credentials not found") => Ok(None),
+        Err(error) => Err(HelperError::Run(error)),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use barque_process::run::Run;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use tokio::process::Command;
 
 use crate::NetworkError;
 use crate::attachments::Attachment;
@@ -141,6 +142,9 @@ impl Invocation {
                 "CNI_PATH",
                 std::env::join_paths(&self.bin_dirs).map_err(|error| NetworkError::file(&program, error))?,
             );
-        program::run(&mut command, &Value::Object(config).to_string()).await
+        let input = Value::Object(config).to_string();
+        // A plugin runs others, such as the one that assigns addresses.
+        let result = Run::new(&mut command, program::TIMEOUT).input(&input).own_group().output().await;
+        result.map_err(|error| program::failed(&command, error, false))
     }
 }

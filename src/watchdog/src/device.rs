@@ -6,10 +6,10 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 use std::time::Duration;
 
+use barque_process::run::Run;
 use nix::sys::stat::{major, minor};
 use serde::{Deserialize, Serialize};
 
@@ -271,19 +271,9 @@ fn set_timeout(path: &Path, before: &Attributes, seconds: u32) -> Result<u32, Un
 
 /// A program's output. One that hangs is not killed, because it may have the device open.
 fn run(program: &'static str, arguments: &[&str]) -> Result<String, Unusable> {
-    let failed = |problem: String| Unusable::Program { program, problem };
     let mut command = Command::new(program);
-    command.args(arguments).env("LC_ALL", "C").stdin(Stdio::null());
-    let (sender, receiver) = mpsc::channel();
-    let thread = std::thread::Builder::new().spawn(move || drop(sender.send(command.output())));
-    thread.map_err(|error| failed(error.to_string()))?;
-    let output = receiver.recv_timeout(PROGRAM_TIMEOUT).map_err(|_| failed("it did not end in time".to_owned()))?;
-    let output = output.map_err(|error| failed(error.to_string()))?;
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
-    }
+    let run = Run::new(command.args(arguments).env("LC_ALL", "C"), PROGRAM_TIMEOUT).never_kill();
+    run.output_blocking().map_err(|error| Unusable::Program { program, problem: error.message() })
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::{self, Child, Stdio};
 use std::time::Duration;
 
+use barque_process::run::SpawnUnbounded as _;
+
 use crate::directory::{Command, Directory, LOG, OPEN};
 use crate::options::FencingOptions;
 use crate::proof::Policy;
@@ -133,7 +135,7 @@ impl Supervisor {
         let log = File::create(&log).map_err(Error::file("create", &log))?;
         let mut command = process::Command::new(OWN_BINARY);
         command.arg0("barque").arg(SUBCOMMAND).arg(self.directory.path()).current_dir("/");
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn_unbounded();
         self.child = Some((child.map_err(Error::file("run", OWN_BINARY))?, now()));
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use barque_process::run::SpawnUnbounded as _;
 use nix::libc;
 
 use crate::holder::{MAGIC_CLOSE, PING};
@@ -53,7 +54,7 @@ pub fn test_reset(options: &FencingOptions, policy: &Policy, interrupted: &Atomi
 fn guard(record: &Path) -> io::Result<Child> {
     let mut command = Command::new("sh");
     command.args(["-c", GUARD]).arg(record).process_group(0);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn_unbounded()
 }
 
 fn run(device: &Path, path: &Path, record: &mut Record, interrupted: &AtomicBool) -> Result<Survived, Error> {

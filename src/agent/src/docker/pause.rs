@@ -131,6 +131,7 @@ mod tests {
         let path = dir.path().join("pause");
         std::fs::write(&path, elf(EM_X86_64, X86_64)).expect("written");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("executable");
+        #[expect(clippy::disallowed_methods, reason = "the test signals the child itself")]
         let mut child = std::process::Command::new(&path).spawn().expect("starts");
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
         // The program blocks its signals first; one that comes earlier ends it by default.

@@ -2,11 +2,11 @@
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::process::Command;
+use barque_process::run::{Run, RunError};
 
 use super::failure::Failure;
 use crate::Error;
@@ -16,51 +16,35 @@ pub const TIMEOUT: Duration = Duration::from_mins(3);
 /// Characters of a program's output that are reported.
 const MAX_MESSAGE: usize = 500;
 
-pub struct Output {
-    /// -1 after a signal.
-    pub status: i32,
-    pub stdout: String,
-    pub stderr: String,
-}
-
 /// Runs programs. Tests replace it.
 #[async_trait]
 pub trait Runner: Send + Sync {
-    async fn output(&self, program: &str, arguments: &[&str]) -> io::Result<Output>;
+    async fn output(&self, program: &str, arguments: &[&str], timeout: Duration) -> Result<String, RunError>;
 }
 
 pub struct HostRunner;
 
 #[async_trait]
 impl Runner for HostRunner {
-    async fn output(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {
-        let mut command = Command::new(program);
-        command.args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await?;
-        Ok(Output {
-            status: output.status.code().unwrap_or(-1),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        })
+    async fn output(&self, program: &str, arguments: &[&str], timeout: Duration) -> Result<String, RunError> {
+        Run::new(Command::new(program).args(arguments).env("LC_ALL", "C"), timeout).output().await
     }
 }
 
 /// The standard output of a program that must succeed.
 pub async fn run(runner: &dyn Runner, program: &str, arguments: &[&str], timeout: Duration) -> Result<String, Failure> {
-    let result = tokio::time::timeout(timeout, runner.output(program, arguments)).await;
+    let result = runner.output(program, arguments, timeout).await;
     let program = program.to_owned();
-    match result {
-        Err(_) => Err(Failure::Timeout(program, timeout)),
-        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
-            Err(Failure::NotInstalled { package: package(&program), program })
-        }
-        Ok(Err(error)) => Err(Failure::Spawn(program, error)),
-        Ok(Ok(Output { status: 0, stdout, .. })) => Ok(stdout),
-        Ok(Ok(Output { status, stdout, stderr })) => {
+    result.map_err(|error| match error {
+        RunError::TimedOut { .. } => Failure::Timeout(program, timeout),
+        RunError::NotFound(_) => Failure::NotInstalled { package: package(&program), program },
+        RunError::Failed { status, stdout, stderr } => {
             let words: Vec<&str> = stderr.split_whitespace().chain(stdout.split_whitespace()).collect();
-            Err(Failure::Program { program, status, message: words.join(" ").chars().take(MAX_MESSAGE).collect() })
+            let message = words.join(" ").chars().take(MAX_MESSAGE).collect();
+            Failure::Program { program, status: status.code().unwrap_or(-1), message }
         }
-    }
+        error => Failure::Spawn(program, error.into()),
+    })
 }
 
 /// Takes further exit statuses for success.

@@ -1,21 +1,25 @@
 //! Staging against fake programs. A directory stands for the host, and a file for the disk.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::future::ready;
 use std::os::unix::fs::{FileExt as _, symlink};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::sync::Arc;
-use std::{fs, io};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::typed;
+use barque_process::run::RunError;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::lun::Lun;
 use super::reservation::{Access, Notice, key_of};
-use super::system::{Output, Runner};
+use super::system::Runner;
 use crate::{Error, Strings, Volume};
 
 const IQN: &str = "iqn.2026-01.org.example:disk";
@@ -159,7 +163,7 @@ impl Fake {
 
 #[async_trait]
 impl Runner for Fake {
-    async fn output(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {
+    async fn output(&self, program: &str, arguments: &[&str], _: Duration) -> Result<String, RunError> {
         let mut target = self.target.lock();
         target.commands.push(format!("{program} {}", arguments.join(" ")));
         let (status, stdout) = match program {
@@ -169,7 +173,8 @@ impl Runner for Fake {
             "fsck.ext4" => (1, String::new()),
             _ => (0, String::new()),
         };
-        Ok(Output { status, stdout, stderr: String::new() })
+        let status = ExitStatus::from_raw(status << 8);
+        if status.success() { Ok(stdout) } else { Err(RunError::Failed { status, stdout, stderr: String::new() }) }
     }
 }
 

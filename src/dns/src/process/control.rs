@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use barque_process::run::SpawnUnbounded as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -115,7 +116,7 @@ pub async fn spawn(program: &Path, directory: &Path, sockets: Sockets) -> Result
         .stdin(OwnedFd::from(sockets.udp))
         .stdout(OwnedFd::from(sockets.tcp))
         .stderr(log_output())
-        .spawn()
+        .spawn_unbounded()
         .map_err(Error::file("run", program))?;
     let deadline = Instant::now() + START_TIMEOUT;
     while owner() == previous {

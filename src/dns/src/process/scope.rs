@@ -3,14 +3,17 @@
 //!
 //! Interface: org.freedesktop.systemd1(5).
 
-use std::io;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::Command;
+use std::time::Duration;
 
-use tokio::process::Command;
+use barque_process::run::Run;
 use tracing::{info, warn};
 
 use super::control::Connection;
+
+/// Longer than busctl's own.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Moves the directory's process in the background, if it is in the service that this process runs as.
 pub async fn leave_service(directory: &Path) {
@@ -24,9 +27,10 @@ pub async fn leave_service(directory: &Path) {
         return;
     }
     tokio::spawn(async move {
-        match start_scope(pid).await {
-            Ok(()) => info!(pid, "moved the DNS process into a systemd scope"),
-            Err(error) => warn!(%error, pid, "cannot move the DNS process into a systemd scope"),
+        let result = Run::new(Command::new("busctl").args(arguments(pid)), TIMEOUT).output().await;
+        match result {
+            Ok(_) => info!(pid, "moved the DNS process into a systemd scope"),
+            Err(error) => warn!(error = %error.message(), pid, "cannot move the DNS process into a systemd scope"),
         }
     });
 }
@@ -40,15 +44,6 @@ fn is_same_service(one: &str, other: &str) -> bool {
 fn systemd_cgroup(cgroups: &str) -> Option<&str> {
     let named = cgroups.lines().find_map(|line| line.split_once(":name=systemd:")).map(|(_, path)| path);
     named.or_else(|| cgroups.lines().find_map(|line| line.strip_prefix("0::")))
-}
-
-async fn start_scope(pid: i32) -> io::Result<()> {
-    let output = Command::new("busctl").args(arguments(pid)).stdin(Stdio::null()).kill_on_drop(true).output().await?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
-    }
 }
 
 /// With default dependencies, a shutdown would stop DNS while the agent is still terminating Pods.

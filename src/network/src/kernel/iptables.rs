@@ -1,8 +1,9 @@
 //! The rules in iptables: accept what the nftables table has marked, and drop other
 //! Pod traffic, so that Pods are not left open if that table is deleted.
 
+use std::process::Command;
+
 use nix::errno::Errno;
-use tokio::process::Command;
 
 use super::program;
 use crate::NetworkError;

@@ -1,6 +1,6 @@
 //! nftables, through the program `nft`.
 
-use tokio::process::Command;
+use std::process::Command;
 
 use super::nfnetlink::{self, Socket};
 use super::program;

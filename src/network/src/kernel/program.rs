@@ -1,50 +1,37 @@
-//! Runs a helper program.
+//! The timeout and the errors of helper programs.
 
-use std::io;
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use barque_process::run::{Run, RunError};
 
 use crate::NetworkError;
 
-const TIMEOUT: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 /// Characters of error output that are reported.
 const MAX_MESSAGE: usize = 500;
 
 /// Feeds a program its input, and returns its output.
 pub async fn run(command: &mut Command, input: &str) -> Result<String, NetworkError> {
-    execute(command, input, false).await
+    let result = Run::new(command, TIMEOUT).input(input).output().await;
+    result.map_err(|error| failed(command, error, false))
 }
 
 /// Like [`run`], for a program that prints secrets: an error quotes only its standard error.
 pub async fn run_secret(command: &mut Command, input: &str) -> Result<String, NetworkError> {
-    execute(command, input, true).await
+    let result = Run::new(command, TIMEOUT).input(input).output().await;
+    result.map_err(|error| failed(command, error, true))
 }
 
-async fn execute(command: &mut Command, input: &str, is_secret: bool) -> Result<String, NetworkError> {
-    let program = command.as_std().get_program().to_string_lossy().into_owned();
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let finish = async {
-        let mut child = command.spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // A program that stops reading says why when it exits.
-            let _ = stdin.write_all(input.as_bytes()).await;
-        }
-        child.wait_with_output().await
+pub fn failed(command: &Command, error: RunError, is_secret: bool) -> NetworkError {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let RunError::Failed { status, stdout, stderr } = &error else {
+        return NetworkError::System { action: format!("run {program}"), cause: error.into() };
     };
-    let output = tokio::time::timeout(TIMEOUT, finish).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let output = output.map_err(NetworkError::system(format!("run {program}")))?;
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    if output.status.success() {
-        return Ok(stdout);
-    }
     // CNI plugins report errors on standard output.
-    let quoted = if is_secret { "" } else { stdout.as_str() };
-    let text = format!("{quoted} {} ({})", String::from_utf8_lossy(&output.stderr), output.status);
+    let text = format!("{} {stderr} ({status})", if is_secret { "" } else { stdout.as_str() });
     let message = text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_MESSAGE).collect();
-    Err(NetworkError::Program { program, message })
+    NetworkError::Program { program, message }
 }
 
 #[cfg(test)]

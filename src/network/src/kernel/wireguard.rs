@@ -1,9 +1,10 @@
 //! WireGuard devices, through netlink and the program `wg`. Private keys pass only
 //! through pipes: other users can read a program's arguments.
 
+use std::process::Command;
+
 use nix::errno::Errno;
 use rtnetlink::LinkWireguard;
-use tokio::process::Command;
 
 use super::netlink::{Netlink, failed};
 use super::{program, routes, sysctl};

@@ -4,8 +4,10 @@
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use barque_process::run::{Run, SpawnUnbounded as _};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -17,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Of tar's messages, the last so many bytes are kept.
 const MESSAGE_BYTES: usize = 1024;
+const VERSION_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn tar() -> Command {
     let mut command = Command::new("tar");
@@ -35,8 +38,8 @@ fn tar_in(directory: &Path) -> Command {
 
 /// Fails unless the host's `tar` is GNU's.
 pub(super) async fn check_tar() -> io::Result<()> {
-    let version = tar().arg("--version").output().await.map(|output| output.stdout).unwrap_or_default();
-    if version.starts_with(b"tar (GNU tar)") { Ok(()) } else { Err(io::Error::other("GNU tar is not installed")) }
+    let version = Run::new(tar().arg("--version").as_std_mut(), VERSION_TIMEOUT).output().await.unwrap_or_default();
+    if version.starts_with("tar (GNU tar)") { Ok(()) } else { Err(io::Error::other("GNU tar is not installed")) }
 }
 
 /// Waits for tar, whose messages explain a failure.
@@ -57,7 +60,7 @@ async fn finish(mut child: Child) -> io::Result<()> {
 pub(super) async fn pack<T>(directory: &Path, output: &mpsc::Sender<T>, wrap: fn(Bytes) -> T) -> io::Result<()> {
     let mut command = tar_in(directory);
     command.args(["--create", "--format=posix", "--sparse", "--warning=no-file-ignored", "."]);
-    let mut child = command.stdout(Stdio::piped()).spawn()?;
+    let mut child = command.stdout(Stdio::piped()).spawn_unbounded()?;
     let mut stdout = child.stdout.take().expect("it is piped");
     let send = async move {
         let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
@@ -76,7 +79,7 @@ pub(super) async fn unpack(directory: &Path, mut input: BoxStream<'_, io::Result
     let mut command = tar_in(directory);
     command.args(["--extract", "--same-owner", "--same-permissions", "--delay-directory-restore"]);
     command.args(["--warning=no-timestamp", "--ignore-zeros"]);
-    let mut child = command.stdin(Stdio::piped()).spawn()?;
+    let mut child = command.stdin(Stdio::piped()).spawn_unbounded()?;
     let mut stdin = child.stdin.take().expect("it is piped");
     let feed = async move {
         while let Some(chunk) = input.next().await {

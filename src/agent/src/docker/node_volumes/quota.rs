@@ -9,13 +9,15 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
+use barque_process::run::{Run, RunError};
 use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 
@@ -25,6 +27,7 @@ use crate::pods::model::stable_hash;
 const PROJECTS: Range<u32> = 1_500_000_000..1_600_000_000;
 /// Limits are rounded up to the largest block size, so that the kernel reports them exactly.
 const LIMIT_STEP_BYTES: u64 = 64 << 10;
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Held from the choice of an id until it is in use.
 static ALLOCATING: Mutex<()> = Mutex::new(());
@@ -61,14 +64,16 @@ fn quota_mount(path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Runs a program on an absolute path, and returns its output.
 fn run(program: &str, arguments: &[&str], path: &Path) -> io::Result<String> {
-    let output = Command::new(program).args(arguments).arg(path).env("LC_ALL", "C").output().map_err(|error| {
-        let hint = if error.kind() == ErrorKind::NotFound { "; install the packages quota and e2fsprogs" } else { "" };
-        io::Error::other(format!("cannot run {program}: {error}{hint}"))
-    })?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!("{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let result =
+        Run::new(Command::new(program).args(arguments).arg(path).env("LC_ALL", "C"), TIMEOUT).output_blocking();
+    result.map_err(|error| {
+        io::Error::other(match error {
+            RunError::NotFound(error) => {
+                format!("cannot run {program}: {error}; install the packages quota and e2fsprogs")
+            }
+            error => format!("{program} failed: {}", error.message()),
+        })
+    })
 }
 
 /// 0 if the directory is in no project.

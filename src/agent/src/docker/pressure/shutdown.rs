@@ -6,11 +6,12 @@
 //! the lease's wait by then, so nothing else would let their controllers replace them.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_eviction::shutdown::{REASON, Stage, stage_of};
-use tokio::process::Command;
+use barque_process::run::{Run, RunError};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -123,9 +124,8 @@ async fn within(limit: Duration, holds: impl Fn() -> bool) -> bool {
 
 /// In doubt it is not: a restart of the agent must stop nothing.
 async fn system_is_stopping() -> bool {
-    let output = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
-    match timeout(SYSTEMCTL_TIMEOUT, output).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(output) => output.stdout.trim_ascii() == b"stopping",
+    match Run::new(Command::new("systemctl").arg("is-system-running"), SYSTEMCTL_TIMEOUT).output().await {
+        Ok(state) | Err(RunError::Failed { stdout: state, .. }) => state.trim() == "stopping",
         Err(error) => {
             tracing::warn!(%error, "cannot ask systemctl whether the machine is shutting down; Pods keep running");
             false
