@@ -15,6 +15,7 @@ fn main() {
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
+    #[expect(clippy::disallowed_methods, reason = "a build script does not link the runner")]
     let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }

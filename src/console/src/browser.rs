@@ -4,6 +4,7 @@
 use std::io::{self, Write};
 use std::process::Stdio;
 
+use barque_process::run::SpawnUnbounded as _;
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
@@ -19,6 +20,6 @@ pub fn open(link: &str) -> io::Result<NamedTempFile> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        .spawn()?;
+        .spawn_unbounded()?;
     Ok(file)
 }

@@ -1,10 +1,10 @@
-//! Runs the system's programs.
+//! The timeout and the errors of the system's programs.
 
 use std::io;
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 
-use tokio::process::Command;
+use barque_process::run::{Run, RunError};
 
 /// Longer than the units' `TimeoutStopSec`.
 const TIMEOUT: Duration = Duration::from_mins(3);
@@ -22,13 +22,9 @@ pub enum ProgramError {
 
 /// A program's standard output, trimmed.
 pub async fn run(program: &'static str, arguments: &[&str]) -> Result<String, ProgramError> {
-    let output =
-        Command::new(program).args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(TIMEOUT, output).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let output = output.map_err(|error| ProgramError::Run(program, error))?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        return Ok(text(&output.stdout));
-    }
-    Err(ProgramError::Failed(format!("{program} {}", arguments.join(" ")), text(&output.stderr)))
+    let result = Run::new(Command::new(program).args(arguments).env("LC_ALL", "C"), TIMEOUT).output().await;
+    result.map(|stdout| stdout.trim().to_owned()).map_err(|error| match error {
+        RunError::Failed { stderr, .. } => ProgramError::Failed(format!("{program} {}", arguments.join(" ")), stderr),
+        error => ProgramError::Run(program, error.into()),
+    })
 }

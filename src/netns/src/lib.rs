@@ -10,8 +10,14 @@ mod delay;
 
 use std::net::Ipv4Addr;
 use std::process::Command;
+use std::time::Duration;
+
+use barque_process::run::Run;
 
 pub use self::delay::Delay;
+
+/// For programs that set up or change the network, and for the start of a host.
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Names and addresses of one run. Dropping it removes everything.
 pub struct Network {
@@ -42,15 +48,8 @@ impl std::fmt::Display for NetworkError {
 impl std::error::Error for NetworkError {}
 
 fn run(program: &str, arguments: &[&str]) -> Result<String, NetworkError> {
-    let output = Command::new(program)
-        .args(arguments)
-        .output()
-        .map_err(|error| NetworkError(format!("{program} cannot be run: {error}")))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let why = String::from_utf8_lossy(&output.stderr);
-    Err(NetworkError(format!("{program} {}: {}", arguments.join(" "), why.trim())))
+    let result = Run::new(Command::new(program).args(arguments), TIMEOUT).output_blocking();
+    result.map_err(|error| NetworkError(format!("{program} {}: {}", arguments.join(" "), error.message())))
 }
 
 /// The cables that lead to a bridge of the hub.

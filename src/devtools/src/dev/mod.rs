@@ -26,6 +26,7 @@ use barque_netns::bed::BedError;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;
+use barque_process::run::SpawnUnbounded as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -242,8 +243,8 @@ async fn purpose(command: Option<&str>, layout: &Layout) -> Result<(), DevError>
     let Some(line) = command else { return std::future::pending().await };
     let mut shell = tokio::process::Command::new("sh");
     shell.args(["-c", line]).env("KUBECONFIG", &layout.kubeconfig).env("BARQUE_DEV_DIR", &layout.dir);
-    let status = shell.kill_on_drop(true).status().await;
-    let status = status.map_err(|source| DevError::Start { name: "sh".to_owned(), source })?;
+    let failed = |source| DevError::Start { name: "sh".to_owned(), source };
+    let status = shell.kill_on_drop(true).spawn_unbounded().map_err(failed)?.wait().await.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(DevError::Command { line: line.to_owned(), status }) }
 }
 

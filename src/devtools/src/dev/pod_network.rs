@@ -7,9 +7,11 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use barque_config::{Overlay, PodNetworksConfig};
 use barque_netns::bed::{machine_routes, overlaps};
+use barque_process::run::Run;
 use ipnet::Ipv4Net;
 use rand::seq::SliceRandom;
 
@@ -23,6 +25,7 @@ const OCTETS: std::ops::RangeInclusive<u8> = 128..=212;
 const PORT_BASE: u16 = 8472;
 /// A /16 has so many blocks for nodes.
 const MAX_NODES: u32 = 256;
+const NFT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The decision for one start.
 #[derive(Default)]
@@ -94,7 +97,7 @@ impl PodNetwork {
 /// Whether agents will be able to program the machine's packet filter.
 pub fn may_change_rules() -> bool {
     nix::unistd::geteuid().is_root()
-        && Command::new("nft").args(["list", "tables"]).output().is_ok_and(|output| output.status.success())
+        && Run::new(Command::new("nft").args(["list", "tables"]), NFT_TIMEOUT).output_blocking().is_ok()
 }
 
 /// Reserves a free range. It is a random one, as stopped clusters hold no reservation.

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use barque_process::pidfile::{self, PARENT_VARIABLE};
+use barque_process::run::SpawnUnbounded as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -76,7 +77,7 @@ impl Processes {
             // Its own group: Ctrl-C reaches `barque dev` alone, which stops
             // the members in order.
             .process_group(0)
-            .spawn()
+            .spawn_unbounded()
             .map_err(failed)?;
         let pid = child.id().unwrap_or_default();
         self.children.insert(member.name.clone(), child);

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_process::errors;
+use barque_process::run::Run;
 use futures::future::OptionFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -21,6 +23,9 @@ use super::docker::Docker;
 use super::victims::{Master, Means, Target};
 use super::{DrillArgs, DrillError, Fault};
 use crate::dev::{self, DevError};
+
+/// For `--inject` and `--heal`, which may wait for a machine to boot.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A line of `cluster.json`.
 #[derive(Deserialize)]
@@ -342,10 +347,10 @@ async fn start(dir: &Path, name: &str) -> Result<(), DrillError> {
 }
 
 async fn command(line: &str, victim: &Master) -> Result<(), DrillError> {
-    let mut shell = tokio::process::Command::new("sh");
-    shell.args(["-c", line]).env("VICTIM", &victim.name).env("VICTIM_URL", &victim.url).kill_on_drop(true);
-    let status = shell.status().await.map_err(|error| DrillError::Fault(format!("sh: {error}")))?;
-    if status.success() { Ok(()) } else { Err(DrillError::Fault(format!("{line}: {status}"))) }
+    let mut shell = Command::new("sh");
+    shell.args(["-c", line]).env("VICTIM", &victim.name).env("VICTIM_URL", &victim.url);
+    let run = Run::new(&mut shell, COMMAND_TIMEOUT).stdio(Stdio::inherit(), Stdio::inherit(), Stdio::inherit());
+    run.output().await.map(drop).map_err(|error| DrillError::Fault(format!("{line}: {error}")))
 }
 
 async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), DrillError> {
@@ -367,8 +372,6 @@ async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), Drill
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use serde_json::json;
 
     use super::*;
@@ -399,6 +402,7 @@ mod tests {
     /// Keeps out masters that stand still when a drill is over.
     #[tokio::test]
     async fn who_is_slow_stands_still_at_times_and_runs_in_the_end() {
+        #[expect(clippy::disallowed_methods, reason = "the test signals the child itself")]
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let pid = Pid::from_raw(child.id().cast_signed());
         let stands = || {

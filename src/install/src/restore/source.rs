@@ -5,16 +5,19 @@ use std::fs::{File, Permissions};
 use std::io::{BufReader, IsTerminal};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
 use barque_process::files;
+use barque_process::run::Run;
 use barque_server::restore::Objects;
 use tempfile::TempDir;
 
 use crate::error::Error;
 
 const KEY_VARIABLE: &str = "BARQUE_RECOVERY_KEY";
+const STTY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What it takes to fetch and open a backup. What is `None` comes from the environment.
 #[derive(Debug, Clone, Default)]
@@ -51,7 +54,11 @@ pub(super) fn private_directory() -> Result<TempDir, Error> {
 
 /// Reads the key from the terminal without showing it. After Ctrl-C, the shell resets the terminal.
 fn prompt(id: &str) -> Result<String, Error> {
-    let stty = |mode: &str| Command::new("stty").arg(mode).status().is_ok_and(|status| status.success());
+    let stty = |mode: &str| {
+        let mut command = Command::new("stty");
+        let run = Run::new(command.arg(mode), STTY_TIMEOUT);
+        run.stdio(Stdio::inherit(), Stdio::inherit(), Stdio::inherit()).output_blocking().is_ok()
+    };
     if !stty("-echo") {
         return Err(Error::NoRecoveryKey);
     }

@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use barque_process::run::{Run, RunError};
+
 use super::process::{start_failed, wait_until};
 use super::{BedError, Host};
 
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
+const LOAD_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The engine's program: `$BARQUE_DOCKERD`, or `dockerd`.
 pub fn program() -> PathBuf {
@@ -53,20 +56,21 @@ impl Host {
     /// Copies images from the machine's Docker engine to this host's.
     pub fn load_images(&self, images: &[&str]) -> Result<(), BedError> {
         let (archive, writer) = std::io::pipe().map_err(BedError::io("a pipe"))?;
-        let save =
-            Command::new("docker").args(["save", "--"]).args(images).stdout(writer).stderr(Stdio::piped()).spawn();
-        let save = save.map_err(BedError::io("docker"))?;
-        let loaded = self.command("docker").args(["load", "--quiet"]).stdin(archive).output();
-        let saved = save.wait_with_output().map_err(BedError::io("docker"))?;
-        let loaded = loaded.map_err(BedError::io("nsenter"))?;
-        if saved.status.success() && loaded.status.success() {
-            return Ok(());
-        }
-        // When one fails, so does the other. `save` has no exit code if its pipe broke.
-        let cause = if saved.status.code().is_some_and(|code| code != 0) { saved } else { loaded };
-        Err(BedError::Command {
-            command: format!("loading {}", images.join(", ")),
-            output: String::from_utf8_lossy(&cause.stderr).trim().to_owned(),
-        })
+        let run = |command: &mut Command, stdin: Stdio, stdout: Stdio| {
+            Run::new(command, LOAD_TIMEOUT).stdio(stdin, stdout, Stdio::piped()).output_blocking()
+        };
+        let results = std::thread::scope(|scope| {
+            let save = scope
+                .spawn(|| run(Command::new("docker").args(["save", "--"]).args(images), Stdio::null(), writer.into()));
+            let loaded = run(self.command("docker").args(["load", "--quiet"]), archive.into(), Stdio::null());
+            (save.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), loaded)
+        });
+        let cause = match results {
+            (Ok(_), Ok(_)) => return Ok(()),
+            // When one fails, so does the other. `save` has no exit code if its pipe broke.
+            (Err(RunError::Failed { status, .. }), Err(cause)) if status.code().is_none() => cause,
+            (Err(cause), _) | (_, Err(cause)) => cause,
+        };
+        Err(BedError::Command { command: format!("loading {}", images.join(", ")), output: cause.message() })
     }
 }

@@ -1,13 +1,18 @@
 //! Runs the programs that the test bed is made of.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
+use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use barque_process::run::{Run, SpawnUnbounded as _};
+use nix::poll::{PollFd, PollFlags, poll};
+
 use super::BedError;
+use crate::TIMEOUT;
 
 const POLL: Duration = Duration::from_millis(20);
 /// How long namespaces may take to go away.
@@ -15,23 +20,12 @@ const EXIT_TIMEOUT: Duration = Duration::from_mins(2);
 /// Lines of a log that an error quotes.
 const LOG_LINES: usize = 10;
 
-/// Runs a command with a short input, and returns its standard output.
+/// Runs a command with an input, and returns its standard output.
 pub fn output(command: &mut Command, input: &str) -> Result<String, BedError> {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(BedError::io(command.get_program()))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // If it exits before reading, its status says why.
-        let _ = stdin.write_all(input.as_bytes());
-    }
-    let done = child.wait_with_output().map_err(BedError::io(command.get_program()))?;
-    if done.status.success() {
-        return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
-    }
     let words = std::iter::once(command.get_program()).chain(command.get_args());
-    Err(BedError::Command {
-        command: words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "),
-        output: String::from_utf8_lossy(&done.stderr).trim().to_owned(),
-    })
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let result = Run::new(command, TIMEOUT).input(input).output_blocking();
+    result.map_err(|error| BedError::Command { command: line, output: error.message() })
 }
 
 /// Polls a condition; false if it does not hold in time.
@@ -75,9 +69,12 @@ impl Holder {
         let errors = File::create(log).map_err(BedError::io(log))?;
         // Its own process group: a signal to the owner's must not interrupt the clean-up.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).process_group(0);
-        let child = command.spawn().map_err(BedError::io(command.get_program()))?;
+        let child = command.spawn_unbounded().map_err(BedError::io(command.get_program()))?;
         let mut holder = Self { child, pid: 0 };
-        let line = holder.child.stdout.take().and_then(|stdout| BufReader::new(stdout).lines().next()?.ok());
+        let stdout = holder.child.stdout.take().filter(|pipe| {
+            wait_until(TIMEOUT, || poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], 1000_u16) == Ok(1))
+        });
+        let line = stdout.and_then(|stdout| BufReader::new(stdout).lines().next()?.ok());
         holder.pid = line.and_then(|line| line.parse().ok()).ok_or_else(|| start_failed(what, log))?;
         Ok(holder)
     }

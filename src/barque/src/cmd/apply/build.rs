@@ -7,13 +7,17 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use barque_compose::Build;
+use barque_process::run::{Run, RunError};
 
 use super::files::ProjectDirectory;
 
 /// Digits of an image's id in its tag.
 const TAG_DIGITS: usize = 12;
+/// For each step. A build may compile for hours.
+const TIMEOUT: Duration = Duration::from_hours(12);
 
 /// Why an image was not built or pushed.
 #[derive(Debug, thiserror::Error)]
@@ -101,11 +105,14 @@ fn arguments(build: &Build, directory: &ProjectDirectory, id_file: &Path) -> Vec
 /// Docker's output goes to standard error: standard output is for the objects.
 fn docker(service: &str, step: &'static str, arguments: &[OsString], input: Stdio) -> Result<(), BuildError> {
     let mut command = Command::new("docker");
-    command.arg(step).args(arguments).stdin(input).stdout(io::stderr());
+    command.arg(step).args(arguments);
     // An attestation holds the time, and would give each build another id.
     command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
-    let status = command.status().map_err(BuildError::Docker)?;
-    if status.success() { Ok(()) } else { Err(BuildError::Failed { service: service.to_owned(), step, status }) }
+    let run = Run::new(&mut command, TIMEOUT).stdio(input, Stdio::from(io::stderr()), Stdio::inherit());
+    run.output_blocking().map(drop).map_err(|error| match error {
+        RunError::Failed { status, .. } => BuildError::Failed { service: service.to_owned(), step, status },
+        error => BuildError::Docker(error.into()),
+    })
 }
 
 #[cfg(test)]

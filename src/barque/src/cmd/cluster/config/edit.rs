@@ -6,6 +6,7 @@ use std::path::Path;
 use barque_config::Source;
 use barque_config::cluster_settings::ClusterSettings;
 use barque_process::files::{self, FileError};
+use barque_process::run::SpawnUnbounded as _;
 use tokio::process::Command;
 
 use super::api::Version;
@@ -45,6 +46,8 @@ fn read(path: &Path) -> Result<ClusterSettings, SettingsError> {
 async fn open_editor(path: &Path) -> io::Result<()> {
     let named = ["VISUAL", "EDITOR"].into_iter().find_map(|name| std::env::var(name).ok().filter(|it| !it.is_empty()));
     let editor = named.unwrap_or_else(|| "vi".to_owned());
-    let status = Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(path).status().await?;
+    let mut shell =
+        Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(path).spawn_unbounded()?;
+    let status = shell.wait().await?;
     if status.success() { Ok(()) } else { Err(io::Error::other(format!("{editor} ended with {status}"))) }
 }
