@@ -139,6 +139,7 @@ mod tests {
     fn vendored_files_match_their_origins() {
         let vendor = concat!(env!("CARGO_MANIFEST_DIR"), "/vendor");
         let mut check = std::process::Command::new("sha256sum");
+        #[expect(clippy::disallowed_methods, reason = "the crate does not depend on the runner")]
         let output = check.args(["--check", "ORIGINS"]).env("LC_ALL", "C").current_dir(vendor).output().unwrap();
         let report = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{report}");
