@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use barque_process::run::RunError;
 use barque_runtime::{DutyContext, EventNote, EventType, ObjectName};
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Op, Snapshot, StoreError};
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::dns_update::DnsError;
 use crate::leadership;
-use crate::program::ProgramError;
 
 /// Storage name of Services.
 pub const SERVICES: &str = "services";
@@ -199,7 +199,7 @@ pub enum PublishError {
     OtherCluster(String),
     /// The hook failed.
     #[error("{0}; its output is in the leader's log")]
-    Hook(ProgramError),
+    Hook(RunError),
 }
 
 impl PublishError {
