@@ -125,7 +125,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("node", &["api", "eviction", "images", "input", "network", "process", "proto", "settings", "tls", "watchdog"]),
     ("model", &[]),
     ("console-page", &[]),
-    ("pipeline", &["api", "cel", "faults", "input", "kubeconfig", "model", "revocation", "runtime", "store"]),
+    (
+        "pipeline",
+        &["api", "cel", "faults", "input", "kubeconfig", "model", "outbound", "revocation", "runtime", "store"],
+    ),
+    ("outbound", &["process"]),
     ("settings", &["input", "model", "network", "process"]),
     // Black boxes: they must not link what they test.
     ("prerequisites", &[]),

@@ -14,7 +14,6 @@
 pub mod admission;
 pub mod audit;
 pub mod auth;
-pub mod gather;
 pub mod options;
 pub mod outbound;
 pub mod pipeline;
@@ -27,6 +26,7 @@ mod testing;
 
 pub use auth::{Authenticator, Authorizer, User};
 pub use barque_api::patch::PatchType as PatchKind;
+pub use barque_outbound::gather;
 pub use options::PipelineOptions;
 pub use pipeline::history;
 pub use pipeline::{

@@ -13,7 +13,6 @@ use http_body_util::Full;
 use reqwest::Url;
 use serde_json::{Map, Value};
 
-use crate::outbound::proxy::{self, Proxies};
 use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, Trust};
 
 /// Longest wait for an answer.
@@ -52,26 +51,14 @@ pub struct Server {
     bearer: Option<Arc<str>>,
     url: String,
     timeout: Duration,
-    proxies: Proxies,
 }
 
 impl Server {
     /// A server that is trusted by an authority (PEM), or by the machine's.
-    /// Documents are fetched through the proxy that the environment names.
     #[must_use]
     pub fn at(outbound: Arc<Outbound>, url: &str, authority: Option<&str>) -> Self {
         let trust = authority.map_or(Trust::System, |pem| Trust::Bundle(Arc::from(pem.as_bytes())));
-        let proxies = Proxies::from_variables(|name| std::env::var(name).ok());
-        Self {
-            outbound,
-            trust,
-            identity: None,
-            server_name: None,
-            bearer: None,
-            url: url.to_owned(),
-            timeout: TIMEOUT,
-            proxies,
-        }
+        Self { outbound, trust, identity: None, server_name: None, bearer: None, url: url.to_owned(), timeout: TIMEOUT }
     }
 
     /// A server as a kubeconfig names it; see [`kubeconfig_server`].
@@ -86,7 +73,6 @@ impl Server {
             bearer,
             url,
             timeout: TIMEOUT,
-            proxies: Proxies::default(),
         }
     }
 
@@ -96,11 +82,6 @@ impl Server {
         Self { timeout, ..self }
     }
 
-    fn limits(&self) -> CallLimits {
-        CallLimits { timeout: self.timeout, max_bytes: MAX_ANSWER_BYTES }
-    }
-
-    /// One request without a proxy.
     async fn exchange(
         &self,
         url: &str,
@@ -118,7 +99,8 @@ impl Server {
             }
         }
         let request = request.body(Full::new(body.unwrap_or_default())).map_err(|error| error.to_string())?;
-        self.outbound.exchange(&to.peer, request, self.limits()).await.map_err(|error| error.to_string())
+        let limits = CallLimits { timeout: self.timeout, max_bytes: MAX_ANSWER_BYTES };
+        self.outbound.exchange(&to.peer, request, limits).await.map_err(|error| error.to_string())
     }
 
     /// Fetches a document, following redirects. Credentials go only to the first origin.
@@ -126,12 +108,7 @@ impl Server {
         let mut url = Url::parse(first).map_err(|error| format!("unable to parse URL {first:?}: {error}"))?;
         let origin = url.origin();
         for _ in 0..=MAX_REDIRECTS {
-            let response = match self.proxies.for_url(&url) {
-                Some(via) => {
-                    proxy::get(via, &url, &self.trust, self.limits()).await.map_err(|error| error.to_string())?
-                }
-                None => self.exchange(url.as_str(), None, url.origin() == origin).await?,
-            };
+            let response = self.exchange(url.as_str(), None, url.origin() == origin).await?;
             match redirect_target(&url, &response)? {
                 Some(next) => url = next,
                 None => return successful(url.as_str(), response),
@@ -333,13 +310,15 @@ mod tests {
     async fn documents_are_fetched_across_redirects_and_through_a_proxy() {
         let cluster = crate::testing::Cluster::start().await;
         let origin = redirecting_server().await;
-        let proxies = Proxies::from_variables(|name| (name == "HTTP_PROXY").then(|| origin.clone()));
-        let server = Server { proxies, ..Server::at(Arc::clone(cluster.pipeline.outbound()), &origin, None) };
+        let mut outbound = Outbound::new(Arc::clone(&cluster.store) as Arc<dyn barque_store::Store>);
+        outbound.proxies =
+            barque_outbound::Proxies::from_variables(|name| (name == "HTTP_PROXY").then(|| origin.clone()));
+        let server = Server::at(Arc::new(outbound), "http://hook.test/keys", None);
         assert_eq!(server.get(&format!("{origin}/moved")).await.expect("fetched"), "/keys");
         let error = server.get(&format!("{origin}/loop")).await.expect_err("refused");
         assert!(error.contains("more than 10 redirects"), "{error}");
         // A proxy is sent the absolute URL.
-        let server = Server { trust: Trust::Anyone, ..server };
         assert_eq!(server.get("http://idp.test/moved").await.expect("fetched"), "http://idp.test/keys");
+        assert_eq!(server.post(Bytes::new()).await.expect("posted"), "http://hook.test/keys");
     }
 }

@@ -10,12 +10,9 @@ mod api_service;
 mod bridges;
 mod config;
 mod connect;
-mod error;
-pub(crate) mod proxy;
 mod race;
 mod resolve;
 mod route;
-mod tls;
 mod tunnel;
 
 #[cfg(test)]
@@ -32,6 +29,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use barque_api::networks::Network;
+use barque_outbound::{Proxies, client_config, client_with};
 use barque_store::Store;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -47,13 +45,11 @@ use parking_lot::Mutex;
 use tokio_rustls::TlsConnector;
 
 pub use api_service::{API_SERVICES, aggregated_by};
+pub use barque_outbound::{CallLimits, ClientIdentity, OutboundError, SharedIdentity, Trust};
 pub use config::{ClientConfig, decode_bundle};
-pub use error::OutboundError;
 pub use resolve::{Endpoint, HostPort, PodRef, ServicePort, endpoints, resolve};
-pub use tls::{ClientIdentity, SharedIdentity, Trust};
 pub use tunnel::{FromPort, PodDialer, PodPort};
 
-use crate::gather::{GatherError, gather};
 use connect::{Connector, PodAccess};
 
 /// Peers whose connections are kept, at most; the one unused for longest goes.
@@ -152,15 +148,6 @@ impl From<Peer> for Destination {
     }
 }
 
-/// What is sent, and what may come back.
-#[derive(Debug, Clone, Copy)]
-pub struct CallLimits {
-    /// Until the whole answer is here.
-    pub timeout: Duration,
-    /// Bytes of the answer's body.
-    pub max_bytes: usize,
-}
-
 /// Posts a JSON document and gives the JSON answer: all that a webhook needs.
 pub trait JsonCaller: Send + Sync + 'static {
     /// Posts `body` and gives the body of the answer.
@@ -189,13 +176,16 @@ pub struct Outbound {
     pods: Arc<ArcSwapOption<PodAccess>>,
     peers: Mutex<HashMap<Destination, Kept>>,
     clock: AtomicU64,
+    pub(crate) proxies: Proxies,
+    proxied: Mutex<HashMap<(Peer, Duration), reqwest::Client>>,
 }
 
 impl Outbound {
     /// A client that resolves Services through the store.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { store, pods: Arc::default(), peers: Mutex::default(), clock: AtomicU64::new(0) }
+        let (proxies, clock) = (Proxies::from_environment(), AtomicU64::new(0));
+        Self { store, pods: Arc::default(), peers: Mutex::default(), clock, proxies, proxied: Mutex::default() }
     }
 
     /// From now on, reaches Pods through their agents where this machine has no
@@ -205,7 +195,7 @@ impl Outbound {
     }
 
     /// Sends a request and waits for the whole answer. The request's URI needs
-    /// path and query only.
+    /// path and query only. The environment's proxies apply.
     ///
     /// # Errors
     /// When there is no answer within the limits. Any status is an answer.
@@ -219,20 +209,40 @@ impl Outbound {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: std::error::Error + Send + Sync + 'static,
     {
-        let exchange = async {
-            let (parts, body) = self.open(peer, request).await?.into_parts();
-            match gather(body, limits.max_bytes).await {
-                Ok(bytes) => Ok(Response::from_parts(parts, bytes)),
-                Err(GatherError::TooLarge) => Err(OutboundError::TooLarge { limit: limits.max_bytes }),
-                Err(GatherError::Broken(error)) => Err(OutboundError::Broken(chain(&error))),
-            }
+        let Some(client) = self.proxy_client(peer, limits.timeout)? else {
+            return limits.receive(self.open(peer, request)).await;
         };
-        tokio::time::timeout(limits.timeout, exchange).await.unwrap_or(Err(OutboundError::DeadlineExceeded))
+        let request = addressed(request, &peer.location)?;
+        barque_outbound::exchange(&client, request, limits).await.map_err(|error| match error {
+            OutboundError::Broken(problem) => OutboundError::Broken(format!("through the proxy: {problem}")),
+            other => other,
+        })
+    }
+
+    /// The client for a peer that is reached through a proxy. A Service never is.
+    fn proxy_client(&self, peer: &Peer, timeout: Duration) -> Result<Option<reqwest::Client>, OutboundError> {
+        let is_proxied = matches!(peer.location, Location::Host { .. })
+            && reqwest::Url::parse(&peer.location.origin()).is_ok_and(|url| self.proxies.for_url(&url).is_some());
+        if !is_proxied {
+            return Ok(None);
+        }
+        let (mut clients, key) = (self.proxied.lock(), (peer.clone(), timeout));
+        if let Some(client) = clients.get(&key) {
+            return Ok(Some(client.clone()));
+        }
+        let tls = client_config(&peer.trust, peer.identity.as_ref(), peer.server_name.as_deref(), true)?;
+        let client = client_with(tls, self.proxies.clone(), timeout).build();
+        let client = client.map_err(|error| OutboundError::broken(&error))?;
+        if clients.len() >= MAX_PEERS {
+            clients.clear();
+        }
+        clients.insert(key, client.clone());
+        Ok(Some(client))
     }
 
     /// Sends a request and gives the answer as soon as its head is there; the
     /// body may be a stream without end, or an upgraded connection. There is
-    /// no time-out besides that of the dial.
+    /// no time-out besides that of the dial, and no proxy.
     ///
     /// # Errors
     /// When there is no answer. Any status is an answer.
@@ -251,16 +261,11 @@ impl Outbound {
         B::Error: std::error::Error + Send + Sync + 'static,
     {
         let client = self.client(to)?;
-        let (mut parts, body) = request.into_parts();
-        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        parts.uri = format!("{}{path}", to.peer.location.origin())
-            .parse::<Uri>()
-            .map_err(|error| OutboundError::Config(error.to_string()))?;
-        parts.version = http::Version::HTTP_11;
-        let body = BoxedBody::new(body.map_err(io::Error::other));
-        client.request(Request::from_parts(parts, body)).await.map_err(|error| of_client(&error))
+        let request = addressed(request, &to.peer.location)?.map(|body| BoxedBody::new(body.map_err(io::Error::other)));
+        client.request(request).await.map_err(|error| of_client(&error))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "dials Services and Pods too, with the outbound client's TLS")]
     fn client(&self, to: &Destination) -> Result<Client<Connector, BoxedBody>, OutboundError> {
         let used = self.clock.fetch_add(1, Ordering::Relaxed);
         let mut peers = self.peers.lock();
@@ -270,7 +275,7 @@ impl Outbound {
         }
         let peer = &to.peer;
         let tls = if peer.location.speaks_tls() {
-            let config = tls::client_config(&peer.trust, peer.identity.as_ref(), peer.http1_only)?;
+            let config = client_config(&peer.trust, peer.identity.as_ref(), None, peer.http1_only)?;
             Some(TlsConnector::from(Arc::new(config)))
         } else {
             None
@@ -327,6 +332,15 @@ impl JsonCaller for Outbound {
     }
 }
 
+/// The request with an absolute URI.
+fn addressed<B>(mut request: Request<B>, to: &Location) -> Result<Request<B>, OutboundError> {
+    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    let uri = format!("{}{path}", to.origin()).parse::<Uri>();
+    *request.uri_mut() = uri.map_err(|error| OutboundError::Config(error.to_string()))?;
+    *request.version_mut() = http::Version::HTTP_11;
+    Ok(request)
+}
+
 /// The cause below the HTTP client's own error, in its own words.
 fn of_client(error: &hyper_util::client::legacy::Error) -> OutboundError {
     let mut source = error.source();
@@ -336,19 +350,5 @@ fn of_client(error: &hyper_util::client::legacy::Error) -> OutboundError {
         }
         source = cause.source();
     }
-    OutboundError::Broken(chain(error))
-}
-
-/// An error with all its causes.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let next = cause.to_string();
-        if !text.ends_with(&next) {
-            text = format!("{text}: {next}");
-        }
-        source = cause.source();
-    }
-    text
+    OutboundError::broken(error)
 }

@@ -68,8 +68,22 @@ impl OutboundError {
         matches!(self, Self::DeadlineExceeded)
     }
 
+    /// A broken connection: an error with all its causes.
+    pub fn broken(error: &dyn std::error::Error) -> Self {
+        let mut text = error.to_string();
+        let mut source = error.source();
+        while let Some(cause) = source {
+            let next = cause.to_string();
+            if !text.ends_with(&next) {
+                text = format!("{text}: {next}");
+            }
+            source = cause.source();
+        }
+        Self::Broken(text)
+    }
+
     /// The same error once more, out of the grip of the HTTP client.
-    pub(super) fn again(&self) -> Self {
+    pub fn again(&self) -> Self {
         match self {
             Self::Dial { address, source } => {
                 let source = io::Error::new(source.kind(), source.to_string());
@@ -85,7 +99,7 @@ impl OutboundError {
     }
 
     /// An error of the TLS layer while a connection is made.
-    pub(super) fn handshake(error: &io::Error, host: &str) -> Self {
+    pub fn handshake(error: &io::Error, host: &str) -> Self {
         let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
             return Self::Broken(match error.kind() {
                 io::ErrorKind::UnexpectedEof => "EOF".to_owned(),

@@ -4,18 +4,13 @@
 
 use std::net::IpAddr;
 
-use bytes::Bytes;
-use http::Response;
-use http::header::ACCEPT;
 use ipnet::IpNet;
 use reqwest::Url;
 
-use super::{CallLimits, OutboundError, Trust, chain, tls};
-use crate::gather::{GatherError, gather};
-
 /// The proxy settings. Not `Debug`, since the URLs may hold passwords.
-#[derive(Default)]
-pub(crate) struct Proxies {
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Proxies {
     https: Option<Url>,
     http: Option<Url>,
     /// `NO_PROXY`, in lower case.
@@ -23,8 +18,13 @@ pub(crate) struct Proxies {
 }
 
 impl Proxies {
+    /// Reads the variables of this process.
+    pub fn from_environment() -> Self {
+        Self::from_variables(|name| std::env::var(name).ok())
+    }
+
     /// Reads the variables through `lookup`. An upper-case name wins unless its value is empty.
-    pub(crate) fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
         let read = |name: &str| {
             let set = |name: &str| lookup(name).filter(|value| !value.is_empty());
             set(name).or_else(|| set(&name.to_ascii_lowercase()))
@@ -32,9 +32,11 @@ impl Proxies {
         let proxy = |name: &str| {
             let value = read(name)?;
             let value = if value.contains("://") { value } else { format!("http://{value}") };
-            Url::parse(&value)
-                .inspect_err(|error| tracing::warn!(%error, variable = name, "ignoring an invalid proxy URL"))
-                .ok()
+            let url = Url::parse(&value).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+            if url.is_none() {
+                tracing::warn!(variable = name, "ignoring an invalid proxy URL; it must be HTTP or HTTPS");
+            }
+            url
         };
         Self {
             https: proxy("HTTPS_PROXY"),
@@ -44,7 +46,7 @@ impl Proxies {
     }
 
     /// The proxy for a URL; `None` to connect directly.
-    pub(crate) fn for_url(&self, url: &Url) -> Option<&Url> {
+    pub fn for_url(&self, url: &Url) -> Option<&Url> {
         let proxy = if url.scheme() == "https" { self.https.as_ref() } else { self.http.as_ref() }?;
         let (host, port) = (url.host_str()?, url.port_or_known_default()?);
         let direct = host == "localhost"
@@ -82,33 +84,6 @@ fn excludes(entry: &str, host: &str, port: u16) -> bool {
         .is_some_and(|rest| rest.ends_with('.') || (rest.is_empty() && subdomains_only.is_none()))
 }
 
-/// Fetches a JSON document through a proxy. Any status is a response; redirects are not followed.
-pub(crate) async fn get(
-    proxy: &Url,
-    url: &Url,
-    trust: &Trust,
-    limits: CallLimits,
-) -> Result<Response<Bytes>, OutboundError> {
-    if !matches!(proxy.scheme(), "http" | "https") {
-        return Err(OutboundError::Config(format!("unsupported proxy scheme {:?}", proxy.scheme())));
-    }
-    let broken = |error: reqwest::Error| OutboundError::Broken(format!("through the proxy: {}", chain(&error)));
-    let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::client_config(trust, None, true)?)
-        .proxy(reqwest::Proxy::all(proxy.as_str()).map_err(broken)?)
-        .redirect(reqwest::redirect::Policy::none())
-        .timeout(limits.timeout)
-        .build()
-        .map_err(broken)?;
-    let response = client.get(url.as_str()).header(ACCEPT, "application/json").send().await.map_err(broken)?;
-    let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
-    match gather(body, limits.max_bytes).await {
-        Ok(bytes) => Ok(Response::from_parts(parts, bytes)),
-        Err(GatherError::TooLarge) => Err(OutboundError::TooLarge { limit: limits.max_bytes }),
-        Err(GatherError::Broken(error)) => Err(broken(error)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,6 +102,7 @@ mod tests {
         assert_eq!(chosen(&variables, "https://idp.test").as_deref(), Some("http://a.test:1/"));
         assert_eq!(chosen(&variables, "http://idp.test").as_deref(), Some("http://c.test:3/"));
         assert_eq!(chosen(&variables[2..], "https://idp.test"), None);
+        assert_eq!(chosen(&[("HTTPS_PROXY", "socks5://a.test:1")], "https://idp.test"), None);
     }
 
     #[test]

@@ -1,21 +1,20 @@
 //! Whom an outgoing connection trusts, and as whom it shows itself.
 
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use rustls::client::WebPkiServerVerifier;
+use barque_process::{errors, files};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
-use super::OutboundError;
+use crate::error::OutboundError;
 
 /// Whose certificates are believed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -72,15 +71,16 @@ impl std::fmt::Debug for ClientIdentity {
     }
 }
 
-/// The TLS configuration of a connection.
-pub(super) fn client_config(
+/// The TLS configuration of a connection. `server_name` is verified instead of the host's name.
+pub fn client_config(
     trust: &Trust,
     identity: Option<&ClientIdentity>,
+    server_name: Option<&str>,
     http1_only: bool,
 ) -> Result<ClientConfig, OutboundError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = Arc::new(Verifier::new(trust, &provider)?);
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+    let verifier = Arc::new(Verifier::new(trust, server_name, provider.signature_verification_algorithms)?);
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| OutboundError::Tls(error.to_string()))?
         .dangerous()
@@ -108,10 +108,19 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-/// The machine's authorities, read once.
-fn system_roots() -> &'static [CertificateDer<'static>] {
-    static ROOTS: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
-    ROOTS.get_or_init(|| rustls_native_certs::load_native_certs().certs)
+/// The certificates of a bundle, of which at least one must be usable as a CA.
+fn bundle(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all = certificates(pem)?;
+    let (usable, _) = RootCertStore::empty().add_parsable_certificates(all.iter().cloned());
+    if usable == 0 { Err("there is no usable certificate in it".to_owned()) } else { Ok(all) }
+}
+
+/// The PEM text of a CA file, which must hold a usable certificate.
+pub fn read_ca_file(path: &Path) -> Result<String, OutboundError> {
+    let unusable = |problem: String| OutboundError::Certificate { what: "unusable CA file", problem };
+    let pem = files::read_text(path).map_err(|error| unusable(errors::chain(&error)))?;
+    bundle(pem.as_bytes()).map_err(|problem| unusable(format!("{}: {problem}", path.display())))?;
+    Ok(pem)
 }
 
 /// Checks as usual, but also believes a certificate that the bundle names
@@ -120,32 +129,28 @@ fn system_roots() -> &'static [CertificateDer<'static>] {
 #[derive(Debug)]
 struct Verifier {
     /// `None` when nobody is checked.
-    strict: Option<Arc<WebPkiServerVerifier>>,
+    roots: Option<RootCertStore>,
     pinned: Vec<CertificateDer<'static>>,
+    name: Option<ServerName<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    fn new(trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Self, OutboundError> {
-        let algorithms = provider.signature_verification_algorithms;
-        let problem = |problem: String| OutboundError::Certificate { what: "the CA bundle", problem };
-        let (roots, pinned) = match trust {
-            Trust::Anyone => return Ok(Self { strict: None, pinned: Vec::new(), algorithms }),
-            Trust::System => (system_roots().to_vec(), Vec::new()),
+    #[expect(clippy::disallowed_methods, reason = "this is the one place that reads the machine's CAs")]
+    fn new(trust: &Trust, name: Option<&str>, algorithms: WebPkiSupportedAlgorithms) -> Result<Self, OutboundError> {
+        let pinned = match trust {
+            Trust::Anyone => return Ok(Self { roots: None, pinned: Vec::new(), name: None, algorithms }),
+            // A machine without CAs can still reach `http` URLs.
+            Trust::System => rustls_native_certs::load_native_certs().certs,
             Trust::Bundle(pem) => {
-                let all = certificates(pem).map_err(problem)?;
-                (all.clone(), all)
+                bundle(pem).map_err(|problem| OutboundError::Certificate { what: "the CA bundle", problem })?
             }
         };
-        let mut store = RootCertStore::empty();
-        let (usable, _) = store.add_parsable_certificates(roots);
-        if usable == 0 {
-            return Err(problem("there is no usable certificate in it".to_owned()));
-        }
-        let strict = WebPkiServerVerifier::builder_with_provider(Arc::new(store), Arc::clone(provider))
-            .build()
-            .map_err(|error| problem(error.to_string()))?;
-        Ok(Self { strict: Some(strict), pinned, algorithms })
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(pinned.iter().cloned());
+        let name = name.map(|name| ServerName::try_from(name.to_owned())).transpose();
+        let name = name.map_err(|error| OutboundError::Config(format!("tls-server-name: {error}")))?;
+        Ok(Self { roots: Some(roots), pinned, name, algorithms })
     }
 }
 
@@ -155,19 +160,18 @@ impl ServerCertVerifier for Verifier {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(strict) = &self.strict else { return Ok(ServerCertVerified::assertion()) };
-        match strict.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            Err(error) if !self.pinned.iter().any(|pinned| pinned.as_ref() == end_entity.as_ref()) => Err(error),
-            Err(_) => {
-                check_validity(end_entity, now)?;
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            verified => verified,
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        if self.pinned.iter().any(|pinned| pinned.as_ref() == end_entity.as_ref()) {
+            check_validity(end_entity, now)?;
+        } else {
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
         }
+        verify_server_name(&parsed, self.name.as_ref().unwrap_or(server_name))?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
