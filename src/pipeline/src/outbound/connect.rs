@@ -14,7 +14,6 @@ use barque_api::networks::Network;
 use barque_store::Store;
 use futures::FutureExt as _;
 use http::Uri;
-use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
@@ -54,10 +53,22 @@ pub(super) struct PodAccess {
     pub ranges: Vec<Network>,
 }
 
-/// A TCP connection or a tunnel.
-pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+/// A TCP connection or a tunnel, or TLS over one.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {
+    fn is_http2(&self) -> bool {
+        false
+    }
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}
+impl Transport for TcpStream {}
+
+impl Transport for Tunnel {}
+
+impl Transport for TlsStream<Box<dyn Transport>> {
+    fn is_http2(&self) -> bool {
+        self.get_ref().1.alpn_protocol() == Some(b"h2")
+    }
+}
 
 /// Makes the connections of one peer.
 #[derive(Clone)]
@@ -186,14 +197,11 @@ impl Connector {
     }
 
     async fn secure(&self, stream: Box<dyn Transport>) -> Result<Stream, OutboundError> {
-        let Some(connector) = &self.tls else { return Ok(Stream::Plain(TokioIo::new(stream))) };
+        let Some(connector) = &self.tls else { return Ok(TokioIo::new(stream)) };
         let name = ServerName::try_from(self.server_name.clone())
             .map_err(|_| OutboundError::Config(format!("{:?} is not the name of a server", self.server_name)))?;
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await {
-            Ok(Ok(stream)) => {
-                let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                Ok(Stream::Tls { stream: Box::new(TokioIo::new(stream)), http2 })
-            }
+            Ok(Ok(stream)) => Ok(TokioIo::new(Box::new(stream) as Box<dyn Transport>)),
             Ok(Err(error)) => Err(OutboundError::handshake(&error, &self.server_name)),
             Err(_) => Err(OutboundError::Tls("net/http: TLS handshake timeout".to_owned())),
         }
@@ -257,48 +265,10 @@ impl Service<Uri> for Connector {
 }
 
 /// A connection, with or without TLS.
-pub(super) enum Stream {
-    Plain(TokioIo<Box<dyn Transport>>),
-    Tls { stream: Box<TokioIo<TlsStream<Box<dyn Transport>>>>, http2: bool },
-}
+type Stream = TokioIo<Box<dyn Transport>>;
 
-impl Connection for Stream {
+impl Connection for Box<dyn Transport> {
     fn connected(&self) -> Connected {
-        match self {
-            Self::Tls { http2: true, .. } => Connected::new().negotiated_h2(),
-            Self::Plain(_) | Self::Tls { .. } => Connected::new(),
-        }
-    }
-}
-
-impl Read for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Tls { stream, .. } => Pin::new(stream.as_mut()).poll_read(cx, buf),
-        }
-    }
-}
-
-impl Write for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Tls { stream, .. } => Pin::new(stream.as_mut()).poll_write(cx, buf),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tls { stream, .. } => Pin::new(stream.as_mut()).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tls { stream, .. } => Pin::new(stream.as_mut()).poll_shutdown(cx),
-        }
+        if self.is_http2() { Connected::new().negotiated_h2() } else { Connected::new() }
     }
 }
