@@ -228,7 +228,7 @@ fn provider(
         required_claims: config.required_claims.clone(),
         algorithms: config.signing_algs.iter().map(algorithm).collect::<Result<_, _>>()?,
     };
-    let authority = config.ca_file.as_deref().map(files::read_text).transpose()?;
+    let authority = config.ca_file.as_deref().map(policy_files::oidc_ca).transpose()?;
     let remote = Server::at(Arc::clone(pipeline.outbound()), &config.issuer_url, authority.as_deref());
     let (provider, world) = (options.provider(), pipeline.world().clone());
     Ok(OidcAuthenticator::new(provider, Arc::new(options), Arc::new(remote), world, audiences))

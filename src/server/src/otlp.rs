@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_config::ServerConfig;
+use barque_outbound::OutboundError;
 use barque_store::trace::{Finished, SpanKind, Tracer};
+use reqwest::redirect::Policy;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -28,8 +30,13 @@ pub fn start(config: &ServerConfig, world: &World, shutdown: CancellationToken) 
     tokio::spawn(send(endpoint, config.name.clone(), spans, shutdown));
 }
 
+fn client() -> Result<reqwest::Client, OutboundError> {
+    let builder = barque_outbound::client(None, TIMEOUT)?.timeout(TIMEOUT).redirect(Policy::default());
+    builder.build().map_err(|error| OutboundError::broken(&error))
+}
+
 async fn send(endpoint: String, master: String, mut spans: mpsc::Receiver<Finished>, shutdown: CancellationToken) {
-    let client = match reqwest::Client::builder().timeout(TIMEOUT).build() {
+    let client = match client() {
         Ok(client) => client,
         Err(error) => {
             warn!(%error, "traces cannot be sent");

@@ -35,6 +35,11 @@ pub(crate) fn check_pem(config: &ServerConfig) -> Result<(), ConfigError> {
     holds::<PrivateKeyDer<'static>>("tls.key", &config.tls.key, "unencrypted private key")
 }
 
+pub(crate) fn oidc_ca(path: &Path) -> Result<String, ConfigError> {
+    barque_outbound::read_ca_file(path)
+        .map_err(|error| ConfigError::Option { option: "auth.oidc.caFile", problem: error.to_string() })
+}
+
 pub(crate) fn tokens(path: &Path) -> Result<TokenFile, ConfigError> {
     let describe = |TokenFileError::Line { line, problem }: &TokenFileError| format!("line {line}: {problem}");
     let tokens = TokenFile::parse(&files::read_text(path)?).map_err(|error| ConfigError::Option {
@@ -97,7 +102,9 @@ pub fn check(config: &ServerConfig, dry_run: bool) -> Result<(), Problem> {
     })?;
     file("auth.tokenWebhook.kubeconfig", auth.token_webhook.as_ref().map(|it| &it.kubeconfig), kubeconfig)?;
     file("auth.authorization.webhook.kubeconfig", authorizers.webhook.as_ref().map(|it| &it.kubeconfig), kubeconfig)?;
-    file("auth.oidc.caFile", auth.oidc.as_ref().and_then(|it| it.ca_file.as_ref()), text)?;
+    file("auth.oidc.caFile", auth.oidc.as_ref().and_then(|it| it.ca_file.as_ref()), &|path| {
+        Ok(oidc_ca(path).map(drop)?)
+    })?;
     file("auth.requestHeader.ca", auth.request_header.as_ref().map(|it| &it.ca), text)?;
     file("auth.serviceAccounts.signingKey", auth.service_accounts.signing_key.as_ref(), text)?;
     for key in &auth.service_accounts.verification_keys {

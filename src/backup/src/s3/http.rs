@@ -1,53 +1,18 @@
 //! Sends signed requests, with timeouts and size limits.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use barque_process::files;
-use barque_settings::ConfigError;
 use bytes::Bytes;
-use reqwest::{Client, RequestBuilder, Response, redirect};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use reqwest::{RequestBuilder, Response};
 use tokio::time::timeout;
 
 use super::error::S3Error;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a response's head, and for each piece of its body.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A page of a thousand keys is far smaller.
 const MAX_DOCUMENT_BYTES: usize = 8 << 20;
 const MAX_CODE_BYTES: usize = 64;
-
-/// A client that trusts the CAs in the file, or else the machine's.
-pub(super) fn client(ca_file: Option<&Path>) -> Result<Client, S3Error> {
-    let invalid = |problem: String| ConfigError::Option { option: "backup.s3.caFile", problem };
-    let certificates: Vec<CertificateDer<'static>> = match ca_file {
-        Some(path) => CertificateDer::pem_slice_iter(files::read_text(path)?.as_bytes()).flatten().collect(),
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    if ca_file.is_some() && roots.is_empty() {
-        return Err(invalid("holds no certificate in PEM".to_owned()).into());
-    }
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| invalid(error.to_string()))?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Client::builder()
-        .tls_backend_preconfigured(tls)
-        .connect_timeout(CONNECT_TIMEOUT)
-        // A signature holds for one host.
-        .redirect(redirect::Policy::none())
-        .no_proxy()
-        .build()
-        .map_err(S3Error::unreachable)
-}
 
 /// Sends a request. Any status but success is an error.
 pub(super) async fn send(action: &'static str, request: RequestBuilder, wait: Duration) -> Result<Response, S3Error> {

@@ -81,9 +81,11 @@ impl Bucket {
         let invalid = |problem: String| ConfigError::Option { option: "backup.s3.endpoint", problem };
         let endpoint = Url::parse(&config.endpoint).map_err(|error| invalid(error.to_string()))?;
         let urls = rusty_s3::Bucket::new(endpoint, UrlStyle::Path, config.bucket.clone(), config.region.clone());
+        let client = barque_outbound::client(config.ca_file.as_deref(), PART_TIMEOUT)
+            .map_err(|error| ConfigError::Option { option: "backup.s3.caFile", problem: error.to_string() })?;
         Ok(Self {
             urls: urls.map_err(|error| invalid(error.to_string()))?,
-            client: http::client(config.ca_file.as_deref())?,
+            client: client.build().map_err(S3Error::unreachable)?,
             credentials: credentials::load(config.credentials_file.as_deref())?,
             prefix: config.prefix.split('/').filter(|part| !part.is_empty()).flat_map(|part| [part, "/"]).collect(),
             location: config.location(),
@@ -252,5 +254,8 @@ impl<'a> Parts<'a> {
     }
 }
 
+#[cfg(test)]
+#[path = "../../../outbound/src/testing.rs"]
+mod testing;
 #[cfg(test)]
 mod tests;

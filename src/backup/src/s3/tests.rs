@@ -86,6 +86,20 @@ async fn a_large_file_goes_in_parts_and_a_failed_upload_is_aborted() {
     }
 }
 
+/// Keeps out the refusal of a self-signed certificate that webhooks accept.
+#[tokio::test]
+async fn the_endpoint_is_verified_like_any_outbound_server() {
+    let credentials = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(credentials.path(), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+    testing::check_verification(async |endpoint: String, ca_file: std::path::PathBuf| {
+        let (ca_file, credentials_file) = (Some(ca_file), Some(credentials.path().to_owned()));
+        let config = S3Config { endpoint, bucket: "backups".into(), ca_file, credentials_file, ..S3Config::default() };
+        Bucket::open(&config)?.delete("k").await?;
+        Ok(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn errors_hold_no_credentials() {
     let refusal = "<Error><Code>SignatureDoesNotMatch</Code><AWSAccessKeyId>the-id</AWSAccessKeyId></Error>";

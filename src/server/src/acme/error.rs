@@ -5,8 +5,8 @@ use std::time::Duration;
 use barque_api::StatusError;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
+use barque_outbound::OutboundError;
 use barque_pki::PkiError;
-use barque_process::files::FileError;
 use barque_store::StoreError;
 use instant_acme::Problem;
 
@@ -72,9 +72,7 @@ pub enum Error {
     #[error("the order did not finish in time")]
     Timeout,
     #[error("cannot read acme.caFile")]
-    CaFile(#[from] FileError),
-    #[error("acme.caFile holds no certificate in PEM")]
-    EmptyCaFile,
+    CaFile(#[source] OutboundError),
     #[error("cannot set up the HTTPS client")]
     Client(#[from] reqwest::Error),
     #[error("the account's Secret kube-system/{0} is unreadable; delete it to register a new account")]
