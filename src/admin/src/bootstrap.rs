@@ -51,6 +51,7 @@ pub enum RequestError {
 }
 
 /// Fetches the authority's certificates, and gives those that the token names.
+#[expect(clippy::disallowed_methods, reason = "talks only to a master")]
 async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'static>>, RequestError> {
     let http = |source| RequestError::Http { server: server.to_owned(), source };
     // Who answers is not known yet; what it says is checked by the hash.
@@ -78,6 +79,7 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
 }
 
 /// A client that talks to the token's cluster and to nobody else.
+#[expect(clippy::disallowed_methods, reason = "talks only to masters")]
 pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
     let tls = Verifier::control_plane(authority(&completed(server), token).await?).client();
     let tls = tls.map_err(|error| RequestError::Answer { server: server.to_owned(), problem: error.to_string() })?;

@@ -140,6 +140,7 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Runs the user's credential plugin, if there is one. Needs a Tokio runtime.
+    #[expect(clippy::disallowed_methods, reason = "talks only to masters")]
     pub fn new(selected: &Selected, connect_timeout: Duration) -> Result<Self, BoxError> {
         let mut config = settings(selected)?;
         let auth = config.auth_layer().map_err(TransportError::from)?;

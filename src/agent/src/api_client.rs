@@ -105,6 +105,7 @@ impl ApiClient {
         Ok(result)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "talks only to a master")]
     fn master(&self, address: SocketAddr) -> Result<Master, Failure> {
         let credentials = [barque_node::tls::pem(&self.tls.ca)?, barque_node::tls::pem(&self.tls.cert)?];
         let current = self.current.lock().clone();

@@ -171,6 +171,7 @@ pub fn lazy_channel(address: &str, authority: &Path, client: &CertificatePaths) 
 ///
 /// # Errors
 /// When the files cannot be used.
+#[expect(clippy::disallowed_methods, reason = "talks only to masters")]
 pub fn http_client(authority: &Path, client: &CertificatePaths) -> Result<reqwest::Client, TlsError> {
     let verifier = Verifier::control_plane(certificates(&files::read_text(authority)?, "authority")?);
     let tls = https_config(verifier, &files::read_text(&client.certificate)?, &files::read_text(&client.key)?)?;

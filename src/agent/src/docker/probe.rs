@@ -249,6 +249,7 @@ async fn body(mut response: reqwest::Response) -> reqwest::Result<String> {
 
 /// A client that believes every certificate, as upstream's probes do, and
 /// follows redirects only as long as they stay with their server.
+#[expect(clippy::disallowed_methods, reason = "probes Pods")]
 fn client() -> Result<&'static reqwest::Client, String> {
     static CLIENT: OnceLock<Result<reqwest::Client, String>> = OnceLock::new();
     let client = CLIENT.get_or_init(|| {

@@ -36,6 +36,7 @@ pub struct Prober {
 
 impl Prober {
     /// A request that outlasts the timeout has failed. This also bounds the requests in flight.
+    #[expect(clippy::disallowed_methods, reason = "talks only to the drill's own Pods")]
     pub fn new(namespace: &str, timeout: Duration) -> Result<Self, DrillError> {
         let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).timeout(timeout).build();

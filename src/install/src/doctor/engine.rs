@@ -16,6 +16,7 @@ pub(super) struct Engine {
 }
 
 impl Engine {
+    #[expect(clippy::disallowed_methods, reason = "talks only to the Docker socket")]
     pub(super) async fn inspect(socket: &str) -> reqwest::Result<Self> {
         // No TLS is used, so the system need not have CA certificates.
         let client = reqwest::Client::builder()

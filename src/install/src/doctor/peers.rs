@@ -54,6 +54,7 @@ pub(super) async fn round_trip(address: &str) -> Finding {
 }
 
 /// Compares this clock with a master's `Date` header; `None` without a response.
+#[expect(clippy::disallowed_methods, reason = "talks only to a master")]
 pub(super) async fn skew(url: &str) -> Option<Finding> {
     // A wrong clock makes verification fail. Nothing secret is sent, and the result is only advice.
     let client = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_danger_accept_invalid_certs(true);

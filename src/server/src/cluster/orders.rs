@@ -75,6 +75,7 @@ impl ClusterPaths {
     }
 
     /// A client for exactly this master: requests may carry keys.
+    #[expect(clippy::disallowed_methods, reason = "talks only to a master")]
     fn master_client(&self, master: &Member, addresses: &[SocketAddr]) -> Result<reqwest::Client, TlsError> {
         let pem = self.certificates.current();
         let verifier = tls::member_verifier(&pem.authority, master.id.0)?;
