@@ -1,12 +1,13 @@
-//! The driver, on a paused clock.
+//! When the driver starts passes, and what it shows of their errors.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::StatusError;
 use barque_api::world::World;
-use barque_store::{Draft, Key, MemoryStore, Op, Record, Store};
-use parking_lot::Mutex;
+use barque_store::{Draft, Key, MemoryStore, Op, Record};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -25,91 +26,79 @@ impl Client for NoClient {
     }
 }
 
-/// Fails while there is a Secret, and asks for a timer while there is a Pod.
-struct Probe(Arc<Mutex<Vec<Instant>>>);
+const DEADLINE: Duration = Duration::from_mins(1);
+const TIMER: Duration = Duration::from_millis(50);
+
+/// Sends the time and the revision of each pass. Fails while there is a Secret, and sets a timer while there is a Pod.
+struct Probe(mpsc::UnboundedSender<(Instant, u64)>);
 
 impl Loop for Probe {
     const NAME: &'static str = "probe";
     const WATCHES: &'static [&'static str] = &["pods", "secrets"];
-    const REST: Duration = Duration::from_secs(1);
+    const BACKOFF: Backoff = Backoff::new(TIMER, Duration::from_millis(400));
 
     async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
-        self.0.lock().push(Instant::now());
         let snapshot = pass.context.store.view().snapshot();
+        self.0.send((Instant::now(), snapshot.revision().0))?;
         if snapshot.count("pods") > 0 {
-            pass.again_after(Duration::from_secs(20));
+            pass.again_after(TIMER);
         }
-        if snapshot.count("secrets") > 0 { Err("the server\nrefuses".into()) } else { Ok(()) }
+        if snapshot.count("secrets") > 0 { Err("the server\x07 refuses".into()) } else { Ok(()) }
     }
 }
 
-struct Running {
-    context: DutyContext,
-    passes: Arc<Mutex<Vec<Instant>>>,
-    began: Instant,
+fn leader(term: u64) -> DutyContext {
+    let token = LeaderToken::new(Term(term), CancellationToken::new());
+    DutyContext { store: Arc::new(MemoryStore::default()), client: Arc::new(NoClient), token, world: World::system() }
 }
 
-impl Running {
-    fn start() -> Self {
-        let store = Arc::new(MemoryStore::default());
-        let token = LeaderToken::new(store.leadership().borrow().term, CancellationToken::new());
-        let context = DutyContext { store, client: Arc::new(NoClient), token, world: World::system() };
-        let (passes, driven) = (Arc::<Mutex<Vec<Instant>>>::default(), context.clone());
-        let probe = Probe(Arc::clone(&passes));
-        tokio::spawn(async move { drive(probe, &driven).await });
-        Self { context, passes, began: Instant::now() }
-    }
-
-    /// Writes, and lets so many milliseconds pass.
-    async fn write(&self, op: Op, then_ms: u64) {
-        assert_eq!(self.context.commit(Vec::new(), vec![op]).await, Ok(true));
-        sleep(Duration::from_millis(then_ms)).await;
-    }
-
-    /// In quarters of a second.
-    fn passes(&self) -> Vec<u128> {
-        self.passes.lock().iter().map(|at| (*at - self.began).as_millis() / 250).collect()
-    }
-
-    fn problems(&self, term: Term) -> Vec<String> {
-        problems(&self.context.store.view().snapshot(), term)
-    }
+/// Drives a probe, and gives its passes.
+fn start(context: &DutyContext) -> impl AsyncFnMut() -> (Instant, u64) {
+    let ((sender, mut passes), context) = (mpsc::unbounded_channel(), context.clone());
+    tokio::spawn(async move { drive(Probe(sender), &context).await });
+    async move || timeout(DEADLINE, passes.recv()).await.unwrap().unwrap()
 }
 
-fn put(resource: &str, name: &str) -> Op {
-    Op::Put(Key::new(resource, "", name), Draft::encode(&barque_api::Object::default()))
+async fn put(context: &DutyContext, resource: &str) -> bool {
+    let op = Op::Put(Key::new(resource, "", "a"), Draft::encode(&barque_api::Object::default()));
+    context.commit(Vec::new(), vec![op]).await.unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn only_watched_changes_and_timers_start_a_pass() {
-    let running = Running::start();
-    sleep(Duration::from_secs(5)).await;
-    running.write(put("nodes", "a"), 5_000).await;
-    running.write(put("pods", "a"), 100).await;
-    running.write(put("pods", "b"), 100).await;
-    running.write(put("pods", "c"), 30_000).await;
-    assert_eq!(running.passes(), [0, 40, 44, 124], "at the start, a change, two within the rest, the timer");
+    let context = leader(1);
+    let mut next = start(&context);
+    let (_, first) = next().await;
+    put(&context, "nodes").await;
+    tokio::task::yield_now().await;
+    put(&context, "pods").await;
+    let (changed, timed) = (next().await, next().await);
+    assert_eq!((changed.1, timed.1), (first + 2, first + 2));
+    assert!(timed.0 - changed.0 >= TIMER);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_failure_backs_off_and_is_shown_while_it_lasts_in_its_term() {
-    let running = Running::start();
-    let term = running.context.token.term();
-    sleep(Duration::from_secs(5)).await;
-    running.write(put("secrets", "a"), 1_000).await;
-    assert!(running.problems(term).is_empty(), "a short failure is not stored");
-    running.write(put("pods", "a"), 7_000).await;
-    assert_eq!(running.passes(), [0, 20, 21, 23, 27, 35, 51]);
-    assert_eq!(running.problems(term), ["the leader's loop `probe` fails: the serverrefuses"]);
-    assert!(running.problems(Term(term.0 + 1)).is_empty());
-    running.write(Op::Delete(Key::new("secrets", "", "a")), 15_000).await;
-    assert_eq!(running.context.store.view().snapshot().count(FAILURES.resource()), 0);
+    let context = leader(1);
+    let shown = |term| problems(&context.store.view().snapshot(), Term(term));
+    put(&context, "secrets").await;
+    let mut next = start(&context);
+    let mut last = next().await.0;
+    for factor in [1, 2, 4] {
+        let now = next().await.0;
+        assert!(now - std::mem::replace(&mut last, now) >= TIMER * factor);
+    }
+    let mut changes = context.store.view().subscribe_to(&[FAILURES.resource()]);
+    timeout(DEADLINE, changes.wait_for(|_| !shown(1).is_empty())).await.unwrap().unwrap();
+    assert_eq!(shown(1), ["the leader's loop `probe` fails: the server refuses"]);
+    assert!(shown(2).is_empty());
+    context.commit(Vec::new(), vec![Op::Delete(Key::new("secrets", "", "a"))]).await.unwrap();
+    timeout(DEADLINE, changes.wait_for(|_| shown(1).is_empty())).await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_former_leader_writes_nothing() {
-    let mut context = Running::start().context;
-    context.token = LeaderToken::new(Term(context.token.term().0 - 1), CancellationToken::new());
-    assert_eq!(context.commit(Vec::new(), vec![put("pods", "a")]).await, Ok(false));
+    let context = leader(0);
+    assert!(!put(&context, "pods").await);
     assert_eq!(context.store.view().snapshot().count("pods"), 0);
 }

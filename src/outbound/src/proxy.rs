@@ -4,27 +4,29 @@
 
 use std::net::IpAddr;
 
-use bytes::Bytes;
-use http::Response;
-use http::header::ACCEPT;
 use ipnet::IpNet;
 use reqwest::Url;
 
-use super::{CallLimits, OutboundError, Trust, chain, tls};
-use crate::gather::{GatherError, gather};
-
 /// The proxy settings. Not `Debug`, since the URLs may hold passwords.
-#[derive(Default)]
-pub(crate) struct Proxies {
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Proxies {
     https: Option<Url>,
     http: Option<Url>,
     /// `NO_PROXY`, in lower case.
     exclusions: String,
+    /// `BARQUE_PROXY_ALL`
+    is_for_all: bool,
 }
 
 impl Proxies {
+    /// Reads the variables of this process.
+    pub fn from_environment() -> Self {
+        Self::from_variables(|name| std::env::var(name).ok())
+    }
+
     /// Reads the variables through `lookup`. An upper-case name wins unless its value is empty.
-    pub(crate) fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
         let read = |name: &str| {
             let set = |name: &str| lookup(name).filter(|value| !value.is_empty());
             set(name).or_else(|| set(&name.to_ascii_lowercase()))
@@ -32,19 +34,35 @@ impl Proxies {
         let proxy = |name: &str| {
             let value = read(name)?;
             let value = if value.contains("://") { value } else { format!("http://{value}") };
-            Url::parse(&value)
-                .inspect_err(|error| tracing::warn!(%error, variable = name, "ignoring an invalid proxy URL"))
-                .ok()
+            let url = Url::parse(&value).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+            if url.is_none() {
+                tracing::warn!(variable = name, "ignoring an invalid proxy URL; it must be HTTP or HTTPS");
+            }
+            url
         };
         Self {
             https: proxy("HTTPS_PROXY"),
             http: proxy("HTTP_PROXY"),
             exclusions: read("NO_PROXY").unwrap_or_default().to_ascii_lowercase(),
+            is_for_all: lookup("BARQUE_PROXY_ALL").is_some_and(|value| match value.as_str() {
+                "true" => true,
+                "false" | "" => false,
+                _ => {
+                    tracing::warn!("ignoring BARQUE_PROXY_ALL; it must be true or false");
+                    false
+                }
+            }),
         }
     }
 
+    /// The settings for S3, ACME and webhooks: no proxy, unless `BARQUE_PROXY_ALL` is `true`. These servers are
+    /// often inside the site, and an upgrade must not send a running cluster's calls to a proxy that was set for OIDC.
+    pub fn if_for_all(&self) -> Self {
+        if self.is_for_all { self.clone() } else { Self { https: None, http: None, ..self.clone() } }
+    }
+
     /// The proxy for a URL; `None` to connect directly.
-    pub(crate) fn for_url(&self, url: &Url) -> Option<&Url> {
+    pub fn for_url(&self, url: &Url) -> Option<&Url> {
         let proxy = if url.scheme() == "https" { self.https.as_ref() } else { self.http.as_ref() }?;
         let (host, port) = (url.host_str()?, url.port_or_known_default()?);
         let direct = host == "localhost"
@@ -82,33 +100,6 @@ fn excludes(entry: &str, host: &str, port: u16) -> bool {
         .is_some_and(|rest| rest.ends_with('.') || (rest.is_empty() && subdomains_only.is_none()))
 }
 
-/// Fetches a JSON document through a proxy. Any status is a response; redirects are not followed.
-pub(crate) async fn get(
-    proxy: &Url,
-    url: &Url,
-    trust: &Trust,
-    limits: CallLimits,
-) -> Result<Response<Bytes>, OutboundError> {
-    if !matches!(proxy.scheme(), "http" | "https") {
-        return Err(OutboundError::Config(format!("unsupported proxy scheme {:?}", proxy.scheme())));
-    }
-    let broken = |error: reqwest::Error| OutboundError::Broken(format!("through the proxy: {}", chain(&error)));
-    let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::client_config(trust, None, true)?)
-        .proxy(reqwest::Proxy::all(proxy.as_str()).map_err(broken)?)
-        .redirect(reqwest::redirect::Policy::none())
-        .timeout(limits.timeout)
-        .build()
-        .map_err(broken)?;
-    let response = client.get(url.as_str()).header(ACCEPT, "application/json").send().await.map_err(broken)?;
-    let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
-    match gather(body, limits.max_bytes).await {
-        Ok(bytes) => Ok(Response::from_parts(parts, bytes)),
-        Err(GatherError::TooLarge) => Err(OutboundError::TooLarge { limit: limits.max_bytes }),
-        Err(GatherError::Broken(error)) => Err(broken(error)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,12 +112,27 @@ mod tests {
     }
 
     #[test]
+    fn s3_acme_and_webhooks_use_the_proxy_only_on_request() {
+        let url = Url::parse("https://s3.test").unwrap();
+        for (value, is_proxied) in [(None, false), (Some("false"), false), (Some("true"), true)] {
+            let proxies = Proxies::from_variables(|name| match name {
+                "HTTPS_PROXY" => Some("proxy.test:3128".to_owned()),
+                "BARQUE_PROXY_ALL" => value.map(str::to_owned),
+                _ => None,
+            });
+            assert!(proxies.for_url(&url).is_some());
+            assert_eq!(proxies.if_for_all().for_url(&url).is_some(), is_proxied);
+        }
+    }
+
+    #[test]
     fn the_scheme_selects_the_variable_and_upper_case_wins() {
         let variables =
             [("HTTPS_PROXY", "a.test:1"), ("https_proxy", "b.test:2"), ("HTTP_PROXY", ""), ("http_proxy", "c.test:3")];
         assert_eq!(chosen(&variables, "https://idp.test").as_deref(), Some("http://a.test:1/"));
         assert_eq!(chosen(&variables, "http://idp.test").as_deref(), Some("http://c.test:3/"));
         assert_eq!(chosen(&variables[2..], "https://idp.test"), None);
+        assert_eq!(chosen(&[("HTTPS_PROXY", "socks5://a.test:1")], "https://idp.test"), None);
     }
 
     #[test]
