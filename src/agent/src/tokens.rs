@@ -10,6 +10,7 @@ use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{PodToken, PodTokenRequest};
 use tokio::time::Instant;
 
+pub use crate::pods::files::{Wish, wish};
 use crate::pods::model::Desired;
 use crate::session::masters::Masters;
 use crate::state_key::StateKey;
@@ -22,12 +23,6 @@ const MASTERS_ASKED: usize = 3;
 const RETRY: Duration = Duration::from_secs(20);
 /// Tokens are renewed at this age at the latest, as by kubelets.
 const MAX_AGE: Duration = Duration::from_hours(24);
-/// Life of a token in seconds when the volume says nothing.
-const DEFAULT_SECONDS: i64 = 3_600;
-
-/// What a token is asked for: its audience ("" for the API's own) and its life
-/// in seconds.
-pub type Wish = (String, i64);
 
 /// Where tokens come from.
 #[async_trait]
@@ -98,11 +93,6 @@ fn wishes(desired: &Desired) -> Vec<Wish> {
     let sources = volumes.filter_map(|volume| volume.projected.as_ref()).flat_map(|p| p.sources.iter().flatten());
     let tokens = sources.filter_map(|source| source.service_account_token.as_ref());
     tokens.map(|token| wish(token.audience.as_deref(), token.expiration_seconds)).collect()
-}
-
-/// The wish of one source of a volume.
-pub fn wish(audience: Option<&str>, seconds: Option<i64>) -> Wish {
-    (audience.unwrap_or_default().to_owned(), seconds.unwrap_or(DEFAULT_SECONDS))
 }
 
 impl PodTokens {

@@ -3,16 +3,18 @@
 //! the same answer, and nothing is lost when an action fails or a worker
 //! starts over.
 
+mod termination;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Container, ContainerRestartRule};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
+use self::termination::{kill, stop};
 use super::backoff::{CRASH, FORGIVEN_AFTER, go_duration};
 use super::model::*;
 use super::restart::stays_stopped;
-use super::termination::{kill, stop};
 
 /// Action of a rule after which all containers of the Pod start anew.
 const RESTART_ALL: &str = "RestartAllContainers";

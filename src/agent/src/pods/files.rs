@@ -20,7 +20,13 @@ pub struct File {
 /// Files by their path within the volume.
 pub type Files = BTreeMap<String, File>;
 
+/// What a token is asked for: its audience ("" for the API's own) and its life
+/// in seconds.
+pub type Wish = (String, i64);
+
 const DEFAULT_MODE: u32 = 0o644;
+/// Life of a token in seconds when the volume says nothing.
+const DEFAULT_SECONDS: i64 = 3_600;
 
 fn mode(value: Option<i32>, default: u32) -> u32 {
     value.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(default)
@@ -65,9 +71,14 @@ pub fn files(desired: &Desired, volume: &Volume, runtime: &Runtime) -> Option<Re
     Some(Ok(all))
 }
 
+/// The wish of one source of a volume.
+pub fn wish(audience: Option<&str>, seconds: Option<i64>) -> Wish {
+    (audience.unwrap_or_default().to_owned(), seconds.unwrap_or(DEFAULT_SECONDS))
+}
+
 /// The file of a token that was asked for before.
 fn token_file(source: &ServiceAccountTokenProjection, runtime: &Runtime, default: u32) -> Result<Files, ConfigError> {
-    let wish = crate::tokens::wish(source.audience.as_deref(), source.expiration_seconds);
+    let wish = wish(source.audience.as_deref(), source.expiration_seconds);
     let token = runtime.tokens.get(&wish).ok_or_else(|| ConfigError("the token is not available yet".to_owned()))?;
     let file = File { data: token.clone().into_bytes(), mode: default };
     Ok(Files::from([(clean(&source.path)?, file)]))

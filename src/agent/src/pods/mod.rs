@@ -22,6 +22,5 @@ mod restart;
 pub(crate) mod resume;
 pub mod status;
 pub mod sysctls;
-mod termination;
 #[cfg(test)]
 pub(crate) mod testing;

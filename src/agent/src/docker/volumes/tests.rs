@@ -179,7 +179,7 @@ fn running_pods_of_an_earlier_agent_keep_their_volumes() {
 #[test]
 fn a_token_is_private_if_all_containers_can_still_read_it() {
     let (user, group) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
-    let tokens = [(crate::tokens::wish(None, None), "token".to_owned())].into();
+    let tokens = [(crate::pods::files::wish(None, None), "token".to_owned())].into();
     let runtime = Runtime { tokens, ..Runtime::default() };
     for (of_pod, of_init, expected) in [
         (json!({}), json!({"runAsUser": user}), 0o644),

@@ -6,7 +6,7 @@ use tokio::task::spawn_blocking;
 
 use super::*;
 use crate::docker::checkpoint::Checkpoint;
-use crate::tokens::Wish;
+use crate::pods::files::Wish;
 
 /// Pause after a failed write, as on a full disk. The Pod runs on meanwhile.
 const RETRY: Duration = Duration::from_secs(30);

@@ -6,8 +6,8 @@
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 
-use super::decide::{Action, Decision};
-use super::model::{ContainerRecord, Desired, Kind, Memory, Observed, later};
+use super::{Action, Decision};
+use crate::pods::model::{ContainerRecord, Desired, Kind, Memory, Observed, later};
 
 /// A SIGKILL that shows no effect is repeated after this many seconds.
 const FORCE_AGAIN_SECONDS: u64 = 10;
