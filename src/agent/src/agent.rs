@@ -21,6 +21,7 @@ use crate::address::Selector;
 use crate::assignments::Assignments;
 use crate::docker::create::Site;
 use crate::docker::engine::{self, Engine};
+use crate::docker::mounts::support::Support;
 use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
 use crate::error::AgentError;
@@ -42,6 +43,7 @@ use crate::session::masters::Masters;
 use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
+use crate::volumes::{node_local, node_volumes};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
@@ -161,13 +163,13 @@ async fn run_docker(
         );
         held.objects.clear();
     }
-    let volumes = docker::directory(&options.data_dir);
-    if let Err(error) = docker::node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
+    let volumes = node_volumes::directory(&options.data_dir);
+    if let Err(error) = node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
         tracing::warn!(%error, "cannot record the existing node-local volumes");
     }
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
-    object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));
+    object.status.get_or_insert_default().runtime_handlers = Some(Support::runtime_handlers(&info));
     object
         .metadata
         .annotations

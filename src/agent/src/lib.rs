@@ -39,6 +39,7 @@ mod state_key;
 #[cfg(test)]
 mod test_certificates;
 pub mod tokens;
+pub mod volumes;
 
 pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,

@@ -16,9 +16,9 @@ use barque_api::quantity::Quantity as Amount;
 use barque_eviction::signals::Signal;
 use barque_network::addresses::DIAL_OUT;
 
-use crate::docker::directory;
 use crate::options::Options;
 use crate::quantity;
+use crate::volumes::node_volumes::directory;
 
 /// Version the node reports, as kubelets do.
 pub const KUBELET_VERSION: &str = concat!("v1.36.0-barque.", env!("CARGO_PKG_VERSION"));

@@ -12,14 +12,17 @@ use std::path::Path;
 use barque_api::k8s_openapi::api::core::v1::Container;
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 
-pub use self::mounts::{Source, bind_file};
-pub use self::resources::{CPU_PERIOD, limit, limits};
+pub use self::mounts::bind_file;
+pub(super) use self::mounts::target;
+pub use self::resources::{CPU_PERIOD, limits};
 pub use self::sandbox::{hostname, sandbox};
 use super::labels;
 use crate::options::DockerOptions;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::expand::expand;
+pub use crate::pods::model::limit;
 use crate::pods::model::{Desired, SandboxRecord, spec_hash};
+pub use crate::volumes::Source;
 
 /// What all containers of a node have in common.
 #[derive(Debug, Clone)]

@@ -15,12 +15,12 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::DockerRuntime;
-use super::create::Source;
 use super::worker::{Shared, Worker};
 use crate::api_client::ApiClient;
 use crate::node::line_of;
 use crate::pods::decide::{Action, Decision};
 use crate::pods::model::{Desired, Volumes};
+use crate::volumes::Source;
 use crate::{AgentError, Options};
 
 /// The default of [`Options::kubelet_dir`].

@@ -8,13 +8,13 @@ use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_devices::{Error, Grant, Manager, Request, Settings};
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
 
-use super::create::bind_file;
+use super::create::{self, bind_file};
 use super::worker::Shared;
-use super::{DockerRuntime, csi, volumes};
+use super::{DockerRuntime, csi};
 use crate::member::Member;
 use crate::node::line_of;
 use crate::pods::model::{Desired, Kind};
-use crate::{AgentError, Options, quantity};
+use crate::{AgentError, Options, quantity, volumes};
 
 /// In the data directory.
 const RESOURCES_FILE: &str = "device-resources.json";
@@ -87,11 +87,11 @@ pub(super) fn variables(grants: &[Grant]) -> Vec<(String, String)> {
 
 /// Adds all but the variables. A path that the container uses already stays as it is.
 ///
-/// Call it after [`volumes::adapt`], which would relabel the host's files for SELinux.
+/// Call it after [`adapt`](super::mounts::adapt::adapt), which would relabel the host's files for SELinux.
 pub(super) fn apply(grants: &[Grant], host: &mut HostConfig) {
     for grant in grants {
         for mount in &grant.mounts {
-            let target = volumes::target(&mount.container_path);
+            let target = create::target(&mount.container_path);
             if !is_taken(host, &target) {
                 let read_only = mount.read_only.then_some(true);
                 // From version 25, Docker would make submounts read-only too.
@@ -101,7 +101,7 @@ pub(super) fn apply(grants: &[Grant], host: &mut HostConfig) {
             }
         }
         for device in &grant.devices {
-            let target = Some(volumes::target(&device.container_path));
+            let target = Some(create::target(&device.container_path));
             let devices = host.devices.get_or_insert_default();
             if devices.iter().all(|other| other.path_in_container != target) {
                 devices.push(DeviceMapping {

@@ -22,11 +22,11 @@ use futures::StreamExt as _;
 
 pub use super::exec::ExecError;
 use super::labels;
-use super::volumes::MountOptions;
 use crate::error::AgentError;
 use crate::node::address_towards;
 use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
 use crate::pods::registry::Credentials;
+use crate::volumes::{self, MountOptions};
 
 /// Longest wait for an answer of the engine, in seconds.
 const TIMEOUT_SECONDS: u64 = 120;
@@ -218,7 +218,7 @@ impl Engine {
 
     /// File on the host that takes a container's termination message.
     pub fn termination_log(&self, uid: &str, container: &str, restarts: impl std::fmt::Display) -> PathBuf {
-        super::volumes::pod_dir(&self.data_dir, uid).join("containers").join(container).join(format!("{restarts}.log"))
+        volumes::pod_dir(&self.data_dir, uid).join("containers").join(container).join(format!("{restarts}.log"))
     }
 
     /// An image, if it is there.
@@ -355,8 +355,8 @@ impl Engine {
             self.remove(&container.id).await?;
         }
         self.remove_volumes(uid).await?;
-        let dir = super::volumes::pod_dir(&self.data_dir, uid);
-        Ok(super::volumes::remove(dir).await?)
+        let dir = volumes::pod_dir(&self.data_dir, uid);
+        Ok(volumes::remove(dir).await?)
     }
 }
 

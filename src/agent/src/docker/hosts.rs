@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use super::create::hostname;
-use super::volumes::pod_dir;
 use crate::pods::model::Desired;
+use crate::volumes::pod_dir;
 
 /// Where containers expect it.
 pub const PATH: &str = "/etc/hosts";

@@ -20,9 +20,9 @@ use super::create::bind_file;
 use super::engine::{Engine, message};
 use super::labels;
 use super::registry::Images;
-use super::volumes::{VolumeError, pod_dir};
 use crate::pods::model::Desired;
 use crate::pods::registry;
+use crate::volumes::{VolumeError, pod_dir};
 
 /// Where the container that takes a copy in has its directory.
 const TARGET: &str = "/volume";
@@ -66,7 +66,7 @@ async fn make(
     // No volume can have this name.
     let part = path.with_file_name(format!("{volume}.part"));
     let text = |error: io::Error| error.to_string();
-    super::volumes::remove(part.clone()).await.map_err(text)?;
+    crate::volumes::remove(part.clone()).await.map_err(text)?;
     tokio::fs::create_dir_all(&part).await.map_err(text)?;
     copy(engine, desired.uid(), volume, &image, &part).await.map_err(|error| message(&error))?;
     tokio::fs::rename(&part, &path).await.map_err(text)

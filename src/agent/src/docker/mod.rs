@@ -4,7 +4,6 @@
 mod api_version;
 mod cgroups;
 mod checkpoint;
-mod claims;
 mod containerd;
 pub mod create;
 mod csi;
@@ -21,10 +20,9 @@ pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
+pub(crate) mod mounts;
 pub(crate) mod named_user;
 mod nfs_volumes;
-pub(crate) mod node_local;
-mod node_volumes;
 mod oom;
 mod open_files;
 mod outage;
@@ -39,8 +37,6 @@ mod storage;
 mod streams;
 pub mod teardown;
 mod usage;
-mod volume_deletion;
-pub mod volumes;
 mod worker;
 
 use std::any::Any;
@@ -61,7 +57,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
 
-pub use self::claims::directory;
 use self::create::Site;
 use self::engine::{Engine, message};
 use self::monitoring::Monitor;
@@ -76,6 +71,10 @@ use crate::pods::model::Desired;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
+pub use crate::volumes;
+pub use crate::volumes::node_volumes::directory;
+use crate::volumes::node_volumes::service::{self, Service};
+use crate::volumes::volume_deletion;
 
 /// Pause before the engine's events are asked for again.
 const EVENTS_PAUSE: Duration = Duration::from_secs(1);
@@ -347,6 +346,27 @@ impl DockerRuntime {
         self.workers.lock().values().any(|handle| uses(&handle.desired.borrow()))
     }
 
+    /// Fails while a container may still write to the volume, also one whose Pod was deleted by force.
+    fn check_idle(&self, name: &str) -> Result<(), tonic::Status> {
+        let user = self.workers.lock().values().find_map(|handle| {
+            let desired = handle.desired.borrow();
+            let phase = desired.pod.status.as_ref().and_then(|status| status.phase.as_deref());
+            let has_ended = matches!(phase, Some("Succeeded" | "Failed")) && !desired.removed;
+            let uses = desired.volumes.values().any(|volume| volume.metadata.name.as_deref() == Some(name));
+            (uses && !has_ended).then(|| desired.full_name())
+        });
+        if let Some(pod) = user {
+            return Err(tonic::Status::aborted(format!("Pod {pod} still uses the volume")));
+        }
+        let has_searched = self.orphan_search.lock().as_ref().is_some_and(|search| search.is_finished());
+        if !has_searched || self.orphans.lock().values().any(|ended| !ended.is_cancelled()) {
+            return Err(tonic::Status::aborted(
+                "the agent is still looking for containers of deleted Pods, or stopping them",
+            ));
+        }
+        Ok(())
+    }
+
     async fn remove_orphan(&self, uid: &str, grace: Duration) {
         while let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
             tracing::warn!(pod.uid = uid, error = message(&error), "cannot remove orphaned containers");
@@ -484,7 +504,8 @@ impl PodRuntime for DockerRuntime {
             }
             let (runtime, emptied) = (Arc::clone(&self), uid.clone());
             let work = self.tasks.spawn(async move {
-                let deletion = volume_deletion::run(&runtime.shared, &volume, || runtime.uses(&emptied));
+                let (data_dir, outbox) = (&runtime.shared.engine.data_dir, &runtime.shared.outbox);
+                let deletion = volume_deletion::run(data_dir, outbox, &volume, || runtime.uses(&emptied));
                 runtime.shutdown.run_until_cancelled(deletion).await;
                 runtime.emptying.lock().remove(&emptied);
             });
@@ -493,7 +514,10 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn add_services(self: Arc<Self>, routes: Routes, allowed: Arc<AllowedMasters>) -> Routes {
-        node_volumes::service::add(routes, self, allowed)
+        let (data_dir, tasks, shutdown) =
+            (self.shared.engine.data_dir.clone(), self.tasks.clone(), self.shutdown.clone());
+        let check_idle = Arc::new(move |name: &str| self.check_idle(name));
+        service::add(routes, Service { data_dir, check_idle, allowed, tasks, shutdown })
     }
 
     async fn logs(self: Arc<Self>, mut request: LogsRequest) -> Result<LogStream, tonic::Status> {

@@ -3,13 +3,13 @@
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::nfs_volumes::is_provisioned_typed;
+use bollard::query_parameters::RemoveVolumeOptions;
 use nix::errno::Errno;
 
-use super::engine::Engine;
-use super::node_local;
-use super::volumes::nfs::{Export, Negotiations};
-use super::volumes::pod_dir;
+use super::engine::{Engine, is_status, message};
 use crate::pods::model::{Desired, claim};
+use crate::volumes::nfs::{Export, Negotiations};
+use crate::volumes::{name_at_engine, node_local, pod_dir};
 
 /// The PersistentVolume behind a Pod's volume, if it is one of the NFS provisioner.
 fn provisioned<'a>(desired: &'a Desired, volume: &Volume) -> Option<&'a PersistentVolume> {
@@ -23,7 +23,7 @@ fn may_create(desired: &Desired, volume: &PersistentVolume) -> bool {
     node_local::is_unused(volume) && node_local::has_unreported_use(desired)
 }
 
-/// [`Negotiations::create_volume`], after the directory of an unused volume has been created.
+/// [`create_volume`], after the directory of an unused volume has been created.
 pub(super) async fn set_up(
     nfs: &mut Negotiations,
     engine: &Engine,
@@ -37,7 +37,7 @@ pub(super) async fn set_up(
     if is_new && creates == Some(true) {
         nfs.create_directory(export, &pod_dir(&engine.data_dir, desired.uid()), &volume.name).await?;
     }
-    let created = nfs.create_volume(engine, desired.uid(), &volume.name, export, can_mount, is_new).await;
+    let created = create_volume(nfs, engine, desired.uid(), &volume.name, export, can_mount, is_new).await;
     created.map_err(|problem| {
         if creates == Some(false) && problem.contains(Errno::ENOENT.desc()) {
             format!(
@@ -47,6 +47,38 @@ pub(super) async fn set_up(
             problem
         }
     })
+}
+
+/// Creates the engine's volume. One that exists is kept without contacting the server,
+/// unless the Pod `is_new`: then it may name a version that the server refuses.
+async fn create_volume(
+    nfs: &mut Negotiations,
+    engine: &Engine,
+    uid: &str,
+    volume: &str,
+    export: &Export,
+    can_mount: bool,
+    is_new: bool,
+) -> Result<(), String> {
+    let name = name_at_engine(uid, volume);
+    let exists = match engine.docker.inspect_volume(&name).await {
+        Ok(_) => true,
+        Err(error) if is_status(&error, 404) => false,
+        Err(error) => return Err(message(&error)),
+    };
+    if exists && !is_new {
+        return Ok(());
+    }
+    let version = nfs.version(export, &pod_dir(&engine.data_dir, uid), volume, can_mount).await?;
+    if exists {
+        match engine.docker.remove_volume(&name, None::<RemoveVolumeOptions>).await {
+            // A stopped container still refers to it.
+            Err(error) if is_status(&error, 409) => return Ok(()),
+            removed => removed.map_err(|error| message(&error))?,
+        }
+    }
+    let options = export.engine_options(version.as_deref());
+    engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use barque_dns::ResolvConf;
 use bollard::models::{ContainerCreateBody, Mount};
 
 use super::create::{Site, bind_file};
-use super::volumes::pod_dir;
 use crate::pods::model::Desired;
 use crate::services::dns::address_for;
+use crate::volumes::pod_dir;
 
 /// Where systemd-resolved lists the servers behind its stub on loopback.
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
@@ -48,7 +48,7 @@ pub async fn prepare(
     }
     let mut conf = compose(site, desired, host);
     let warnings = enforce_limits(&mut conf);
-    super::volumes::remove(directory.clone()).await?;
+    crate::volumes::remove(directory.clone()).await?;
     tokio::fs::create_dir_all(&directory).await?;
     let staged = directory.join("new");
     tokio::fs::write(&staged, conf.to_string()).await?;

@@ -6,13 +6,17 @@ use std::collections::HashMap;
 use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
-use super::create::{self, Parts, Source};
+use super::create::{self, Parts};
 use super::engine::{Engine, message};
+use super::mounts::adapt::adapt;
+use super::mounts::populate::populate;
 use super::worker::Worker;
-use super::{devices, hosts, named_user, resolv, volumes};
+use super::{devices, hosts, named_user, resolv};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
 use crate::services::variables;
+use crate::volumes;
+use crate::volumes::Source;
 
 impl Worker {
     /// Starts (the next attempt of) a container, as far as it gets: an image
@@ -52,15 +56,15 @@ impl Worker {
         let mut volumes = sources(&engine, desired, container).await?;
         volumes.extend(self.shared.csi_sources(desired));
         let support = self.mount_support().await?;
-        let (volumes, environment) = match volumes::resolve(&engine, support, desired, container, volumes, facts).await
-        {
+        let resolved = volumes::resolve(&engine.data_dir, support.mounts, desired, container, volumes, facts);
+        let (volumes, environment) = match resolved.await {
             Ok(resolved) => resolved,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
                 return Ok(());
             }
         };
-        let filled = volumes::populate(&engine, support, desired, container, &present.id, &volumes, &environment);
+        let filled = populate(&engine, support, desired, container, &present.id, &volumes, &environment);
         if let Err(error) = filled.await {
             self.start_failed(desired, &path, name, "CreateContainerError", error.0);
             return Ok(());
@@ -134,7 +138,7 @@ impl Worker {
                 }
             }
         }
-        if let Err(error) = volumes::adapt(&mut body, support, desired, container) {
+        if let Err(error) = adapt(&mut body, support, desired, container) {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
             return Ok(());
         }

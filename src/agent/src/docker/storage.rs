@@ -16,12 +16,11 @@ use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::InspectContainerOptionsBuilder;
 
-use super::create::limit;
 use super::engine::{Engine, is_status, message};
 use super::labels;
-use super::volumes::{is_on_disk, pod_dir};
-use crate::pods::model::Desired;
+use crate::pods::model::{Desired, limit};
 use crate::quantity;
+use crate::volumes::{is_on_disk, pod_dir};
 
 /// Time between two looks.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -33,7 +33,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::create::{self, Site};
 use super::engine::{Engine, message};
-use super::{images, labels, pause, probe, storage, usage, volumes};
+use super::mounts::support::Support;
+use super::{images, labels, pause, probe, storage, usage};
 use crate::docker::outage;
 use crate::network::Network;
 use crate::outbox::Outbox;
@@ -47,6 +48,7 @@ use crate::pods::{admission, status, sysctls};
 use crate::services::Services;
 use crate::state_key::StateKey;
 use crate::tokens::{PodTokens, TokenSource};
+use crate::volumes;
 
 /// Look again after this time even if nothing happened.
 const RESYNC: Duration = Duration::from_mins(1);
@@ -70,7 +72,7 @@ pub struct Shared {
     /// Ports of the node that Pods hold.
     pub ports: parking_lot::Mutex<HostPorts>,
     /// What the agent and the engine can do with mounts.
-    pub mount_support: tokio::sync::OnceCell<volumes::Support>,
+    pub mount_support: tokio::sync::OnceCell<Support>,
     /// Node pressure, and requests to end Pods.
     pub(super) pressure: super::pressure::Control,
     /// Counters for the kubelet endpoints.

@@ -17,6 +17,11 @@ use super::backoff;
 /// Default of `spec.terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 
+/// A container's limit of a resource, as text.
+pub fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a str> {
+    container.resources.as_ref()?.limits.as_ref()?.get(name).map(|amount| amount.0.as_str())
+}
+
 /// `seconds` after `at`, or the end of time if that comes first: users may ask
 /// for any number of seconds.
 pub fn later(at: Timestamp, seconds: u64) -> Timestamp {

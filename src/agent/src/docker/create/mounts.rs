@@ -8,23 +8,15 @@ use bollard::models::{
 };
 
 use super::Parts;
-use crate::docker::{claims, hosts, volumes};
+use crate::docker::hosts;
 use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;
+use crate::volumes::{self, Source, claims};
 
 /// Where containers of the Pod leave a message when they end, by default.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 /// Annotation of a PersistentVolume: the group that may use its files.
 const VOLUME_GROUP: &str = "pv.beta.kubernetes.io/gid";
-
-/// A volume as containers mount it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
-    /// A directory or file of the host.
-    Path(std::path::PathBuf),
-    /// A volume of the engine: in memory, or of a server.
-    Named(String),
-}
 
 /// Sets the mounts and devices, and adds the groups that volumes name.
 pub(super) fn apply(
@@ -52,7 +44,7 @@ pub(super) fn apply(
         };
         devices.push(DeviceMapping {
             path_on_host: Some(path.display().to_string()),
-            path_in_container: Some(volumes::target(&device.device_path)),
+            path_in_container: Some(target(&device.device_path)),
             cgroup_permissions: Some(if volumes::is_read_only(volume) { "r" } else { "mrw" }.to_owned()),
         });
     }
@@ -61,7 +53,7 @@ pub(super) fn apply(
         mounts.push(bind_file(hosts, hosts::PATH));
     }
     let message_path = container.termination_message_path.as_deref().unwrap_or(TERMINATION_LOG);
-    add(&mut mounts, bind_file(parts.termination_log, &volumes::target(message_path)));
+    add(&mut mounts, bind_file(parts.termination_log, &target(message_path)));
     host.mounts = Some(mounts);
     host.devices = (!devices.is_empty()).then_some(devices);
     let groups: Vec<String> = volume_groups(desired).collect();
@@ -82,6 +74,19 @@ fn volume_groups(desired: &Desired) -> impl Iterator<Item = String> {
     let annotations = desired.volumes.values().filter_map(|volume| volume.metadata.annotations.as_ref());
     let groups = annotations.filter_map(|all| all.get(VOLUME_GROUP));
     groups.filter(|group| group.parse::<u32>().is_ok()).cloned()
+}
+
+/// A path in a container as the engine compares it. Relative paths start at the root.
+pub fn target(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part == ".." {
+            parts.pop();
+        } else {
+            parts.push(part);
+        }
+    }
+    format!("/{}", parts.join("/"))
 }
 
 /// A file or directory of the host, as it is.
@@ -123,7 +128,7 @@ fn bind(mount: &VolumeMount, read_only: bool, parts: &Parts<'_>) -> Result<Mount
     Ok(Mount {
         typ: Some(typ),
         source: Some(source),
-        target: Some(volumes::target(&mount.mount_path)),
+        target: Some(target(&mount.mount_path)),
         read_only: read_only.then_some(true),
         bind_options: is_bind.then(|| MountBindOptions {
             propagation,

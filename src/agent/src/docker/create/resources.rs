@@ -26,11 +26,6 @@ pub fn limits(container: &Container) -> Limits {
     effective(&PodSpec::default(), container)
 }
 
-/// A container's limit of a resource, as text.
-pub fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a str> {
-    container.resources.as_ref()?.limits.as_ref()?.get(name).map(|amount| amount.0.as_str())
-}
-
 /// What a container may use. Without a limit of its own it gets the Pod's, so that language
 /// runtimes can size themselves.
 pub(in crate::docker) fn effective(spec: &PodSpec, container: &Container) -> Limits {

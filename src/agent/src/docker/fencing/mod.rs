@@ -20,11 +20,13 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::engine::message;
-use super::{DockerRuntime, claims, labels, volumes};
+use super::{DockerRuntime, labels};
 use crate::assignments::PodChange;
 use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing};
 use crate::runtime::Update;
+use crate::volumes;
+use crate::volumes::claims;
 
 const TICK: Duration = Duration::from_millis(100);
 /// After a failed step of a stop.

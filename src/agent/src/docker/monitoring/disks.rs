@@ -17,10 +17,11 @@ use tokio::time::{Instant, timeout};
 
 use super::blocking;
 use crate::docker::engine::message;
-use crate::docker::node_volumes::usage;
 use crate::docker::storage::{self, Used};
-use crate::docker::{DockerRuntime, claims, containerd};
+use crate::docker::{DockerRuntime, containerd};
 use crate::pods::model::{Desired, claim};
+use crate::volumes::claims;
+use crate::volumes::node_volumes::usage;
 
 /// A kubelet's `volumeStatsAggPeriod`.
 const PERIOD: Duration = Duration::from_mins(1);

@@ -1,7 +1,8 @@
 //! Keeps a Pod's volumes and tokens up to date.
 
 use super::*;
-use crate::docker::{claims, nfs_volumes, node_local};
+use crate::docker::nfs_volumes;
+use crate::volumes::{claims, node_local};
 
 impl Worker {
     pub(super) async fn refresh_tokens(&mut self, desired: &Desired) -> Result<(), String> {
@@ -14,12 +15,8 @@ impl Worker {
     }
 
     /// Detected once for the node.
-    pub(in crate::docker) async fn mount_support(&self) -> Result<volumes::Support, bollard::errors::Error> {
-        self.shared
-            .mount_support
-            .get_or_try_init(|| Box::pin(volumes::Support::detect(&self.shared.engine)))
-            .await
-            .copied()
+    pub(in crate::docker) async fn mount_support(&self) -> Result<Support, bollard::errors::Error> {
+        self.shared.mount_support.get_or_try_init(|| Box::pin(Support::detect(&self.shared.engine))).await.copied()
     }
 
     /// Fails if a volume is missing. If one only keeps older content, returns why.

@@ -10,6 +10,7 @@ use bollard::query_parameters::CreateContainerOptions;
 
 use crate::docker::create::bind_file;
 use crate::docker::engine::{Engine, is_status};
+use crate::volumes::PROBE;
 
 /// The name of no image, so that the probe creates no container.
 const ABSENT_IMAGE: &str = "barque.invalid/mount-probe:none";
@@ -32,7 +33,7 @@ impl Support {
     /// Asks the engine, and warns if the agent has to do without mounts.
     pub async fn detect(engine: &Engine) -> Result<Self, Error> {
         let info = engine.docker.info().await?;
-        let probe = engine.data_dir.join(super::PROBE);
+        let probe = engine.data_dir.join(PROBE);
         let obstacle = obstacle(engine, &probe).await;
         barque_mounts::unmount_and_remove(&probe)?;
         let obstacle = obstacle?;

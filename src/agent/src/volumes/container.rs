@@ -8,9 +8,7 @@ use std::path::{Path, PathBuf};
 use barque_api::k8s_openapi::api::core::v1::{Container, FileKeySelector, VolumeMount};
 use barque_mounts::Root;
 
-use super::{SUB_PATHS, Support, pod_dir};
-use crate::docker::create::Source;
-use crate::docker::engine::Engine;
+use super::{SUB_PATHS, Source, pod_dir};
 use crate::pods::env::{ConfigError, Environment, Runtime, environment};
 use crate::pods::expand::expand;
 use crate::pods::model::Desired;
@@ -23,19 +21,19 @@ type Sources = HashMap<String, Source>;
 
 /// Resolves a container's variables, and then its subPaths, which may depend on them.
 pub async fn resolve(
-    engine: &Engine,
-    support: Support,
+    data_dir: &Path,
+    can_mount: bool,
     desired: &Desired,
     container: &Container,
     mut sources: Sources,
     mut facts: Runtime,
 ) -> Result<(Sources, Environment), ConfigError> {
-    let directory = pod_dir(&engine.data_dir, desired.uid()).join(SUB_PATHS).join(&container.name);
+    let directory = pod_dir(data_dir, desired.uid()).join(SUB_PATHS).join(&container.name);
     let (desired, container) = (desired.clone(), container.clone());
     let work = tokio::task::spawn_blocking(move || {
         facts.files = read_variable_files(&container, &sources)?;
         let environment = environment(&desired, &container, &facts)?;
-        if support.mounts {
+        if can_mount {
             bind_sub_paths(&directory, &container, &environment, &mut sources)?;
         }
         Ok((sources, environment))

@@ -2,17 +2,18 @@
 //!
 //! The Pod's directory is the only state, so a restarted agent carries on from it.
 
-mod adapt;
+pub(crate) mod claims;
 mod container;
 mod empty_dir;
 mod kubelet_dir;
 pub(crate) mod nfs;
+pub(crate) mod node_local;
+pub(crate) mod node_volumes;
 mod ownership;
-mod populate;
 mod projection;
-mod support;
 #[cfg(test)]
 mod tests;
+pub(crate) mod volume_deletion;
 
 use std::collections::HashMap;
 use std::fs;
@@ -23,29 +24,33 @@ use std::path::{Path, PathBuf};
 use barque_api::k8s_openapi::api::core::v1::Volume;
 use barque_mounts::FsGroup;
 
-pub(crate) use self::adapt::{adapt, target};
 pub use self::container::sub_path;
 pub(crate) use self::container::{files_named_by, resolve, sub_path_key, sub_path_of};
 pub(crate) use self::kubelet_dir::{nfs_target, publish as publish_in_kubelet_dir};
-pub(crate) use self::populate::populate;
 pub use self::projection::replace;
-pub(crate) use self::support::Support;
-use super::claims;
-use super::create::Source;
 use crate::pods::env::Runtime;
 use crate::pods::files::files;
 use crate::pods::model::{Desired, claim};
 
 /// In the data directory: a directory for each Pod, by uid.
-pub(super) const PODS: &str = "pods";
-/// In the data directory: a short-lived mount, see [`Support`].
-const PROBE: &str = "mount-probe";
+pub(crate) const PODS: &str = "pods";
+/// In the data directory: a short-lived mount, to find out whether the engine sees it.
+pub(crate) const PROBE: &str = "mount-probe";
 /// In a Pod's directory: its own volumes, by name.
 const VOLUMES: &str = "volumes";
 /// In a Pod's directory: bind mounts, by container and index of the mount.
-const SUB_PATHS: &str = "volume-subpaths";
+pub(crate) const SUB_PATHS: &str = "volume-subpaths";
 /// In a Pod's directory: links to the `local` volumes that it uses.
 const MOUNTED: &str = "mounted";
+
+/// A volume as containers mount it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// A directory or file of the host.
+    Path(std::path::PathBuf),
+    /// A volume of the engine: in memory, or of a server.
+    Named(String),
+}
 
 /// Why a volume is not there.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -134,7 +139,7 @@ pub(crate) struct SetUp<'a> {
     pub data_dir: &'a Path,
     pub desired: &'a Desired,
     pub runtime: &'a Runtime,
-    /// See [`Support::mounts`].
+    /// The agent may mount, and the engine sees its mounts.
     pub can_mount: bool,
 }
 
@@ -233,7 +238,7 @@ fn has_started(data_dir: &Path, desired: &Desired) -> bool {
 }
 
 /// Creates a directory if need be, and closes it to the node's other users.
-pub(super) fn make_private(path: &Path) -> io::Result<()> {
+pub(crate) fn make_private(path: &Path) -> io::Result<()> {
     make_directory(path, if nix::unistd::getegid().as_raw() == 0 { 0o750 } else { 0o700 })
 }
 

@@ -16,9 +16,7 @@ use std::path::{Path, PathBuf};
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolumeSpec, Volume};
 use barque_mounts::Root;
 
-use super::{PODS, VOLUMES, make_private, nfs, pod_dir, sources};
-use crate::docker::claims;
-use crate::docker::create::Source;
+use super::{PODS, Source, VOLUMES, claims, make_private, nfs, pod_dir, sources};
 use crate::pods::model::{Desired, claim};
 
 /// In a Pod's directory: the link to its directory below `kubeletDir`.
@@ -161,9 +159,9 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::docker::volumes::{SetUp, release, unmount_all};
     use crate::pods::env::Runtime;
     use crate::pods::testing::desired;
+    use crate::volumes::{SetUp, release, unmount_all};
 
     fn pod_with_claim(name: &str, spec: Value) -> Desired {
         let mut pod = desired(json!({"containers": [], "volumes": [
@@ -288,7 +286,7 @@ mod tests {
         publish(&data, &new, &pod).unwrap();
         assert!(!old.join("pods/u").exists());
         assert_eq!(fs::metadata(new.join("pods/u")).unwrap().mode() & 0o027, 0);
-        crate::docker::volumes::remove(pod_dir(&data, "u")).await.unwrap();
+        crate::volumes::remove(pod_dir(&data, "u")).await.unwrap();
         assert!(!new.join("pods/u").exists());
     }
 }

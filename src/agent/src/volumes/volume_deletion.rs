@@ -1,5 +1,6 @@
 //! Deletes the data of a released node-local or NFS volume when the leader asks, and reports the result.
 
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_proto::v1::{AgentEvent, ObjectRef};
 
 use super::claims;
-use super::volumes::nfs::directory;
-use super::worker::Shared;
+use super::nfs::directory;
+use crate::outbox::Outbox;
 
 /// A deletion that takes longer gets an event, and goes on.
 const SLOW_DELETION: Duration = Duration::from_secs(30);
@@ -19,7 +20,12 @@ const PAUSE: Duration = Duration::from_secs(2);
 const NFS_PAUSE: Duration = Duration::from_secs(10);
 
 /// Waits until no Pod here uses the volume, and tries until it succeeds or is dropped.
-pub(super) async fn run(shared: &Shared, volume: &Arc<PersistentVolume>, is_in_use: impl Fn() -> bool) {
+pub(crate) async fn run(
+    data_dir: &Path,
+    outbox: &Outbox,
+    volume: &Arc<PersistentVolume>,
+    is_in_use: impl Fn() -> bool,
+) {
     let name = volume.metadata.name.clone().unwrap_or_default();
     let uid = volume.metadata.uid.clone().unwrap_or_default();
     let is_nfs = barque_api::nfs_volumes::is_to_be_emptied(volume);
@@ -28,7 +34,7 @@ pub(super) async fn run(shared: &Shared, volume: &Arc<PersistentVolume>, is_in_u
         if problem != reported {
             tracing::warn!(volume = name, problem, "cannot delete a volume's data yet");
             reported.clone_from(&problem);
-            shared.outbox.event(AgentEvent {
+            outbox.event(AgentEvent {
                 name: name.clone(),
                 uid: uid.clone(),
                 kind: "PersistentVolume".to_owned(),
@@ -43,7 +49,7 @@ pub(super) async fn run(shared: &Shared, volume: &Arc<PersistentVolume>, is_in_u
         while is_in_use() {
             tokio::time::sleep(PAUSE).await;
         }
-        let mut attempt = pin!(delete(shared, volume, is_nfs));
+        let mut attempt = pin!(delete(data_dir, volume, is_nfs));
         let result = match tokio::time::timeout(SLOW_DELETION, &mut attempt).await {
             Ok(result) => result,
             Err(_) => {
@@ -60,13 +66,13 @@ pub(super) async fn run(shared: &Shared, volume: &Arc<PersistentVolume>, is_in_u
     }
     tracing::info!(volume = name, "deleted a volume's data");
     let resource = "persistentvolumes".to_owned();
-    shared.outbox.emptied(ObjectRef { resource, name, uid, ..ObjectRef::default() });
+    outbox.emptied(ObjectRef { resource, name, uid, ..ObjectRef::default() });
 }
 
-async fn delete(shared: &Shared, volume: &Arc<PersistentVolume>, is_nfs: bool) -> Result<(), String> {
+async fn delete(data_dir: &Path, volume: &Arc<PersistentVolume>, is_nfs: bool) -> Result<(), String> {
     if is_nfs {
-        return directory::remove(&shared.engine.data_dir, volume).await;
+        return directory::remove(data_dir, volume).await;
     }
-    let (data_dir, volume) = (shared.engine.data_dir.clone(), Arc::clone(volume));
+    let (data_dir, volume) = (data_dir.to_owned(), Arc::clone(volume));
     tokio::task::spawn_blocking(move || claims::empty(&data_dir, &volume)).await.map_err(|error| error.to_string())?
 }

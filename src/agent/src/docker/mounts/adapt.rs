@@ -5,22 +5,11 @@ use std::path::Path;
 use barque_api::k8s_openapi::api::core::v1::{Container, Volume};
 use bollard::models::{ContainerCreateBody, Mount, MountType};
 
-use super::{Support, is_read_only};
+use super::support::Support;
+use crate::docker::create::target;
 use crate::pods::env::ConfigError;
 use crate::pods::model::{Desired, claim};
-
-/// A path in a container as the engine compares it. Relative paths start at the root.
-pub fn target(path: &str) -> String {
-    let mut parts = Vec::new();
-    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
-        if part == ".." {
-            parts.pop();
-        } else {
-            parts.push(part);
-        }
-    }
-    format!("/{}", parts.join("/"))
-}
+use crate::volumes::is_read_only;
 
 /// Completes the bind mounts of a container that is about to be created.
 pub fn adapt(

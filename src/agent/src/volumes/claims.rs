@@ -7,19 +7,10 @@ use std::path::{Path, PathBuf};
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
 
-use super::node_local;
-use super::node_volumes::{self as directories, quota};
-use super::volumes::{host_path, make_private};
+use super::node_volumes::{self as directories, directory, quota};
+use super::{host_path, make_private, node_local};
 use crate::pods::model::{Desired, claim};
 use crate::pods::node_volumes::{is_held, size_limit};
-
-/// Below the agent's own directory: volumes that live and die with claims.
-const VOLUMES: &str = "volumes";
-
-/// Where the agent keeps the volumes that it makes.
-pub fn directory(data_dir: &Path) -> PathBuf {
-    data_dir.join(VOLUMES)
-}
 
 fn name(volume: &PersistentVolume) -> &str {
     volume.metadata.name.as_deref().unwrap_or_default()
@@ -97,12 +88,12 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
 }
 
 /// The directory behind a claim, if it is a node-local volume.
-pub(super) fn node_local_path(data_dir: &Path, desired: &Desired, claim: &str) -> Option<PathBuf> {
+pub(crate) fn node_local_path(data_dir: &Path, desired: &Desired, claim: &str) -> Option<PathBuf> {
     own(data_dir, desired.volumes.get(claim)?)?.ok()
 }
 
 /// Whether the Pod's node-local volumes can still be mounted.
-pub(super) fn are_intact(data_dir: &Path, desired: &Desired) -> bool {
+pub(crate) fn are_intact(data_dir: &Path, desired: &Desired) -> bool {
     let mut node_local = desired.volumes.iter().filter(|(_, volume)| own(data_dir, volume).is_some());
     node_local.all(|(claim, _)| prepare(data_dir, desired, claim).is_ok())
 }

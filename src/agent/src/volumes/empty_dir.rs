@@ -10,10 +10,8 @@ use barque_api::kinds::resources::pod_limits;
 use barque_api::typed::to_value;
 
 use super::{SetUp, fs_group, group, has_started, make_directory};
-use crate::docker::create::limit;
-use crate::hugepages;
-use crate::pods::model::Desired;
-use crate::quantity;
+use crate::pods::model::{Desired, limit};
+use crate::{hugepages, quantity};
 
 pub(super) fn is_in_memory(volume: &Volume) -> bool {
     volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref() == Some("Memory"))

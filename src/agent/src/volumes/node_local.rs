@@ -150,11 +150,11 @@ pub(super) fn is_new(desired: &Desired, volume: &PersistentVolume) -> bool {
 }
 
 /// Whether the Pod has a volume whose first use the cluster does not know of yet.
-pub(super) fn has_unreported_use(desired: &Desired) -> bool {
+pub(crate) fn has_unreported_use(desired: &Desired) -> bool {
     desired.volumes.values().any(|volume| is_unused(volume)) && !shows_use(&desired.pod)
 }
 
-pub(super) fn is_unused(volume: &PersistentVolume) -> bool {
+pub(crate) fn is_unused(volume: &PersistentVolume) -> bool {
     volume.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(UNUSED))
 }
 

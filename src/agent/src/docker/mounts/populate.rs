@@ -19,12 +19,13 @@ use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, VolumeC
 use bollard::query_parameters::RemoveVolumeOptions;
 use tokio::sync::Mutex;
 
-use super::{SUB_PATHS, Support, is_read_only, make_private, pod_dir, sub_path_key, sub_path_of};
-use crate::docker::create::Source;
+use super::support::Support;
+use crate::docker::create;
 use crate::docker::engine::{Engine, is_status, message};
 use crate::node::line_of;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::model::{Desired, claim, stable_hash};
+use crate::volumes::{SUB_PATHS, Source, is_read_only, make_private, pod_dir, sub_path_key, sub_path_of};
 
 /// Annotation of a Pod: a JSON list of the mount paths to fill.
 const ANNOTATION: &str = "barque.dev/populate";
@@ -104,7 +105,7 @@ fn targets(
         // A subPath that is not bound could be swapped for a link.
         let key = if sub.is_empty() { mount.name.clone() } else { sub_path_key(&mount.name, &sub) };
         let Some(source) = sources.get(&key).cloned() else { continue };
-        targets.push(Target { path: super::target(&mount.mount_path), source, identity: format!("{identity}/{sub}") });
+        targets.push(Target { path: create::target(&mount.mount_path), source, identity: format!("{identity}/{sub}") });
     }
     Ok(targets)
 }

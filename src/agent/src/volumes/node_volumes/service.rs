@@ -22,13 +22,13 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::copy::{Target, check_vacant};
 use super::{archive, quota, usage};
-use crate::docker::volumes::make_private;
-use crate::docker::{DockerRuntime, claims, node_local};
+use crate::volumes::{make_private, node_local};
 
 /// How long a request waits for measurements. They continue afterwards, for the next one.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,14 +56,20 @@ impl Drop for VolumeLock {
     }
 }
 
-struct Service {
-    runtime: Arc<DockerRuntime>,
-    allowed: Arc<AllowedMasters>,
+/// Fails while a container may still write to the volume with this name.
+type IdleCheck = dyn Fn(&str) -> Result<(), Status> + Send + Sync;
+
+pub struct Service {
+    pub data_dir: PathBuf,
+    pub check_idle: Arc<IdleCheck>,
+    pub allowed: Arc<AllowedMasters>,
+    pub tasks: TaskTracker,
+    pub shutdown: CancellationToken,
 }
 
 /// Adds the service to the agent's port.
-pub fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<AllowedMasters>) -> Routes {
-    routes.add_service(AgentVolumesServer::new(Service { runtime, allowed }))
+pub fn add(routes: Routes, service: Service) -> Routes {
+    routes.add_service(AgentVolumesServer::new(service))
 }
 
 fn failed(error: io::Error) -> Status {
@@ -80,7 +86,7 @@ async fn measure(paths: Vec<PathBuf>) {
 
 /// A volume's directory. No request can name anything else on the host.
 fn place(data_dir: &Path, volume: &LocalVolume) -> Result<PathBuf, Status> {
-    let (name, path) = (&volume.name, claims::directory(data_dir).join(&volume.name));
+    let (name, path) = (&volume.name, super::directory(data_dir).join(&volume.name));
     if name.is_empty() || name.starts_with('.') || name.contains('/') || path != Path::new(&volume.path) {
         return Err(Status::invalid_argument(format!("{:?} is not in this node's directory for volumes", volume.path)));
     }
@@ -98,25 +104,6 @@ fn check_identity(path: &Path, expected: &str) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!("{} is not the directory that the move began with", path.display())))
-}
-
-/// Fails while a container may still write to the volume, also one whose Pod was deleted by force.
-fn check_idle(runtime: &DockerRuntime, name: &str) -> Result<(), Status> {
-    let user = runtime.workers.lock().values().find_map(|handle| {
-        let desired = handle.desired.borrow();
-        let phase = desired.pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        let has_ended = matches!(phase, Some("Succeeded" | "Failed")) && !desired.removed;
-        let uses = desired.volumes.values().any(|volume| volume.metadata.name.as_deref() == Some(name));
-        (uses && !has_ended).then(|| desired.full_name())
-    });
-    if let Some(pod) = user {
-        return Err(Status::aborted(format!("Pod {pod} still uses the volume")));
-    }
-    let has_searched = runtime.orphan_search.lock().as_ref().is_some_and(|search| search.is_finished());
-    if !has_searched || runtime.orphans.lock().values().any(|ended| !ended.is_cancelled()) {
-        return Err(Status::aborted("the agent is still looking for containers of deleted Pods, or stopping them"));
-    }
-    Ok(())
 }
 
 fn state_of(data_dir: &Path, volume: &LocalVolume) -> VolumeState {
@@ -143,18 +130,19 @@ fn part(kind: Kind) -> Result<ArchivePart, Status> {
 
 /// Sends the archive, and returns the digest.
 async fn send_volume(
-    runtime: &DockerRuntime,
+    check_idle: &IdleCheck,
+    shutdown: &CancellationToken,
     name: &str,
     path: PathBuf,
     output: &mpsc::Sender<Result<ArchivePart, Status>>,
 ) -> Result<Bytes, Status> {
-    let stop = runtime.shutdown.child_token();
+    let stop = shutdown.child_token();
     let _stop_on_drop = stop.clone().drop_guard();
     archive::pack(&path, output, |data| part(Kind::Data(data))).await.map_err(failed)?;
     // The caller notices a closed channel.
     let _ = output.send(part(Kind::EndOfArchive(true))).await;
     let digest = blocking(move || archive::digest(&path, &stop)).await?;
-    check_idle(runtime, name)?;
+    check_idle(name)?;
     Ok(digest)
 }
 
@@ -197,12 +185,8 @@ async fn receive_volume(
 }
 
 impl Service {
-    fn data_dir(&self) -> PathBuf {
-        self.runtime.shared.engine.data_dir.clone()
-    }
-
     fn target(&self, target: MoveTarget) -> Result<Target, Status> {
-        let (data_dir, volume) = (self.data_dir(), target.volume.unwrap_or_default());
+        let (data_dir, volume) = (self.data_dir.clone(), target.volume.unwrap_or_default());
         let path = place(&data_dir, &volume)?;
         Ok(Target { data_dir, path, limit: volume.limit_bytes, move_id: target.move_id, attempt: target.attempt })
     }
@@ -217,7 +201,7 @@ impl AgentVolumes for Service {
         request: Request<InspectVolumesRequest>,
     ) -> Result<Response<InspectVolumesResponse>, Status> {
         self.allowed.admit(&request)?;
-        let (data_dir, asked) = (self.data_dir(), request.into_inner().volumes);
+        let (data_dir, asked) = (self.data_dir.clone(), request.into_inner().volumes);
         let paths: Vec<PathBuf> = asked.iter().filter_map(|volume| place(&data_dir, volume).ok()).collect();
         measure(paths).await;
         let volumes: Vec<VolumeState> =
@@ -227,12 +211,12 @@ impl AgentVolumes for Service {
 
     async fn check_source(&self, request: Request<LocalVolume>) -> Result<Response<SourceCheck>, Status> {
         self.allowed.admit(&request)?;
-        let (data_dir, volume) = (self.data_dir(), request.into_inner());
+        let (data_dir, volume) = (self.data_dir.clone(), request.into_inner());
         let path = place(&data_dir, &volume)?;
         archive::check_tar().await.map_err(failed)?;
         let (directory, unused) = (path.clone(), volume.unused);
         let check = move || {
-            make_private(&claims::directory(&data_dir))?;
+            make_private(&super::directory(&data_dir))?;
             // A lost directory must not arrive as an empty volume.
             node_local::ensure(&data_dir, &directory, unused)?;
             if let Some(point) = barque_mounts::mount_points(&directory)?.first() {
@@ -247,11 +231,11 @@ impl AgentVolumes for Service {
 
     async fn check_target(&self, request: Request<LocalVolume>) -> Result<Response<TargetCheck>, Status> {
         self.allowed.admit(&request)?;
-        let data_dir = self.data_dir();
+        let data_dir = self.data_dir.clone();
         let path = place(&data_dir, request.get_ref())?;
         archive::check_tar().await.map_err(failed)?;
         let check = move || -> io::Result<u64> {
-            let volumes = claims::directory(&data_dir);
+            let volumes = super::directory(&data_dir);
             make_private(&volumes)?;
             check_vacant(&path)?;
             let disk = statvfs(&volumes)?;
@@ -264,15 +248,16 @@ impl AgentVolumes for Service {
         let master = self.allowed.admit(&request)?;
         let MoveSource { volume, identity } = request.into_inner();
         let volume = volume.unwrap_or_default();
-        let path = place(&self.data_dir(), &volume)?;
+        let path = place(&self.data_dir, &volume)?;
         let lock = VolumeLock::take(&path)?;
-        check_idle(&self.runtime, &volume.name)?;
+        (self.check_idle)(&volume.name)?;
         check_identity(&path, &identity).map_err(failed)?;
         let (output, parts) = mpsc::channel(QUEUED_CHUNKS);
-        let (runtime, removed) = (Arc::clone(&self.runtime), self.allowed.removed(master));
-        self.runtime.tasks.spawn(async move {
+        let (check_idle, shutdown) = (Arc::clone(&self.check_idle), self.shutdown.clone());
+        let removed = self.allowed.removed(master);
+        self.tasks.spawn(async move {
             let work = async {
-                let digest = send_volume(&runtime, &volume.name, path, &output).await;
+                let digest = send_volume(&*check_idle, &shutdown, &volume.name, path, &output).await;
                 drop(lock);
                 // The stream is over either way.
                 let _ = output.send(digest.and_then(|digest| part(Kind::Digest(digest)))).await;
@@ -281,7 +266,7 @@ impl AgentVolumes for Service {
                 () = work => {}
                 () = output.closed() => {}
                 () = removed => {}
-                () = runtime.shutdown.cancelled() => {}
+                () = shutdown.cancelled() => {}
             }
         });
         Ok(Response::new(ReceiverStream::new(parts)))
@@ -295,7 +280,7 @@ impl AgentVolumes for Service {
         };
         let target = self.target(target)?;
         let lock = VolumeLock::take(&target.path)?;
-        let stop = self.runtime.shutdown.child_token();
+        let stop = self.shutdown.child_token();
         let _stop_on_drop = stop.clone().drop_guard();
         // A task of its own keeps the lock and cleans up when the request is dropped. A shutdown
         // does not wait for it: the next attempt removes what is left.
@@ -316,10 +301,10 @@ impl AgentVolumes for Service {
     async fn remove_source(&self, request: Request<MoveSource>) -> Result<Response<VolumeDone>, Status> {
         self.allowed.admit(&request)?;
         let MoveSource { volume, identity } = request.into_inner();
-        let (data_dir, volume) = (self.data_dir(), volume.unwrap_or_default());
+        let (data_dir, volume) = (self.data_dir.clone(), volume.unwrap_or_default());
         let path = place(&data_dir, &volume)?;
         let lock = VolumeLock::take(&path)?;
-        check_idle(&self.runtime, &volume.name)?;
+        (self.check_idle)(&volume.name)?;
         let remove = move || {
             let _lock = lock;
             match check_identity(&path, &identity) {

@@ -4,14 +4,22 @@
 mod archive;
 mod copy;
 pub(super) mod quota;
-pub(super) mod service;
-pub(super) mod usage;
+pub(crate) mod service;
+pub(crate) mod usage;
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::node_local;
+
+/// Below the agent's own directory: volumes that live and die with claims.
+const VOLUMES: &str = "volumes";
+
+/// Where the agent keeps the volumes that it makes.
+pub fn directory(data_dir: &Path) -> PathBuf {
+    data_dir.join(VOLUMES)
+}
 
 /// A hidden file beside a volume, and so on its disk. No PersistentVolume's name starts with a dot.
 fn sibling(volume: &Path, suffix: &str) -> PathBuf {

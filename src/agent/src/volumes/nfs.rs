@@ -14,14 +14,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
-use bollard::query_parameters::RemoveVolumeOptions;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tokio::sync::oneshot;
 
-use super::{MountOptions, name_at_engine, pod_dir};
-use crate::docker::engine::{Engine, is_status, message};
+use super::MountOptions;
 use crate::pods::model::{Desired, claim};
 
 /// How long a Pod's worker waits for a negotiation. Its next attempt waits for the same one.
@@ -203,38 +201,17 @@ fn key(option: &str) -> &str {
 pub(crate) struct Negotiations(HashMap<PathBuf, oneshot::Receiver<Result<String, String>>>);
 
 impl Negotiations {
-    /// Creates the engine's volume. One that exists is kept without contacting the server,
-    /// unless the Pod `is_new`: then it may name a version that the server refuses.
-    pub async fn create_volume(
+    /// The first version that the server accepts; `None` if the agent cannot try. `pod` is the Pod's directory.
+    pub async fn version(
         &mut self,
-        engine: &Engine,
-        uid: &str,
-        volume: &str,
         export: &Export,
+        pod: &Path,
+        volume: &str,
         can_mount: bool,
-        is_new: bool,
-    ) -> Result<(), String> {
-        let name = name_at_engine(uid, volume);
-        let exists = match engine.docker.inspect_volume(&name).await {
-            Ok(_) => true,
-            Err(error) if is_status(&error, 404) => false,
-            Err(error) => return Err(message(&error)),
-        };
-        if exists && !is_new {
-            return Ok(());
-        }
+    ) -> Result<Option<String>, String> {
         export.check_server()?;
-        let target = pod_dir(&engine.data_dir, uid).join(TRIALS).join(volume);
-        let version = if can_mount { Some(self.run(export, &target, Export::negotiate, TIMEOUT).await?) } else { None };
-        if exists {
-            match engine.docker.remove_volume(&name, None::<RemoveVolumeOptions>).await {
-                // A stopped container still refers to it.
-                Err(error) if is_status(&error, 409) => return Ok(()),
-                removed => removed.map_err(|error| message(&error))?,
-            }
-        }
-        let options = export.engine_options(version.as_deref());
-        engine.create_volume(&name, uid, options).await.map_err(|error| message(&error))
+        let target = pod.join(TRIALS).join(volume);
+        Ok(if can_mount { Some(self.run(export, &target, Export::negotiate, TIMEOUT).await?) } else { None })
     }
 
     /// Mounts the export at the path where backup tools look, unless it is mounted there.

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::{quota, receipt_of, remove, remove_directory, sibling, sync_parent};
-use crate::docker::node_local;
+use crate::volumes::node_local;
 
 /// One attempt of a move, on its target.
 #[derive(Clone)]
