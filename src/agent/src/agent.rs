@@ -34,6 +34,7 @@ use crate::node::{self, Machine, line_of};
 use crate::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
+use crate::pods::named_user;
 use crate::quantity;
 use crate::renewal;
 use crate::runtime::PodRuntime;
@@ -175,7 +176,7 @@ async fn run_docker(
         .annotations
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
-    docker::named_user::offer(&mut object);
+    named_user::offer(&mut object);
     hugepages::advertise(&mut object, &hugepages::pools(Path::new(hugepages::SYSFS)));
     node::keep_headroom(&mut object, options, &machine);
     let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));

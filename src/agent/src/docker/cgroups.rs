@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::DockerRuntime;
 use super::dockerd::Dockerd;
-use super::oom::OomLog;
 use crate::error::AgentError;
 use crate::node::line_of;
+use crate::oom::OomLog;
 use crate::options::{DockerOptions, Options};
 use crate::pods::model::{Desired, Limits, stable_hash};
 use crate::pods::qos;

@@ -1,6 +1,7 @@
 //! From a Pod to what Docker is asked to make. Pure.
 
 mod mounts;
+pub(super) mod resolv;
 pub(super) mod resources;
 mod sandbox;
 pub(super) mod security;
@@ -15,8 +16,9 @@ use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 pub use self::mounts::bind_file;
 pub(super) use self::mounts::target;
 pub use self::resources::{CPU_PERIOD, limits};
-pub use self::sandbox::{hostname, sandbox};
+pub use self::sandbox::sandbox;
 use super::labels;
+pub use crate::hosts::hostname;
 use crate::options::DockerOptions;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::expand::expand;

@@ -8,13 +8,13 @@ use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_devices::{Error, Grant, Manager, Request, Settings};
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
 
+use super::DockerRuntime;
 use super::create::{self, bind_file};
 use super::worker::Shared;
-use super::{DockerRuntime, csi};
 use crate::member::Member;
 use crate::node::line_of;
 use crate::pods::model::{Desired, Kind};
-use crate::{AgentError, Options, quantity, volumes};
+use crate::{AgentError, Options, csi, quantity, volumes};
 
 /// In the data directory.
 const RESOURCES_FILE: &str = "device-resources.json";

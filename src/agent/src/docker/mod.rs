@@ -3,17 +3,13 @@
 
 mod api_version;
 mod cgroups;
-mod checkpoint;
 mod containerd;
 pub mod create;
-mod csi;
 mod devices;
-mod dial;
 mod dockerd;
 pub mod engine;
 mod exec;
 mod fencing;
-mod hosts;
 mod images;
 pub(crate) mod inventory;
 pub mod labels;
@@ -21,17 +17,13 @@ mod log_tail;
 mod logs;
 mod monitoring;
 pub(crate) mod mounts;
-pub(crate) mod named_user;
 mod nfs_volumes;
-mod oom;
 mod open_files;
 mod outage;
 pub mod pause;
 pub(crate) mod pressure;
-mod probe;
 mod read_ahead;
 mod registry;
-mod resolv;
 mod start;
 mod storage;
 mod streams;
@@ -46,7 +38,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
 use bollard::query_parameters::EventsOptionsBuilder;
@@ -61,13 +53,17 @@ use self::create::Site;
 use self::engine::{Engine, message};
 use self::monitoring::Monitor;
 use self::worker::{Shared, Worker};
+use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
+use crate::csi::{self, AgentHost};
+use crate::error::AgentError;
 use crate::network::Network;
 use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
+use crate::pressure::control::Control;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
@@ -130,7 +126,7 @@ impl DockerRuntime {
             open_files: open_files::OpenFiles::default(),
             security_modules: tokio::sync::OnceCell::new(),
             metrics: barque_kubelet::recorder::Recorder::default(),
-            pressure: pressure::Control::default(),
+            pressure: Control::default(),
             mount_support: tokio::sync::OnceCell::new(),
             outbox,
             tokens: OnceLock::new(),
@@ -178,6 +174,21 @@ impl DockerRuntime {
             let (tasks, shutdown) = (self.tasks.clone(), self.shutdown.clone());
             Arc::new(Network::new(options.clone(), address, engine, site, self.watch_services(), tasks, shutdown))
         }))
+    }
+
+    /// Enables CSI volumes. Call it before the first Pod arrives.
+    pub(crate) fn start_csi(&self, options: &Options, node: &mut Node) -> Result<(), AgentError> {
+        let workers = Arc::clone(&self.workers);
+        let wake = Box::new(move |uid: &str| {
+            if let Some(worker) = workers.lock().get(uid) {
+                worker.wake.notify_one();
+            }
+        });
+        let api = ApiClient::new(options.tls.clone(), self.watch_services());
+        let host =
+            AgentHost { api, outbox: Arc::clone(&self.shared.outbox), wake, world: self.shared.engine.world.clone() };
+        let _ = self.shared.csi.set(csi::start(options, node, host, self.shutdown.clone())?);
+        Ok(())
     }
 
     /// Id of the cluster, "" while it is not known.
@@ -544,15 +555,13 @@ pub async fn available(socket: &str) -> bool {
 }
 
 /// Removes all containers of a cluster from the engine at `socket`.
-pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), crate::AgentError> {
+pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentError> {
     let docker = engine::connect(socket).await?;
     let world = barque_api::world::World::system();
     // No directory is needed to remove containers and volumes.
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
-    let failed = |source: bollard::errors::Error| crate::AgentError::Engine {
-        socket: socket.to_owned(),
-        source: Box::new(source),
-    };
+    let failed =
+        |source: bollard::errors::Error| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
     let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(failed)?;
     let uids: BTreeSet<String> = found.into_iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
     let removals = uids.iter().map(|uid| engine.clean_up(uid));

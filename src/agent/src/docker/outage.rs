@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fencing::ledger::Ledger;
+use crate::fencing::ledger::Ledger;
 
 /// Pause before each ping.
 const PING_PERIOD: Duration = Duration::from_secs(3);

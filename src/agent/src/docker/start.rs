@@ -7,16 +7,17 @@ use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::create::{self, Parts};
+use super::devices;
 use super::engine::{Engine, message};
 use super::mounts::adapt::adapt;
 use super::mounts::populate::populate;
 use super::worker::Worker;
-use super::{devices, hosts, named_user, resolv};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
+use crate::pods::named_user;
 use crate::services::variables;
-use crate::volumes;
 use crate::volumes::Source;
+use crate::{hosts, resolv, volumes};
 
 impl Worker {
     /// Starts (the next attempt of) a container, as far as it gets: an image
@@ -123,10 +124,12 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerError", problem);
             return Ok(());
         }
-        if resolv::is_needed(&site, &sandbox_config.and_then(|config| config.network_mode).unwrap_or_default()) {
-            match resolv::prepare(&engine.data_dir, &site, desired, &sandbox.id).await {
+        if create::resolv::is_needed(&site, &sandbox_config.and_then(|config| config.network_mode).unwrap_or_default())
+        {
+            match resolv::prepare(&engine.data_dir, &site.cluster_dns, &site.cluster_domain, desired, &sandbox.id).await
+            {
                 Ok((file, warnings)) => {
-                    resolv::mount(&mut body, &file);
+                    create::resolv::mount(&mut body, &file);
                     for warning in warnings {
                         self.tell(desired, "Warning", "DNSConfigForming", &warning, "");
                     }

@@ -18,7 +18,8 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::engine::{Engine, message};
-use super::{dial, read_ahead};
+use super::read_ahead;
+use crate::dial;
 use crate::pods::model::{Observed, RunState};
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PortInputs};
 

@@ -7,8 +7,8 @@ use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt as _;
 
 use super::engine::{self, Engine};
-use super::{csi, labels};
-use crate::{AgentError, volumes};
+use super::labels;
+use crate::{AgentError, csi, volumes};
 
 const MAX_GRACE_SECONDS: i32 = 30;
 const PARALLEL_STOPS: usize = 128;

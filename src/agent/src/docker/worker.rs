@@ -34,7 +34,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::create::{self, Site};
 use super::engine::{Engine, message};
 use super::mounts::support::Support;
-use super::{images, labels, pause, probe, storage, usage};
+use super::{images, labels, pause, storage, usage};
 use crate::docker::outage;
 use crate::network::Network;
 use crate::outbox::Outbox;
@@ -45,10 +45,11 @@ use crate::pods::model::*;
 use crate::pods::ports::HostPorts;
 use crate::pods::probes::{ProbeKind, Prober};
 use crate::pods::{admission, status, sysctls};
+use crate::pressure::control::Control;
 use crate::services::Services;
 use crate::state_key::StateKey;
 use crate::tokens::{PodTokens, TokenSource};
-use crate::volumes;
+use crate::{probe, volumes};
 
 /// Look again after this time even if nothing happened.
 const RESYNC: Duration = Duration::from_mins(1);
@@ -74,7 +75,7 @@ pub struct Shared {
     /// What the agent and the engine can do with mounts.
     pub mount_support: tokio::sync::OnceCell<Support>,
     /// Node pressure, and requests to end Pods.
-    pub(super) pressure: super::pressure::Control,
+    pub(super) pressure: Control,
     /// Counters for the kubelet endpoints.
     pub metrics: barque_kubelet::recorder::Recorder,
     /// The node's cgroups.

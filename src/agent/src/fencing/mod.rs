@@ -3,8 +3,10 @@
 //! [`lease`] decides. The [`Keeper`] renews the lease and drives the watchdog. The Docker
 //! runtime asks here before it starts anything, and stops the Pods whose lease has ended.
 
+pub mod flush;
 mod keeper;
 pub mod lease;
+pub mod ledger;
 mod renewal;
 
 use std::sync::Arc;

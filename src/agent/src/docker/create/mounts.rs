@@ -8,7 +8,7 @@ use bollard::models::{
 };
 
 use super::Parts;
-use crate::docker::hosts;
+use crate::hosts;
 use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;
 use crate::volumes::{self, Source, claims};

@@ -9,15 +9,15 @@ use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, PortBin
 use super::resources::OOM_SANDBOX;
 use super::security::Context;
 use super::{Site, log_config, runtime};
-use crate::docker::{labels, pause, resolv};
+use crate::docker::{labels, pause};
+use crate::hosts::hostname;
 use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;
 use crate::pods::ports::published;
+use crate::resolv;
 
 /// User and group of the sandbox's process, as in Kubernetes' pause image.
 const USER: &str = "65535:65535";
-/// Longest host name.
-const MAX_HOSTNAME: usize = 63;
 /// Longest name that the kernel takes for a machine.
 const MAX_NODENAME: usize = 64;
 
@@ -82,18 +82,6 @@ fn keep_mounted(name: &str, target: &str) -> Mount {
     }
 }
 
-/// A Pod's host name, and the domain it is in, if it is in one.
-pub fn hostname(desired: &Desired, cluster_domain: &str) -> (String, Option<String>) {
-    let spec = desired.spec();
-    let given = |name: &Option<String>| name.clone().filter(|name| !name.is_empty());
-    let whole = given(&spec.hostname_override);
-    let subdomain = given(&spec.subdomain).filter(|_| whole.is_none());
-    let name = whole.or_else(|| given(&spec.hostname)).unwrap_or_else(|| desired.name().to_owned());
-    let cut: String = name.chars().take(MAX_HOSTNAME).collect();
-    let domain = subdomain.map(|subdomain| format!("{subdomain}.{}.svc.{cluster_domain}", desired.namespace()));
-    (cut.trim_end_matches(['-', '.']).to_owned(), domain)
-}
-
 /// What a Pod's machine is called to those within.
 fn nodename(desired: &Desired, cluster_domain: &str) -> Result<String, ConfigError> {
     let (name, domain) = hostname(desired, cluster_domain);
@@ -131,7 +119,8 @@ struct Dns {
 
 fn dns(site: &Site, desired: &Desired) -> Dns {
     // The engine fills in the host's settings for whatever is empty.
-    let ResolvConf { nameservers: servers, searches, options } = resolv::compose(site, desired, ResolvConf::default());
+    let ResolvConf { nameservers: servers, searches, options } =
+        resolv::compose(&site.cluster_dns, &site.cluster_domain, desired, ResolvConf::default());
     let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
     // "." keeps the engine from adding the host's search path.
     let searches = if servers.is_empty() { some(searches) } else { some(searches).or_else(|| Some(vec![".".into()])) };

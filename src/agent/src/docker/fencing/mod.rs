@@ -4,9 +4,7 @@
 //! until then the watchdog stays armed.
 
 mod condition;
-mod flush;
 mod kill;
-pub(super) mod ledger;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,7 +21,7 @@ use super::engine::message;
 use super::{DockerRuntime, labels};
 use crate::assignments::PodChange;
 use crate::fencing::lease::{Intent, Release};
-use crate::fencing::{self, Fencing, Standing};
+use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
 use crate::volumes;
 use crate::volumes::claims;

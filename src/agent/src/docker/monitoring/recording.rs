@@ -5,10 +5,10 @@ use std::sync::Arc;
 use barque_kubelet::stats::PodRef;
 use tokio::time::Instant;
 
-use crate::docker::probe::{Outcome, ProbeError};
 use crate::docker::worker::Shared;
 use crate::pods::model::Desired;
 use crate::pods::probes::ProbeKind;
+use crate::probe::{Outcome, ProbeError};
 
 impl Shared {
     /// Runs and records an engine operation.

@@ -11,12 +11,12 @@ use bollard::errors::Error;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep};
 
-use super::control::Remains;
-use super::{Manager, PERIOD, POLL, Termination};
+use super::{Manager, PERIOD, POLL};
 use crate::docker::engine::{is_status, message};
 use crate::docker::{labels, storage};
 use crate::member::Member;
 use crate::pods::model::{Desired, EVICTED, Verdict};
+use crate::pressure::control::{Remains, Termination};
 
 /// How long after its grace period an evicted Pod is waited for.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);

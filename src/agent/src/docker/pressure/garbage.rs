@@ -11,10 +11,10 @@ use bollard::errors::Error;
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListImagesOptions, RemoveImageOptionsBuilder};
 use tokio::time::{Instant, sleep};
 
-use super::control::Remains;
 use super::{Manager, PERIOD};
 use crate::docker::engine::{is_status, message};
 use crate::docker::{labels, pause};
+use crate::pressure::control::Remains;
 
 /// Time between two searches for containers and directories without a Pod.
 const ORPHAN_PERIOD: Duration = Duration::from_mins(1);

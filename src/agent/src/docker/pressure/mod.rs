@@ -2,13 +2,12 @@
 //! and graceful shutdown. The rules are in `barque_eviction`; this measures and acts.
 
 mod conditions;
-mod control;
 mod evictor;
 mod garbage;
 mod resume;
-mod sensors;
 mod shutdown;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,14 +20,14 @@ use bollard::models::SystemInfo;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub(crate) use self::control::{Control, Termination};
 pub(super) use self::resume::wait_for_replaced;
-use self::sensors::Sensors;
 pub(crate) use self::shutdown::Shutdown;
-use super::DockerRuntime;
+use super::{DockerRuntime, containerd};
 use crate::member::Member;
 use crate::options::Options;
 use crate::pods::model::Desired;
+use crate::pressure::control::{Control, Termination};
+use crate::pressure::sensors::Sensors;
 
 /// Time between two measurements, which cost a few system calls.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -52,10 +51,11 @@ pub(crate) struct Manager {
 impl Manager {
     /// Measures once, so that the first Pod is admitted and `node` announced with the true conditions.
     pub async fn new(runtime: &Arc<DockerRuntime>, options: &Options, info: &SystemInfo, node: &mut Node) -> Arc<Self> {
+        let engine_dirs = info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
         let manager = Self {
             runtime: Arc::clone(runtime),
             options: options.clone(),
-            sensors: Arc::new(Sensors::new(options, info)),
+            sensors: Arc::new(Sensors::new(options, engine_dirs, containerd::stores_images(info))),
             started: Instant::now(),
             tracker: Mutex::new(Tracker::new(options.eviction.clone())),
             engine_answered: Mutex::new(Instant::now()),

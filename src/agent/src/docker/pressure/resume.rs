@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::{Control, Manager, POLL};
+use super::{Manager, POLL};
 use crate::docker::Handle;
 use crate::member::Member;
 use crate::pods::model::Desired;
 use crate::pods::resume;
+use crate::pressure::control::Control;
 
 /// How long suspended Pods wait for a leader. Masters that boot with the node elect one in less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -15,12 +15,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Manager, POLL, Termination};
+use super::{Manager, POLL};
 use crate::fencing::intent;
 use crate::fencing::lease::Intent;
 use crate::member::Member;
 use crate::pods::model::{Desired, Verdict};
 use crate::pods::resume::controller;
+use crate::pressure::control::Termination;
 
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after a stage's grace period for SIGKILL and for releasing volumes.

@@ -3,8 +3,8 @@
 use barque_eviction::thresholds::IMMEDIATE_SECONDS;
 
 use super::*;
-use crate::docker::pressure::Termination;
 use crate::pods::decide::is_over;
+use crate::pressure::control::Termination;
 
 impl Worker {
     /// Keeps a Pod pending that has fields which the node cannot run. One that has begun goes on.

@@ -4,6 +4,7 @@ use barque_api::k8s_openapi::api::core::v1::LifecycleHandler;
 use bollard::errors::Error;
 
 use super::*;
+use crate::docker::exec;
 
 impl Worker {
     /// Begins a container's grace period.
@@ -82,7 +83,14 @@ impl Worker {
     ) {
         let (engine, container, ip) = (self.shared.engine.clone(), container.clone(), self.pod_ip(desired));
         let target = id.to_owned();
-        self.spawn_hook(id, pre_stop, async move { probe::hook(&engine, &target, &container, &handler, &ip).await });
+        self.spawn_hook(id, pre_stop, async move {
+            let Some(action) = &handler.exec else { return probe::hook(&container, &handler, &ip).await };
+            match exec::run(&engine, &target, action.command.clone().unwrap_or_default(), None).await {
+                Ok((0, _)) => Ok(()),
+                Ok((code, output)) => Err(format!("command exited with {code}: {}", output.trim_end())),
+                Err(error) => Err(error.to_string()),
+            }
+        });
     }
 
     fn spawn_hook(

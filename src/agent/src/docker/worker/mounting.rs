@@ -2,9 +2,52 @@
 
 use super::*;
 use crate::docker::nfs_volumes;
-use crate::volumes::{claims, node_local};
+use crate::volumes::{Source, claims, node_local};
+
+impl Shared {
+    /// Where a Pod's CSI volumes are, by their names.
+    pub(in crate::docker) fn csi_sources(&self, desired: &Desired) -> Vec<(String, Source)> {
+        let mut sources = Vec::new();
+        let Some(csi) = self.csi.get() else { return sources };
+        for volume in barque_csi::Volume::of(&desired.pod, &desired.volumes) {
+            sources.extend(volume.names.iter().map(|name| (name.clone(), Source::Path(csi.path(&volume)))));
+        }
+        sources
+    }
+
+    /// Starts unmounting. The Pod's containers and `subPath` mounts must be gone.
+    pub(in crate::docker) fn unmount_csi(&self, uid: &str) {
+        if let Some(csi) = self.csi.get() {
+            csi.unmount(uid);
+        }
+    }
+
+    /// While this holds the Pod's object stays, which protects its claims from deletion.
+    pub(in crate::docker) fn has_csi_mounts(&self, uid: &str) -> bool {
+        self.csi.get().is_some_and(|csi| csi.has_mounts(uid))
+    }
+}
 
 impl Worker {
+    /// Has CSI volumes mounted along with the Pod's others, and postpones starts until they are.
+    pub(in crate::docker) fn mount_csi(&self, desired: &Desired, decision: &mut Decision) {
+        if decision.stopped || matches!(self.memory.volumes, Volumes::Missing) {
+            return;
+        }
+        let (csi, volumes) = (self.shared.csi.get(), barque_csi::Volume::of(&desired.pod, &desired.volumes));
+        if let Some(csi) = csi {
+            for volume in &volumes {
+                csi.mount(volume);
+            }
+        }
+        let starts = |action: &Action| matches!(action, Action::CreateSandbox { .. } | Action::Start { .. });
+        if decision.actions.iter().any(starts)
+            && !volumes.iter().all(|volume| csi.is_some_and(|csi| csi.is_ready(volume)))
+        {
+            decision.actions.retain(|action| !starts(action));
+        }
+    }
+
     pub(super) async fn refresh_tokens(&mut self, desired: &Desired) -> Result<(), String> {
         if !self.tokens.is_due(desired, Instant::now()) {
             return Ok(());

@@ -5,7 +5,7 @@ use std::io;
 use tokio::task::spawn_blocking;
 
 use super::*;
-use crate::docker::checkpoint::Checkpoint;
+use crate::checkpoint::Checkpoint;
 use crate::pods::files::Wish;
 
 /// Pause after a failed write, as on a full disk. The Pod runs on meanwhile.

@@ -1,6 +1,11 @@
 //! Starts a Pod's probes when they are due.
 
+use barque_api::k8s_openapi::api::core::v1::Probe;
+
 use super::*;
+use crate::docker::exec::ExecError;
+use crate::pods::probes;
+use crate::probe::ProbeError::{Failed, Unknown};
 
 impl Worker {
     /// Starts the probes that are due; gives when the next ones are.
@@ -35,7 +40,7 @@ impl Worker {
                 let (answers, ip) = (self.answers.0.clone(), ip.clone());
                 let finished = self.shared.time_probe(desired, &record.name, kind);
                 tokio::spawn(async move {
-                    let result = probe::probe(&engine, &id, &container, &definition, &ip).await;
+                    let result = run_probe(&engine, &id, &container, &definition, &ip).await;
                     finished(&result);
                     // A worker that is gone needs no answer.
                     let _ = answers.send(Answer::Probed { id, kind, result }).await;
@@ -50,5 +55,16 @@ impl Worker {
             return self.shared.facts.host_ip.clone();
         }
         self.seen.live_sandbox().and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
+    }
+}
+
+async fn run_probe(engine: &Engine, id: &str, container: &Container, definition: &Probe, ip: &str) -> probe::Outcome {
+    let Some(action) = &definition.exec else { return probe::probe(container, definition, ip).await };
+    let command = probes::command(container, action.command.as_deref().unwrap_or_default());
+    match engine.exec(id, &command, probes::timeout(definition)).await {
+        Ok((0, _)) => Ok(None),
+        Ok((_, output)) => Err(Failed(output.trim_end().to_owned())),
+        Err(error @ ExecError::Timeout(_)) => Err(Failed(error.to_string())),
+        Err(error @ ExecError::Engine(_)) => Err(Unknown(error.to_string())),
     }
 }

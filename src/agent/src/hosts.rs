@@ -3,12 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::create::hostname;
 use crate::pods::model::Desired;
 use crate::volumes::pod_dir;
 
 /// Where containers expect it.
 pub const PATH: &str = "/etc/hosts";
+/// Longest host name.
+const MAX_HOSTNAME: usize = 63;
 
 const HEADER: &str = "\
 # Kubernetes-managed hosts file.
@@ -21,6 +22,18 @@ fe00::2\tip6-allrouters
 ";
 
 const HOST_NETWORK_HEADER: &str = "# Kubernetes-managed hosts file (host network).\n";
+
+/// A Pod's host name, and the domain it is in, if it is in one.
+pub fn hostname(desired: &Desired, cluster_domain: &str) -> (String, Option<String>) {
+    let spec = desired.spec();
+    let given = |name: &Option<String>| name.clone().filter(|name| !name.is_empty());
+    let whole = given(&spec.hostname_override);
+    let subdomain = given(&spec.subdomain).filter(|_| whole.is_none());
+    let name = whole.or_else(|| given(&spec.hostname)).unwrap_or_else(|| desired.name().to_owned());
+    let cut: String = name.chars().take(MAX_HOSTNAME).collect();
+    let domain = subdomain.map(|subdomain| format!("{subdomain}.{}.svc.{cluster_domain}", desired.namespace()));
+    (cut.trim_end_matches(['-', '.']).to_owned(), domain)
+}
 
 /// Writes the file of a Pod with these addresses. A Pod on the node's network gets
 /// the node's entries, and without aliases Docker provides those.

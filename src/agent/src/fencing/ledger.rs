@@ -37,24 +37,24 @@ impl Ledger {
     }
 
     /// The engine has shown that nothing of the Pod runs or can start.
-    pub(super) fn clear(&self, uid: &str) {
+    pub fn clear(&self, uid: &str) {
         self.0.lock().remove(uid);
     }
 
-    pub(super) fn pass_audit(&self, uid: &str) {
+    pub fn pass_audit(&self, uid: &str) {
         self.0.lock().entry(uid.to_owned()).or_default().is_audited = true;
     }
 
-    pub(super) fn is_audited(&self, uid: &str) -> bool {
+    pub fn is_audited(&self, uid: &str) -> bool {
         self.0.lock().get(uid).is_some_and(|entry| entry.is_audited)
     }
 
     /// See the module.
-    pub(super) fn cgroup_is_proof(&self, uid: &str) -> bool {
+    pub fn cgroup_is_proof(&self, uid: &str) -> bool {
         self.0.lock().get(uid).is_some_and(|entry| entry.is_audited && !entry.has_stray && entry.pending.is_empty())
     }
 
-    pub(super) fn retain(&self, is_present: impl Fn(&str) -> bool) {
+    pub fn retain(&self, is_present: impl Fn(&str) -> bool) {
         self.0.lock().retain(|uid, _| is_present(uid));
     }
 }

@@ -1,4 +1,4 @@
-//! Carries out probes and hooks.
+//! Carries out probes and hooks, except commands, which are up to the runtime.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -15,8 +15,6 @@ use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
 use self::ProbeError::{Failed, Unknown};
-use super::engine::Engine;
-use super::exec::{self, ExecError};
 use crate::pods::probes;
 
 /// Bytes of an HTTP answer that are read.
@@ -38,18 +36,9 @@ pub enum ProbeError {
     Unknown(String),
 }
 
-/// Runs a probe.
-pub async fn probe(engine: &Engine, id: &str, container: &Container, probe: &Probe, ip: &str) -> Outcome {
+/// Runs a probe that is no command.
+pub async fn probe(container: &Container, probe: &Probe, ip: &str) -> Outcome {
     let limit = probes::timeout(probe);
-    if let Some(action) = &probe.exec {
-        let command = probes::command(container, action.command.as_deref().unwrap_or_default());
-        return match engine.exec(id, &command, limit).await {
-            Ok((0, _)) => Ok(None),
-            Ok((_, output)) => Err(Failed(output.trim_end().to_owned())),
-            Err(error @ ExecError::Timeout(_)) => Err(Failed(error.to_string())),
-            Err(error @ ExecError::Engine(_)) => Err(Unknown(error.to_string())),
-        };
-    }
     if let Some(get) = &probe.http_get {
         return http(get, container, ip, limit).await;
     }
@@ -87,21 +76,9 @@ async fn health(ip: &str, port: u16, service: String, limit: Duration) -> Result
     timeout(limit, ask).await.unwrap_or(Err(late))
 }
 
-/// Runs a lifecycle hook, for as long as it takes.
-pub async fn hook(
-    engine: &Engine,
-    id: &str,
-    container: &Container,
-    handler: &LifecycleHandler,
-    ip: &str,
-) -> Result<(), String> {
-    if let Some(action) = &handler.exec {
-        match exec::run(engine, id, action.command.clone().unwrap_or_default(), None).await {
-            Ok((0, _)) => Ok(()),
-            Ok((code, output)) => Err(format!("command exited with {code}: {}", output.trim_end())),
-            Err(error) => Err(error.to_string()),
-        }
-    } else if let Some(get) = &handler.http_get {
+/// Runs a lifecycle hook that is no command, for as long as it takes.
+pub async fn hook(container: &Container, handler: &LifecycleHandler, ip: &str) -> Result<(), String> {
+    if let Some(get) = &handler.http_get {
         http_hook(get, container, ip).await
     } else if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;

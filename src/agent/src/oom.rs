@@ -45,7 +45,7 @@ const KILLED: i32 = 137;
 
 /// The OOM kills of this boot. Knows none until [`Self::open`] succeeds.
 #[derive(Default)]
-pub(super) struct OomLog(Mutex<Option<(File, Kills)>>);
+pub(crate) struct OomLog(Mutex<Option<(File, Kills)>>);
 
 impl OomLog {
     /// Starts at the oldest record that the kernel has. Needs `CAP_SYSLOG` on most systems.

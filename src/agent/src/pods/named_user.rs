@@ -2,7 +2,7 @@
 
 use barque_api::k8s_openapi::api::core::v1::{Container, Node};
 
-use crate::pods::model::Desired;
+use super::model::Desired;
 
 /// Annotation of a Pod: `user[:group]` of its first container, in place of the image's.
 const ANNOTATION: &str = "barque.dev/user";
@@ -15,7 +15,7 @@ pub(crate) fn offer(node: &mut Node) {
 }
 
 /// The user of the annotation. Injected and ephemeral containers have other images, and keep their own.
-pub(super) fn of<'a>(desired: &'a Desired, container: &Container) -> Option<&'a str> {
+pub(crate) fn of<'a>(desired: &'a Desired, container: &Container) -> Option<&'a str> {
     let user = desired.pod.metadata.annotations.as_ref()?.get(ANNOTATION)?;
     let is_first = desired.spec().containers.first()?.name == container.name;
     (is_first && !user.is_empty()).then_some(user.as_str())

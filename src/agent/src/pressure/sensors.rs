@@ -8,14 +8,12 @@ use std::sync::Arc;
 use barque_cgroups::Group;
 use barque_eviction::signals::{Observation, Signal};
 use barque_kubelet::procfs::memory_bytes;
-use bollard::models::SystemInfo;
 use nix::sys::statvfs::statvfs;
 
-use crate::docker::containerd;
 use crate::node::line_of;
 use crate::options::Options;
 
-pub(super) struct Sensors {
+pub struct Sensors {
     node_dir: PathBuf,
     engine_dirs: Vec<PathBuf>,
     /// Whether the engine keeps its images in containerd.
@@ -23,10 +21,7 @@ pub(super) struct Sensors {
 }
 
 impl Sensors {
-    pub fn new(options: &Options, info: &SystemInfo) -> Self {
-        let containerd_store = containerd::stores_images(info);
-        let engine_dirs: Vec<_> =
-            info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
+    pub fn new(options: &Options, engine_dirs: Vec<PathBuf>, containerd_store: bool) -> Self {
         if (options.eviction.enabled || options.image_gc.enabled) && !engine_dirs.iter().any(|dir| dir.exists()) {
             tracing::warn!(?engine_dirs, "cannot see the engine's directory; its disk is not monitored");
         }

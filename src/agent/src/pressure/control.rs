@@ -38,7 +38,7 @@ struct State {
 
 /// What becomes of an ended Pod's containers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Remains {
+pub enum Remains {
     /// Kept for their logs, until the disk is short.
     Kept,
     /// To be removed at once.
@@ -89,36 +89,36 @@ impl Control {
     }
 
     /// `None` until a master has said which Pods belong here.
-    pub(super) fn unreadable(&self) -> Option<BTreeSet<String>> {
+    pub fn unreadable(&self) -> Option<BTreeSet<String>> {
         self.0.lock().unreadable.clone()
     }
 
-    pub(super) fn request(&self, uid: &str, termination: Termination) {
+    pub fn request(&self, uid: &str, termination: Termination) {
         let mut state = self.0.lock();
         if state.requests.get(uid).is_none_or(|pending| termination.grace_seconds < pending.grace_seconds) {
             state.requests.insert(uid.to_owned(), termination);
         }
     }
 
-    pub(in crate::docker) fn has_ended(&self, uid: &str) -> bool {
+    pub fn has_ended(&self, uid: &str) -> bool {
         self.0.lock().ended.contains_key(uid)
     }
 
-    pub(super) fn ended_with(&self, remains: Remains) -> Vec<String> {
+    pub fn ended_with(&self, remains: Remains) -> Vec<String> {
         self.0.lock().ended.iter().filter(|(_, it)| **it == remains).map(|(uid, _)| uid.clone()).collect()
     }
 
-    pub(super) fn set_removed(&self, uid: &str) {
+    pub fn set_removed(&self, uid: &str) {
         if let Some(remains) = self.0.lock().ended.get_mut(uid) {
             *remains = Remains::Removed;
         }
     }
 
-    pub(super) fn set_conditions(&self, conditions: BTreeSet<Condition>) {
+    pub fn set_conditions(&self, conditions: BTreeSet<Condition>) {
         self.0.lock().conditions = conditions;
     }
 
-    pub(super) fn has(&self, condition: Condition) -> bool {
+    pub fn has(&self, condition: Condition) -> bool {
         self.0.lock().conditions.contains(&condition)
     }
 
@@ -139,19 +139,19 @@ impl Control {
     }
 
     /// Returns whether no leader has sent a complete assignment yet.
-    pub(super) fn stop_waiting_for_leader(&self) -> bool {
+    pub fn stop_waiting_for_leader(&self) -> bool {
         let mut state = self.0.lock();
         state.leaderless = state.unreadable.is_none();
         state.leaderless
     }
 
-    pub(super) fn begin_shutdown(&self, suspended: BTreeSet<String>) {
+    pub fn begin_shutdown(&self, suspended: BTreeSet<String>) {
         let mut state = self.0.lock();
         state.shutting_down = true;
         state.suspended = suspended;
     }
 
-    pub(super) fn is_shutting_down(&self) -> bool {
+    pub fn is_shutting_down(&self) -> bool {
         self.0.lock().shutting_down
     }
 }

@@ -7,9 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use barque_dns::ResolvConf;
-use bollard::models::{ContainerCreateBody, Mount};
 
-use super::create::{Site, bind_file};
 use crate::pods::model::Desired;
 use crate::services::dns::address_for;
 use crate::volumes::pod_dir;
@@ -22,18 +20,12 @@ const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_LINE_BYTES: usize = 2_048;
 const MAX_DOMAIN_BYTES: usize = 253;
 
-/// Whether a sandbox on this Docker network needs our file. Docker's own stays on a
-/// user-defined network, where its embedded server resolves the names of other
-/// containers, and on nodes without cluster DNS, where the engine may be rootless.
-pub fn is_needed(site: &Site, network: &str) -> bool {
-    network == "none" || (matches!(network, "host" | "bridge" | "default") && !site.cluster_dns.is_empty())
-}
-
 /// Writes the file once for each sandbox, so that an init container's edits stay.
 /// Returns its path, and warnings about what had to be left out.
 pub async fn prepare(
     data_dir: &Path,
-    site: &Site,
+    cluster_dns: &[IpAddr],
+    domain: &str,
     desired: &Desired,
     sandbox_id: &str,
 ) -> io::Result<(PathBuf, Vec<String>)> {
@@ -46,7 +38,7 @@ pub async fn prepare(
     if !desired.host_network() {
         host.nameservers = reachable(host.nameservers, Path::new(RESOLVED_UPSTREAMS), address_for(data_dir).into())?;
     }
-    let mut conf = compose(site, desired, host);
+    let mut conf = compose(cluster_dns, domain, desired, host);
     let warnings = enforce_limits(&mut conf);
     crate::volumes::remove(directory.clone()).await?;
     tokio::fs::create_dir_all(&directory).await?;
@@ -55,15 +47,6 @@ pub async fn prepare(
     tokio::fs::set_permissions(&staged, std::fs::Permissions::from_mode(0o644)).await?;
     tokio::fs::rename(staged, &path).await?;
     Ok((path, warnings))
-}
-
-/// Mounts the file, unless the container has a volume in its place.
-pub fn mount(body: &mut ContainerCreateBody, file: &Path) {
-    let host = body.host_config.get_or_insert_default();
-    let mounts = host.mounts.get_or_insert_default();
-    if mounts.iter().all(|mount| mount.target.as_deref().map(Path::new) != Some(Path::new(ResolvConf::PATH))) {
-        mounts.push(Mount { read_only: host.readonly_rootfs, ..bind_file(file, ResolvConf::PATH) });
-    }
 }
 
 /// The host's servers as a Pod with its own network namespace can use them. If all are
@@ -77,16 +60,15 @@ fn reachable(mut servers: Vec<String>, resolved_upstreams: &Path, relay: IpAddr)
 }
 
 /// Applies `dnsPolicy` and `dnsConfig` to the host's configuration. Pure.
-pub fn compose(site: &Site, desired: &Desired, host: ResolvConf) -> ResolvConf {
+pub fn compose(cluster_dns: &[IpAddr], domain: &str, desired: &Desired, host: ResolvConf) -> ResolvConf {
     let spec = desired.spec();
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let cluster_first = policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && !desired.host_network());
     let mut conf = if policy == "None" { ResolvConf::default() } else { host };
-    if cluster_first && !site.cluster_dns.is_empty() {
-        let domain = &site.cluster_domain;
-        conf.nameservers = site.cluster_dns.iter().map(ToString::to_string).collect();
+    if cluster_first && !cluster_dns.is_empty() {
+        conf.nameservers = cluster_dns.iter().map(ToString::to_string).collect();
         conf.searches
-            .splice(..0, [format!("{}.svc.{domain}", desired.namespace()), format!("svc.{domain}"), domain.clone()]);
+            .splice(..0, [format!("{}.svc.{domain}", desired.namespace()), format!("svc.{domain}"), domain.to_owned()]);
         conf.options = vec!["ndots:5".to_owned()];
     }
     if let Some(config) = &spec.dns_config {
@@ -137,26 +119,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::options::DockerOptions;
     use crate::pods::testing::desired;
 
     const HOST: &str = "search corp cluster.local\nnameserver 192.0.2.1\noptions ndots:1 rotate\n";
     const CLUSTER: &str =
         "search ns.svc.cluster.local svc.cluster.local cluster.local corp\nnameserver 10.96.0.10\noptions ndots:5\n";
 
-    fn site() -> Site {
-        Site {
-            cluster: "c1".into(),
-            node: "n1".into(),
-            docker: DockerOptions::default(),
-            cluster_dns: vec![IpAddr::from([10, 96, 0, 10])],
-            cluster_domain: "cluster.local".into(),
-            memory: 0,
-        }
-    }
-
     #[test]
     fn policies_and_merging() {
+        let dns = [IpAddr::from([10, 96, 0, 10])];
         let config = json!({"nameservers": ["192.0.2.1"], "searches": ["x", "corp"],
             "options": [{"name": "ndots", "value": "2"}, {"name": "edns0", "value": ""}]});
         for (mut spec, expected) in [
@@ -174,11 +145,8 @@ mod tests {
             ),
         ] {
             spec["containers"] = json!([]);
-            assert_eq!(
-                compose(&site(), &desired(spec.clone()), ResolvConf::parse(HOST)).to_string(),
-                expected,
-                "{spec}"
-            );
+            let conf = compose(&dns, "cluster.local", &desired(spec.clone()), ResolvConf::parse(HOST));
+            assert_eq!(conf.to_string(), expected, "{spec}");
         }
     }
 
@@ -206,14 +174,5 @@ mod tests {
             let servers = host.split(' ').map(str::to_owned).collect();
             assert_eq!(reachable(servers, resolved.path(), IpAddr::from([169, 254, 32, 1])).unwrap(), [expected]);
         }
-    }
-
-    #[test]
-    fn user_defined_networks_and_own_mounts_are_left_alone() {
-        assert_eq!(["none", "bridge", "mine"].map(|network| is_needed(&site(), network)), [true, true, false]);
-        let mut body = ContainerCreateBody::default();
-        mount(&mut body, Path::new("/first"));
-        mount(&mut body, Path::new("/second"));
-        assert_eq!(body.host_config.unwrap().mounts.unwrap(), [bind_file(Path::new("/first"), ResolvConf::PATH)]);
     }
 }
