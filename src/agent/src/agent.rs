@@ -19,11 +19,10 @@ use tonic::service::Routes;
 
 use crate::address::Selector;
 use crate::assignments::Assignments;
-use crate::docker::create::Site;
-use crate::docker::engine::{self, Engine};
 use crate::docker::mounts::support::Support;
 use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
+use crate::engine::{self, Engine, Site};
 use crate::error::AgentError;
 use crate::fencing::Keeper;
 use crate::hugepages;

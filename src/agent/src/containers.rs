@@ -12,8 +12,7 @@ use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkConnect
 use bollard::query_parameters::{InspectContainerOptions, KillContainerOptionsBuilder};
 use futures::StreamExt as _;
 
-use crate::AgentError;
-use crate::docker::engine;
+use crate::{AgentError, engine};
 
 /// How long a container may take to end before it is started again.
 const END_DEADLINE: Duration = Duration::from_secs(90);

@@ -17,6 +17,7 @@ mod csi;
 mod dial;
 pub mod docker;
 mod endpoints;
+pub mod engine;
 pub mod error;
 mod fencing;
 mod frozen;

@@ -23,6 +23,11 @@ use crate::state_key::StateKey;
 /// Version of the file's format.
 const FORMAT: u32 = 1;
 
+/// Where the network's state is kept.
+pub(crate) fn network_directory(data_dir: &Path) -> PathBuf {
+    data_dir.join("network")
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Envelope<'a> {

@@ -7,7 +7,6 @@ mod sandbox;
 pub(super) mod security;
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::path::Path;
 
 use barque_api::k8s_openapi::api::core::v1::Container;
@@ -15,9 +14,10 @@ use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 
 pub use self::mounts::bind_file;
 pub(super) use self::mounts::target;
-pub use self::resources::{CPU_PERIOD, limits};
+pub use self::resources::limits;
 pub use self::sandbox::sandbox;
-use super::labels;
+use crate::engine::labels;
+pub use crate::engine::{CPU_PERIOD, Site};
 pub use crate::hosts::hostname;
 use crate::options::DockerOptions;
 use crate::pods::env::{ConfigError, Environment};
@@ -25,23 +25,6 @@ use crate::pods::expand::expand;
 pub use crate::pods::model::limit;
 use crate::pods::model::{Desired, SandboxRecord, spec_hash};
 pub use crate::volumes::Source;
-
-/// What all containers of a node have in common.
-#[derive(Debug, Clone)]
-pub struct Site {
-    /// Id of the cluster.
-    pub cluster: String,
-    /// Name of the node.
-    pub node: String,
-    /// Options of the runtime.
-    pub docker: DockerOptions,
-    /// Name servers of the cluster.
-    pub cluster_dns: Vec<IpAddr>,
-    /// Domain of the cluster.
-    pub cluster_domain: String,
-    /// Memory of the node, in bytes.
-    pub memory: i64,
-}
 
 /// What runs a Pod's containers; `None` stands for the engine's default.
 fn runtime(desired: &Desired) -> Option<String> {

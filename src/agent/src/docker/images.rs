@@ -17,9 +17,8 @@ use futures::TryStreamExt as _;
 use tokio::sync::watch;
 
 use super::create::bind_file;
-use super::engine::{Engine, message};
-use super::labels;
-use super::registry::Images;
+use crate::engine::registry::Images;
+use crate::engine::{Engine, labels, message};
 use crate::pods::model::Desired;
 use crate::pods::registry;
 use crate::volumes::{VolumeError, pod_dir};

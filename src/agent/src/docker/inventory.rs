@@ -9,7 +9,7 @@ use bollard::models::ImageSummary;
 use bollard::query_parameters::ListImagesOptions;
 use tokio_util::sync::CancellationToken;
 
-use super::engine::message;
+use crate::engine::message;
 use crate::member::Member;
 
 /// Pause between two looks at the engine's images, as a kubelet's.

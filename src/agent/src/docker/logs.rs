@@ -9,8 +9,8 @@ use futures::stream;
 use futures::{Stream, StreamExt as _};
 use tonic::Status;
 
-use super::engine::{Engine, message};
-use super::{labels, log_tail};
+use super::log_tail;
+use crate::engine::{Engine, labels, message};
 use crate::pods::logged::logged;
 use crate::pods::model::{Desired, Observed};
 use crate::runtime::LogStream;

@@ -1,18 +1,14 @@
 //! Pods on a local Docker engine: one worker for each Pod, woken by the
 //! engine's events, and the removal of what is no longer wanted.
 
-mod api_version;
 mod cgroups;
 mod containerd;
 pub mod create;
 mod devices;
 mod dockerd;
-pub mod engine;
-mod exec;
 mod fencing;
 mod images;
 pub(crate) mod inventory;
-pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
@@ -23,7 +19,6 @@ mod outage;
 pub mod pause;
 pub(crate) mod pressure;
 mod read_ahead;
-mod registry;
 mod start;
 mod storage;
 mod streams;
@@ -49,13 +44,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
 
-use self::create::Site;
-use self::engine::{Engine, message};
 use self::monitoring::Monitor;
 use self::worker::{Shared, Worker};
 use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
 use crate::csi::{self, AgentHost};
+pub use crate::engine::labels;
+use crate::engine::{Engine, Site, message, registry};
 use crate::error::AgentError;
 use crate::network::Network;
 use crate::options::Options;
@@ -67,10 +62,10 @@ use crate::pressure::control::Control;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
-pub use crate::volumes;
 pub use crate::volumes::node_volumes::directory;
 use crate::volumes::node_volumes::service::{self, Service};
 use crate::volumes::volume_deletion;
+pub use crate::{engine, volumes};
 
 /// Pause before the engine's events are asked for again.
 const EVENTS_PAUSE: Duration = Duration::from_secs(1);

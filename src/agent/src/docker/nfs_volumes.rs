@@ -6,7 +6,7 @@ use barque_api::nfs_volumes::is_provisioned_typed;
 use bollard::query_parameters::RemoveVolumeOptions;
 use nix::errno::Errno;
 
-use super::engine::{Engine, is_status, message};
+use crate::engine::{Engine, is_status, message};
 use crate::pods::model::{Desired, claim};
 use crate::volumes::nfs::{Export, Negotiations};
 use crate::volumes::{name_at_engine, node_local, pod_dir};

@@ -8,10 +8,10 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 
 use super::create::{self, Parts};
 use super::devices;
-use super::engine::{Engine, message};
 use super::mounts::adapt::adapt;
 use super::mounts::populate::populate;
 use super::worker::Worker;
+use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
 use crate::pods::named_user;
@@ -34,7 +34,7 @@ impl Worker {
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
         let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
-        let image_id = super::registry::status_id(&present, container.image.as_deref());
+        let image_id = registry::status_id(&present, container.image.as_deref());
         let mut facts = self.shared.facts.clone();
         facts.pod_ips.clone_from(&sandbox.ips);
         let links = desired.spec().enable_service_links != Some(false);

@@ -16,8 +16,7 @@ use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::InspectContainerOptionsBuilder;
 
-use super::engine::{Engine, is_status, message};
-use super::labels;
+use crate::engine::{Engine, is_status, labels, message};
 use crate::pods::model::{Desired, limit};
 use crate::quantity;
 use crate::volumes::{is_on_disk, pod_dir};

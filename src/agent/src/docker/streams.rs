@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-use super::engine::{Engine, message};
 use super::read_ahead;
 use crate::dial;
+use crate::engine::{Engine, message};
 use crate::pods::model::{Observed, RunState};
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PortInputs};
 

@@ -6,8 +6,7 @@ use barque_api::world::World;
 use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt as _;
 
-use super::engine::{self, Engine};
-use super::labels;
+use crate::engine::{self, Engine, labels};
 use crate::{AgentError, csi, volumes};
 
 const MAX_GRACE_SECONDS: i32 = 30;

@@ -7,7 +7,7 @@ use bollard::models::ContainerStatsResponse;
 use bollard::query_parameters::StatsOptionsBuilder;
 use futures::StreamExt as _;
 
-use super::engine::Engine;
+use crate::engine::Engine;
 
 /// The engine may take this long about one container.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -31,11 +31,11 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::create::{self, Site};
-use super::engine::{Engine, message};
+use super::create::{self};
 use super::mounts::support::Support;
-use super::{images, labels, pause, storage, usage};
+use super::{images, pause, storage, usage};
 use crate::docker::outage;
+use crate::engine::{Engine, Site, labels, message};
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::pods::backoff::SETUP;
@@ -63,7 +63,7 @@ pub struct Shared {
     /// Docker.
     pub engine: Engine,
     /// The node's images.
-    pub images: Arc<super::registry::Images>,
+    pub images: Arc<crate::engine::registry::Images>,
     /// The node's side of container definitions.
     pub site: Arc<parking_lot::RwLock<Site>>,
     /// What `fieldRef` can say about the node; Pod addresses are filled in.

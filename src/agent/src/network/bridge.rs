@@ -11,8 +11,7 @@ use bollard::errors::Error;
 use bollard::query_parameters::InspectNetworkOptions;
 use ipnet::IpNet;
 
-use crate::docker::engine::{Engine, is_status};
-use crate::docker::labels;
+use crate::engine::{Engine, is_status, labels};
 use crate::services::{Offer, Services};
 
 /// The ranges from which the engine allocates, if the network is a bridge.

@@ -11,7 +11,7 @@ mod view;
 mod virtual_ips;
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,12 +33,12 @@ use tokio_util::task::TaskTracker;
 use self::bridge::Filter;
 use self::view::View;
 use crate::assignments::{Assignments, Views};
-use crate::docker::create::Site;
-use crate::docker::engine::{self, Engine};
+use crate::engine::{self, Engine, Site};
 use crate::member::Member;
 use crate::options::{DockerOptions, Options};
 use crate::services::dns::{self, ClusterDns};
 use crate::services::{Services, health};
+use crate::state::network_directory;
 
 /// Pause between rounds of probes, and while the first answer is awaited.
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
@@ -50,12 +50,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The Pod network as the agent of a data directory last applied it.
 pub fn stored_topology(data_dir: &Path) -> Option<Arc<barque_network::topology::Topology>> {
-    barque_network::stored_topology(&directory(data_dir))
-}
-
-/// Where the network's state is kept.
-pub fn directory(data_dir: &Path) -> PathBuf {
-    data_dir.join("network")
+    barque_network::stored_topology(&network_directory(data_dir))
 }
 
 /// Who gives a new sandbox its interface. Running ones keep theirs.
@@ -104,7 +99,7 @@ impl Network {
         shutdown: CancellationToken,
     ) -> Self {
         Self {
-            local_pods: Mutex::new(LocalPods::open(&directory(&options.data_dir))),
+            local_pods: Mutex::new(LocalPods::open(&network_directory(&options.data_dir))),
             local_pods_changed: Notify::new(),
             options,
             address,
@@ -141,7 +136,7 @@ impl Network {
     /// change it.
     pub async fn start(self: Arc<Self>, member: Arc<Member>) {
         let reported = self.topology().peer(&self.options.node_name).map(|own| own.state);
-        let monitor = PeerMonitor::open(&directory(&self.options.data_dir));
+        let monitor = PeerMonitor::open(&network_directory(&self.options.data_dir));
         self.publish_dead(&monitor);
         let prober = Prober::new(reported);
         self.verdict.send_replace(prober.verdict().clone());
@@ -203,7 +198,7 @@ impl Network {
             dns: (dns_address, dns.address()),
         };
         let masters = options.masters.iter().filter_map(|it| Some(it.parse::<SocketAddr>().ok()?.ip())).collect();
-        let (dir, cni) = (directory(&options.data_dir), options.cni.clone());
+        let (dir, cni) = (network_directory(&options.data_dir), options.cni.clone());
         let config = Config {
             cluster,
             dir,

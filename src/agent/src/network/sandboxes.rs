@@ -11,7 +11,7 @@ use bollard::models::ContainerCreateBody;
 use bollard::query_parameters::InspectContainerOptions;
 
 use super::{Mode, Network, engine_error};
-use crate::docker::labels;
+use crate::engine::labels;
 use crate::pods::model::{Desired, Observed};
 use crate::pods::ports::published;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use barque_dns::ResolvConf;
 use bollard::models::{ContainerCreateBody, Mount};
 
-use super::Site;
 use super::mounts::bind_file;
+use crate::engine::Site;
 
 /// Whether a sandbox on this Docker network needs our file. Docker's own stays on a
 /// user-defined network, where its embedded server resolves the names of other

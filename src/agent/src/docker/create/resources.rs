@@ -9,13 +9,11 @@ use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_cgroups::{Resources, cpu_quota, cpu_shares};
 use bollard::models::HostConfig;
 
-use super::Site;
+use crate::engine::{CPU_PERIOD, Site};
 use crate::pods::model::{Desired, Limits};
 use crate::pods::qos;
 use crate::quantity;
 
-/// Length of one scheduling period, in microseconds.
-pub const CPU_PERIOD: i64 = barque_cgroups::CPU_PERIOD.cast_signed();
 /// OOM score adjustments. The kernel adds a process's share of memory, in thousandths.
 pub(super) const OOM_SANDBOX: i64 = -998;
 const OOM_GUARANTEED: i64 = -997;

@@ -8,8 +8,9 @@ use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, PortBin
 
 use super::resources::OOM_SANDBOX;
 use super::security::Context;
-use super::{Site, log_config, runtime};
-use crate::docker::{labels, pause};
+use super::{log_config, runtime};
+use crate::docker::pause;
+use crate::engine::{Site, labels};
 use crate::hosts::hostname;
 use crate::pods::env::ConfigError;
 use crate::pods::model::Desired;

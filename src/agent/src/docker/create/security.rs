@@ -5,7 +5,7 @@ use barque_api::k8s_openapi::api::core::v1::{
 };
 use bollard::models::{HostConfig, HostConfigCgroupnsModeEnum};
 
-use super::Site;
+use crate::engine::Site;
 
 /// A seccomp or AppArmor profile.
 #[derive(Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use nix::unistd::Pid;
 use tokio::time::sleep;
 
 use super::{RETRY, SLOW_POLL, TICK, aside};
-use crate::docker::engine::{Engine, message};
-use crate::docker::{DockerRuntime, labels};
+use crate::docker::DockerRuntime;
+use crate::engine::{Engine, labels, message};
 use crate::fencing::Fencing;
 use crate::fencing::lease::Gate;
 

@@ -17,9 +17,9 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::engine::message;
-use super::{DockerRuntime, labels};
+use super::DockerRuntime;
 use crate::assignments::PodChange;
+use crate::engine::{labels, message};
 use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;

@@ -18,9 +18,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::blocking;
-use crate::docker::engine::{Engine, is_status, message};
-use crate::docker::labels;
 use crate::docker::worker::Shared;
+use crate::engine::{Engine, is_status, labels, message};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Repairs lost events and deleted links.

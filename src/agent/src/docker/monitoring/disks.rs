@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::blocking;
-use crate::docker::engine::message;
 use crate::docker::storage::{self, Used};
 use crate::docker::{DockerRuntime, containerd};
+use crate::engine::message;
 use crate::pods::model::{Desired, claim};
 use crate::volumes::claims;
 use crate::volumes::node_volumes::usage;

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 
 use super::support::Support;
 use crate::docker::create;
-use crate::docker::engine::{Engine, is_status, message};
+use crate::engine::{Engine, is_status, message};
 use crate::node::line_of;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::model::{Desired, claim, stable_hash};

@@ -9,7 +9,7 @@ use bollard::models::{ContainerCreateBody, HostConfig, SystemInfo};
 use bollard::query_parameters::CreateContainerOptions;
 
 use crate::docker::create::bind_file;
-use crate::docker::engine::{Engine, is_status};
+use crate::engine::{Engine, is_status};
 use crate::volumes::PROBE;
 
 /// The name of no image, so that the probe creates no container.

@@ -12,8 +12,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep};
 
 use super::{Manager, PERIOD, POLL};
-use crate::docker::engine::{is_status, message};
-use crate::docker::{labels, storage};
+use crate::docker::storage;
+use crate::engine::{is_status, labels, message};
 use crate::member::Member;
 use crate::pods::model::{Desired, EVICTED, Verdict};
 use crate::pressure::control::{Remains, Termination};

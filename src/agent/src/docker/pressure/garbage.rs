@@ -12,8 +12,8 @@ use bollard::query_parameters::{ListContainersOptionsBuilder, ListImagesOptions,
 use tokio::time::{Instant, sleep};
 
 use super::{Manager, PERIOD};
-use crate::docker::engine::{is_status, message};
-use crate::docker::{labels, pause};
+use crate::docker::pause;
+use crate::engine::{is_status, labels, message};
 use crate::pressure::control::Remains;
 
 /// Time between two searches for containers and directories without a Pod.

@@ -4,7 +4,7 @@ use barque_api::k8s_openapi::api::core::v1::LifecycleHandler;
 use bollard::errors::Error;
 
 use super::*;
-use crate::docker::exec;
+use crate::engine::exec;
 
 impl Worker {
     /// Begins a container's grace period.

@@ -3,7 +3,7 @@
 use barque_api::k8s_openapi::api::core::v1::Probe;
 
 use super::*;
-use crate::docker::exec::ExecError;
+use crate::engine::exec::ExecError;
 use crate::pods::probes;
 use crate::probe::ProbeError::{Failed, Unknown};
 

@@ -82,7 +82,7 @@ mod tests {
                 stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}\n").as_bytes()).await.unwrap();
             }
         });
-        let docker = crate::docker::engine::connect(socket.to_str().unwrap()).await.unwrap();
+        let docker = crate::engine::connect(socket.to_str().unwrap()).await.unwrap();
         let request = || async { docker.version().await.unwrap().os.unwrap() };
         assert_eq!(request().await, "GET /v1.41/version HTTP/1.1");
         *version.lock() = "1.51";

@@ -19,7 +19,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use reqwest::header::HeaderMap;
 use tokio::io::AsyncReadExt as _;
 
-use super::engine::{Engine, message};
+use super::{Engine, message};
 
 /// Longest time that the import of one archive may take.
 const LOAD_TIMEOUT: Duration = Duration::from_hours(1);

@@ -1,5 +1,10 @@
 //! Docker as this crate uses it: few, precise calls.
 
+mod api_version;
+pub(crate) mod exec;
+pub mod labels;
+pub(crate) mod registry;
+
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -20,20 +25,40 @@ use bollard::query_parameters::{
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 
-pub use super::exec::ExecError;
-use super::labels;
+pub use self::exec::ExecError;
 use crate::error::AgentError;
 use crate::node::address_towards;
+use crate::options::DockerOptions;
 use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
 use crate::pods::registry::Credentials;
+use crate::state::network_directory;
 use crate::volumes::{self, MountOptions};
 
+/// Length of one scheduling period, in microseconds.
+pub const CPU_PERIOD: i64 = barque_cgroups::CPU_PERIOD.cast_signed();
 /// Longest wait for an answer of the engine, in seconds.
 const TIMEOUT_SECONDS: u64 = 120;
 /// Bytes of a termination message that is taken from a log.
 const MAX_LOG_MESSAGE: usize = 2048;
 /// Lines of a log that may become a termination message.
 const MAX_LOG_LINES: &str = "80";
+
+/// What all containers of a node have in common.
+#[derive(Debug, Clone)]
+pub struct Site {
+    /// Id of the cluster.
+    pub cluster: String,
+    /// Name of the node.
+    pub node: String,
+    /// Options of the runtime.
+    pub docker: DockerOptions,
+    /// Name servers of the cluster.
+    pub cluster_dns: Vec<IpAddr>,
+    /// Domain of the cluster.
+    pub cluster_domain: String,
+    /// Memory of the node, in bytes.
+    pub memory: i64,
+}
 
 /// A connection to the engine; cheap to clone.
 #[derive(Clone)]
@@ -65,10 +90,10 @@ pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
     let failed = |source: Error| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
     let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed)?;
     let docker = docker.negotiate_version().await.map_err(failed)?;
-    let version = super::api_version::ApiVersion::new(socket, &docker);
+    let version = api_version::ApiVersion::new(socket, &docker);
     Ok(docker.with_request_modifier(move |mut request| {
         version.apply(request.uri_mut());
-        super::registry::make_auth_url_safe(request.headers_mut());
+        registry::make_auth_url_safe(request.headers_mut());
         request
     }))
 }
@@ -150,7 +175,7 @@ impl Engine {
             if label(&inspect, labels::CONTAINER) == labels::SANDBOX {
                 let mut sandbox = sandbox(&found.id, &inspect);
                 if sandbox.running && !label(&inspect, labels::ATTACHED).is_empty() {
-                    let addresses = attachments::addresses(&crate::network::directory(&self.data_dir), &found.id);
+                    let addresses = attachments::addresses(&network_directory(&self.data_dir), &found.id);
                     sandbox.ips = addresses.map_err(std::io::Error::other)?.iter().map(ToString::to_string).collect();
                 }
                 sandboxes.push(sandbox);
@@ -223,7 +248,7 @@ impl Engine {
 
     /// An image, if it is there.
     pub async fn image(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.docker.inspect_image(&super::registry::parse(name)?.local_name()).await {
+        match self.docker.inspect_image(&registry::parse(name)?.local_name()).await {
             Ok(image) => Ok(Some(image)),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(error),
@@ -245,7 +270,7 @@ impl Engine {
     }
 
     async fn pull_as(&self, name: &str, credentials: Option<Credentials>) -> Result<(), Error> {
-        let mut progress = super::registry::pull(&self.docker, &super::registry::parse(name)?, credentials.as_ref());
+        let mut progress = registry::pull(&self.docker, &registry::parse(name)?, credentials.as_ref());
         while let Some(step) = progress.next().await {
             step?;
         }
@@ -259,7 +284,7 @@ impl Engine {
     }
 
     /// As [`Self::create`], with the engine's warnings, such as about a limit that it discarded.
-    pub(super) async fn create_with_warnings(
+    pub(crate) async fn create_with_warnings(
         &self,
         name: &str,
         body: ContainerCreateBody,
@@ -280,7 +305,7 @@ impl Engine {
     pub async fn resize(&self, id: &str, limits: Limits) -> Result<(), Error> {
         let body = ContainerUpdateBody {
             cpu_shares: Some(limits.cpu_shares),
-            cpu_period: (limits.cpu_quota > 0).then_some(super::create::CPU_PERIOD),
+            cpu_period: (limits.cpu_quota > 0).then_some(CPU_PERIOD),
             cpu_quota: Some(if limits.cpu_quota > 0 { limits.cpu_quota } else { -1 }),
             memory: (limits.memory > 0).then_some(limits.memory),
             memory_swap: (limits.memory > 0).then_some(limits.memory),

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::engine::{Engine, message};
+use super::{Engine, message};
 
 /// Bytes of output that are kept.
 const MAX_OUTPUT: usize = 10 * 1024;
