@@ -10,7 +10,6 @@ use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBind
 
 use super::DockerRuntime;
 use super::create::{self, bind_file};
-use super::worker::Shared;
 use crate::member::Member;
 use crate::node::line_of;
 use crate::pods::model::{Desired, Kind};
@@ -56,17 +55,15 @@ impl DockerRuntime {
     }
 }
 
-impl Shared {
-    /// The devices of a container that is about to be created. They are freed with the Pod's volumes.
-    pub(super) async fn allocate_devices(
-        &self,
-        desired: &Desired,
-        kind: Kind,
-        container: &Container,
-    ) -> Result<Vec<Grant>, Error> {
-        let Some(manager) = self.devices.get() else { return Ok(Vec::new()) };
-        manager.allocate(&request(desired, kind, container)).await
-    }
+/// The devices of a container that is about to be created. They are freed with the Pod's volumes.
+pub(super) async fn allocate_devices(
+    manager: Option<&Arc<Manager>>,
+    desired: &Desired,
+    kind: Kind,
+    container: &Container,
+) -> Result<Vec<Grant>, Error> {
+    let Some(manager) = manager else { return Ok(Vec::new()) };
+    manager.allocate(&request(desired, kind, container)).await
 }
 
 fn request(desired: &Desired, kind: Kind, container: &Container) -> Request {

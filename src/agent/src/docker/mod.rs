@@ -19,7 +19,6 @@ mod outage;
 pub mod pause;
 pub(crate) mod pressure;
 mod read_ahead;
-mod start;
 mod storage;
 mod streams;
 pub mod teardown;

@@ -13,10 +13,12 @@ mod paging;
 mod persisting;
 mod probing;
 mod pulling;
+mod recording;
 mod renewing;
 mod resizing;
 mod resuming;
 mod sandboxing;
+mod start;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

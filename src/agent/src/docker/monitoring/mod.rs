@@ -4,7 +4,6 @@
 mod catalog;
 mod disks;
 mod rates;
-mod recording;
 mod sample;
 
 use std::sync::Arc;

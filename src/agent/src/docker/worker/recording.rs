@@ -5,14 +5,14 @@ use std::sync::Arc;
 use barque_kubelet::stats::PodRef;
 use tokio::time::Instant;
 
-use crate::docker::worker::Shared;
+use super::Shared;
 use crate::pods::model::Desired;
 use crate::pods::probes::ProbeKind;
 use crate::probe::{Outcome, ProbeError};
 
 impl Shared {
     /// Runs and records an engine operation.
-    pub(in crate::docker) async fn timed<T, E>(
+    pub(super) async fn timed<T, E>(
         &self,
         name: &'static str,
         work: impl Future<Output = Result<T, E>>,
@@ -24,7 +24,7 @@ impl Shared {
     }
 
     /// Starts timing a probe; call the result with its outcome.
-    pub(in crate::docker) fn time_probe(
+    pub(super) fn time_probe(
         self: &Arc<Self>,
         pod: &Desired,
         container: &str,

@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
-use super::create::{self, Parts};
-use super::devices;
-use super::mounts::adapt::adapt;
-use super::mounts::populate::populate;
-use super::worker::Worker;
+use super::Worker;
+use crate::docker::create::{self, Parts};
+use crate::docker::devices;
+use crate::docker::mounts::adapt::adapt;
+use crate::docker::mounts::populate::populate;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
@@ -46,7 +46,7 @@ impl Worker {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
             return Ok(());
         }
-        let grants = match self.shared.allocate_devices(desired, kind, container).await {
+        let grants = match devices::allocate_devices(self.shared.devices.get(), desired, kind, container).await {
             Ok(grants) => grants,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.text());
