@@ -149,9 +149,7 @@ async fn run_docker(
     let shutdown = &stop.token;
     let world = World::system();
     let client = engine::connect(&docker.socket).await?;
-    let failed =
-        |source: bollard::errors::Error| AgentError::Engine { socket: docker.socket.clone(), source: Box::new(source) };
-    let info = client.info().await.map_err(failed)?;
+    let info = client.info().await.map_err(engine::failed(&docker.socket))?;
     let architecture = info.architecture.clone().unwrap_or_else(|| std::env::consts::ARCH.to_owned());
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;

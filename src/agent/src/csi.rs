@@ -10,7 +10,6 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_csi::{Error, Host, Manager, Request, Settings};
 use barque_mounts::FsGroup;
-use barque_proto::v1::AgentEvent;
 use reqwest::Method;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -75,16 +74,8 @@ impl Host for AgentHost {
     }
 
     fn event(&self, pod: &Pod, kind: &str, reason: &str, message: &str) {
-        self.outbox.event(AgentEvent {
-            namespace: pod.metadata.namespace.clone().unwrap_or_default(),
-            name: pod.metadata.name.clone().unwrap_or_default(),
-            uid: pod.metadata.uid.clone().unwrap_or_default(),
-            kind: "Pod".to_owned(),
-            r#type: kind.to_owned(),
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-            field_path: String::new(),
-        });
+        let names = [&pod.metadata.namespace, &pod.metadata.name, &pod.metadata.uid];
+        self.outbox.pod_event(names.map(|text| text.as_deref().unwrap_or_default()), kind, reason, message, "");
     }
 
     fn changed(&self, pod_uid: &str) {

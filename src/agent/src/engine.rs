@@ -85,11 +85,15 @@ pub fn message(error: &Error) -> String {
     }
 }
 
+/// Names the socket in an error of its engine.
+pub(crate) fn failed(socket: &str) -> impl Fn(Error) -> AgentError {
+    move |source| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) }
+}
+
 /// Connects and agrees on an API version.
 pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
-    let failed = |source: Error| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
-    let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed)?;
-    let docker = docker.negotiate_version().await.map_err(failed)?;
+    let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed(socket))?;
+    let docker = docker.negotiate_version().await.map_err(failed(socket))?;
     let version = api_version::ApiVersion::new(socket, &docker);
     Ok(docker.with_request_modifier(move |mut request| {
         version.apply(request.uri_mut());

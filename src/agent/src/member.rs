@@ -12,7 +12,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
 use barque_api::machine::MachineIdentity;
 use barque_api::typed::Encode;
-use barque_proto::v1::{AgentEvent, Assignment, NodeUsage, Settled};
+use barque_proto::v1::{Assignment, NodeUsage, Settled};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -293,16 +293,9 @@ impl Member {
                 "cannot decode an assigned object"
             );
             if problem.key.resource == "pods" {
-                self.outbox.event(AgentEvent {
-                    namespace: problem.key.namespace,
-                    name: problem.key.name,
-                    uid: problem.uid,
-                    kind: "Pod".to_owned(),
-                    r#type: "Warning".to_owned(),
-                    reason: "FailedDecode".to_owned(),
-                    message: format!("The node cannot read this Pod: {}", problem.problem),
-                    field_path: String::new(),
-                });
+                let pod = [&problem.key.namespace, &problem.key.name, &problem.uid].map(String::as_str);
+                let message = format!("The node cannot read this Pod: {}", problem.problem);
+                self.outbox.pod_event(pod, "Warning", "FailedDecode", &message, "");
             }
         }
         // Also those that cannot be read: they run on until the leader says otherwise.
@@ -329,16 +322,9 @@ impl Member {
         if shown {
             return;
         }
-        self.outbox.event(AgentEvent {
-            namespace: desired.namespace().to_owned(),
-            name: desired.name().to_owned(),
-            uid: desired.uid().to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: "Warning".to_owned(),
-            reason: format!("Resize{}", waiting.reason),
-            message: format!("Pod resize {}: {}", waiting.reason, waiting.message),
-            field_path: String::new(),
-        });
+        let reason = format!("Resize{}", waiting.reason);
+        let message = format!("Pod resize {}: {}", waiting.reason, waiting.message);
+        self.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], "Warning", &reason, &message, "");
     }
 
     /// The node was cut off for too long: Pods that must be unique stay stopped

@@ -111,6 +111,13 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// An Event about a Pod, given by namespace, name and uid. `path` names its container, if any.
+    pub(crate) fn pod_event(&self, pod: [&str; 3], kind: &str, reason: &str, message: &str, path: &str) {
+        let [namespace, name, uid] = pod.map(str::to_owned);
+        let [r#type, reason, message, field_path] = [kind, reason, message, path].map(str::to_owned);
+        self.event(AgentEvent { namespace, name, uid, kind: "Pod".to_owned(), r#type, reason, message, field_path });
+    }
+
     /// The data of a volume is gone, as the leader wished.
     pub fn emptied(&self, volume: ObjectRef) {
         self.inner.lock().emptied.insert(volume.uid.clone(), volume);

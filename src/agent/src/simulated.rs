@@ -13,7 +13,7 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::typed::Encode;
 use barque_api::world::World;
-use barque_proto::v1::{AgentEvent, LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodUsage};
+use barque_proto::v1::{LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodUsage};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -491,16 +491,8 @@ impl SimulatedPod {
     }
 
     fn tell(&self, node: &SimulatedNode, kind: &str, reason: &str, message: String, field_path: String) {
-        node.outbox.event(AgentEvent {
-            namespace: self.desired.namespace().to_owned(),
-            name: self.desired.name().to_owned(),
-            uid: self.desired.uid().to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: kind.to_owned(),
-            reason: reason.to_owned(),
-            message,
-            field_path,
-        });
+        let pod = [self.desired.namespace(), self.desired.name(), self.desired.uid()];
+        node.outbox.pod_event(pod, kind, reason, &message, &field_path);
     }
 }
 

@@ -554,14 +554,12 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentE
     let world = barque_api::world::World::system();
     // No directory is needed to remove containers and volumes.
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
-    let failed =
-        |source: bollard::errors::Error| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) };
-    let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(failed)?;
+    let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(engine::failed(socket))?;
     let uids: BTreeSet<String> = found.into_iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
     let removals = uids.iter().map(|uid| engine.clean_up(uid));
     let mut removals = futures::stream::iter(removals).buffer_unordered(8);
     while let Some(removed) = removals.next().await {
-        removed.map_err(failed)?;
+        removed.map_err(engine::failed(socket))?;
     }
     cgroups::remove_abandoned(&engine.docker, socket).await;
     monitoring::sweep_log_links().await;

@@ -6,15 +6,11 @@ use barque_api::world::World;
 use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt as _;
 
-use crate::engine::{self, Engine, labels};
+use crate::engine::{self, Engine, failed, labels};
 use crate::{AgentError, csi, volumes};
 
 const MAX_GRACE_SECONDS: i32 = 30;
 const PARALLEL_STOPS: usize = 128;
-
-fn failed(socket: &str) -> impl Fn(bollard::errors::Error) -> AgentError {
-    move |source| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) }
-}
 
 /// The version of the engine at a socket; fails if it does not respond.
 pub async fn engine_version(socket: &str) -> Result<String, AgentError> {

@@ -28,7 +28,7 @@ use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::kinds::unsupported_by_docker_agent;
 use barque_api::typed::Encode;
-use barque_proto::v1::{AgentEvent, PodStatusUpdate};
+use barque_proto::v1::PodStatusUpdate;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -318,15 +318,6 @@ impl Worker {
     }
 
     pub(super) fn tell(&self, desired: &Desired, kind: &str, reason: &str, message: &str, path: &str) {
-        self.shared.outbox.event(AgentEvent {
-            namespace: desired.namespace().to_owned(),
-            name: desired.name().to_owned(),
-            uid: desired.uid().to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: kind.to_owned(),
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-            field_path: path.to_owned(),
-        });
+        self.shared.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], kind, reason, message, path);
     }
 }

@@ -9,7 +9,7 @@ use barque_api::machine::{self, MachineIdentity};
 use barque_api::uniqueness::{self, Exclusive, HOLDS};
 use barque_faults::Bug;
 use barque_network::records::{PEERS, Peer};
-use barque_proto::v1::{AgentEvent, Settled};
+use barque_proto::v1::Settled;
 use tokio::sync::watch;
 
 use super::{Inner, Member};
@@ -55,16 +55,8 @@ impl Member {
         let before = std::mem::replace(&mut inner.holds, holds_of(&inner.assignments));
         for (uid, why) in inner.holds.iter().filter(|(uid, why)| before.get(*uid) != Some(why)) {
             let Some(pod) = inner.views.pod(uid).filter(|pod| !pod.deleting()) else { continue };
-            self.outbox.event(AgentEvent {
-                namespace: pod.namespace().to_owned(),
-                name: pod.name().to_owned(),
-                uid: uid.clone(),
-                kind: "Pod".to_owned(),
-                r#type: "Warning".to_owned(),
-                reason: uniqueness::WAITING.to_owned(),
-                message: format!("Unless it runs already, the Pod must not start: {why}"),
-                field_path: String::new(),
-            });
+            let message = format!("Unless it runs already, the Pod must not start: {why}");
+            self.outbox.pod_event([pod.namespace(), pod.name(), uid], "Warning", uniqueness::WAITING, &message, "");
         }
         let all = before.keys().chain(inner.holds.keys());
         let changed = all.filter(|uid| before.contains_key(*uid) != inner.holds.contains_key(*uid));

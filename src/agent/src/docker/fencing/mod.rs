@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::PodStatus;
-use barque_proto::v1::AgentEvent;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -175,16 +174,7 @@ impl DockerRuntime {
             revoked = pod.revoked,
             "fencing lease lost; killing the Pod"
         );
-        self.shared.outbox.event(AgentEvent {
-            namespace: pod.namespace,
-            name: pod.name,
-            uid: uid.to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: "Warning".to_owned(),
-            reason: fencing::LOST.to_owned(),
-            message: message.to_owned(),
-            field_path: String::new(),
-        });
+        self.shared.outbox.pod_event([&pod.namespace, &pod.name, uid], "Warning", fencing::LOST, message, "");
     }
 
     /// A Pod's mounts may be gone long before it is released, while their file system lives on for another Pod.
