@@ -33,9 +33,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::create::{self};
 use super::mounts::support::Support;
-use super::{images, pause, storage, usage};
+use super::{create, images, pause, storage, usage};
 use crate::docker::outage;
 use crate::engine::{Engine, Site, labels, message};
 use crate::network::Network;

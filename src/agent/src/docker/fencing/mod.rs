@@ -22,8 +22,7 @@ use crate::engine::{labels, message};
 use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
-use crate::volumes;
-use crate::volumes::claims;
+use crate::volumes::{self, claims};
 
 const TICK: Duration = Duration::from_millis(100);
 /// After a failed step of a stop.
