@@ -166,7 +166,7 @@ const ONLY: &[(&str, &[&str])] = &[
 /// Crates in which sibling modules must not import each other in a cycle.
 const LAYERED: &[&str] = &[
     "model", "settings", "node", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install",
-    "barque",
+    "barque", "agent",
 ];
 
 /// What may lie at the top of the repository.

@@ -6,6 +6,10 @@
 //! it out: [`docker`] with one worker for each Pod, and [`simulated`] with one
 //! task for thousands of nodes. [`member`] is one node as the cluster sees it;
 //! [`session`] is its conversation with the leader.
+//!
+//! The layers, from the bottom: [`pods`]; work on the host that needs no engine,
+//! such as [`volumes`], `probe` and `checkpoint`; [`engine`], the Docker client;
+//! `network`; [`docker`]; and [`Agent`]. None imports one above it.
 
 mod address;
 mod agent;
