@@ -19,10 +19,10 @@ use tonic::service::Routes;
 
 use crate::address::Selector;
 use crate::assignments::Assignments;
-use crate::docker::create::Site;
-use crate::docker::engine::{self, Engine};
+use crate::docker::mounts::support::Support;
 use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
+use crate::engine::{self, Engine, Site};
 use crate::error::AgentError;
 use crate::fencing::Keeper;
 use crate::hugepages;
@@ -33,6 +33,7 @@ use crate::node::{self, Machine, line_of};
 use crate::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
+use crate::pods::named_user;
 use crate::quantity;
 use crate::renewal;
 use crate::runtime::PodRuntime;
@@ -42,6 +43,7 @@ use crate::session::masters::Masters;
 use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
+use crate::volumes::{node_local, node_volumes};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
@@ -147,9 +149,7 @@ async fn run_docker(
     let shutdown = &stop.token;
     let world = World::system();
     let client = engine::connect(&docker.socket).await?;
-    let failed =
-        |source: bollard::errors::Error| AgentError::Engine { socket: docker.socket.clone(), source: Box::new(source) };
-    let info = client.info().await.map_err(failed)?;
+    let info = client.info().await.map_err(engine::failed(&docker.socket))?;
     let architecture = info.architecture.clone().unwrap_or_else(|| std::env::consts::ARCH.to_owned());
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
@@ -161,19 +161,19 @@ async fn run_docker(
         );
         held.objects.clear();
     }
-    let volumes = docker::directory(&options.data_dir);
-    if let Err(error) = docker::node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
+    let volumes = node_volumes::directory(&options.data_dir);
+    if let Err(error) = node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
         tracing::warn!(%error, "cannot record the existing node-local volumes");
     }
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
-    object.status.get_or_insert_default().runtime_handlers = Some(docker::volumes::Support::runtime_handlers(&info));
+    object.status.get_or_insert_default().runtime_handlers = Some(Support::runtime_handlers(&info));
     object
         .metadata
         .annotations
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
-    docker::named_user::offer(&mut object);
+    named_user::offer(&mut object);
     hugepages::advertise(&mut object, &hugepages::pools(Path::new(hugepages::SYSFS)));
     node::keep_headroom(&mut object, options, &machine);
     let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));

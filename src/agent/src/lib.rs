@@ -6,17 +6,26 @@
 //! it out: [`docker`] with one worker for each Pod, and [`simulated`] with one
 //! task for thousands of nodes. [`member`] is one node as the cluster sees it;
 //! [`session`] is its conversation with the leader.
+//!
+//! The layers, from the bottom: [`pods`]; work on the host that needs no engine,
+//! such as [`volumes`], `probe` and `checkpoint`; [`engine`], the Docker client;
+//! `network`; [`docker`]; and [`Agent`]. None imports one above it.
 
 mod address;
 mod agent;
 mod api_client;
 pub mod assignments;
+mod checkpoint;
 pub mod containers;
+mod csi;
+mod dial;
 pub mod docker;
 mod endpoints;
+pub mod engine;
 pub mod error;
 mod fencing;
 mod frozen;
+mod hosts;
 mod hugepages;
 mod identity;
 mod incoming;
@@ -24,11 +33,15 @@ mod logs;
 pub mod member;
 mod network;
 pub mod node;
+mod oom;
 pub mod outbox;
 pub mod pods;
+mod pressure;
+mod probe;
 mod quantity;
 #[cfg(test)]
 mod release_tests;
+mod resolv;
 pub mod runtime;
 pub mod services;
 pub mod session;
@@ -39,6 +52,7 @@ mod state_key;
 #[cfg(test)]
 mod test_certificates;
 pub mod tokens;
+pub mod volumes;
 
 pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,

@@ -8,13 +8,12 @@ use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_devices::{Error, Grant, Manager, Request, Settings};
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
 
-use super::create::bind_file;
-use super::worker::Shared;
-use super::{DockerRuntime, csi, volumes};
+use super::DockerRuntime;
+use super::create::{self, bind_file};
 use crate::member::Member;
 use crate::node::line_of;
 use crate::pods::model::{Desired, Kind};
-use crate::{AgentError, Options, quantity};
+use crate::{AgentError, Options, csi, quantity, volumes};
 
 /// In the data directory.
 const RESOURCES_FILE: &str = "device-resources.json";
@@ -56,17 +55,15 @@ impl DockerRuntime {
     }
 }
 
-impl Shared {
-    /// The devices of a container that is about to be created. They are freed with the Pod's volumes.
-    pub(super) async fn allocate_devices(
-        &self,
-        desired: &Desired,
-        kind: Kind,
-        container: &Container,
-    ) -> Result<Vec<Grant>, Error> {
-        let Some(manager) = self.devices.get() else { return Ok(Vec::new()) };
-        manager.allocate(&request(desired, kind, container)).await
-    }
+/// The devices of a container that is about to be created. They are freed with the Pod's volumes.
+pub(super) async fn allocate_devices(
+    manager: Option<&Arc<Manager>>,
+    desired: &Desired,
+    kind: Kind,
+    container: &Container,
+) -> Result<Vec<Grant>, Error> {
+    let Some(manager) = manager else { return Ok(Vec::new()) };
+    manager.allocate(&request(desired, kind, container)).await
 }
 
 fn request(desired: &Desired, kind: Kind, container: &Container) -> Request {
@@ -87,11 +84,11 @@ pub(super) fn variables(grants: &[Grant]) -> Vec<(String, String)> {
 
 /// Adds all but the variables. A path that the container uses already stays as it is.
 ///
-/// Call it after [`volumes::adapt`], which would relabel the host's files for SELinux.
+/// Call it after [`adapt`](super::mounts::adapt::adapt), which would relabel the host's files for SELinux.
 pub(super) fn apply(grants: &[Grant], host: &mut HostConfig) {
     for grant in grants {
         for mount in &grant.mounts {
-            let target = volumes::target(&mount.container_path);
+            let target = create::target(&mount.container_path);
             if !is_taken(host, &target) {
                 let read_only = mount.read_only.then_some(true);
                 // From version 25, Docker would make submounts read-only too.
@@ -101,7 +98,7 @@ pub(super) fn apply(grants: &[Grant], host: &mut HostConfig) {
             }
         }
         for device in &grant.devices {
-            let target = Some(volumes::target(&device.container_path));
+            let target = Some(create::target(&device.container_path));
             let devices = host.devices.get_or_insert_default();
             if devices.iter().all(|other| other.path_in_container != target) {
                 devices.push(DeviceMapping {

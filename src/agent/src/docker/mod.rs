@@ -1,46 +1,28 @@
 //! Pods on a local Docker engine: one worker for each Pod, woken by the
 //! engine's events, and the removal of what is no longer wanted.
 
-mod api_version;
 mod cgroups;
-mod checkpoint;
-mod claims;
 mod containerd;
 pub mod create;
-mod csi;
 mod devices;
-mod dial;
 mod dockerd;
-pub mod engine;
-mod exec;
 mod fencing;
-mod hosts;
 mod images;
 pub(crate) mod inventory;
-pub mod labels;
 mod log_tail;
 mod logs;
 mod monitoring;
-pub(crate) mod named_user;
+pub(crate) mod mounts;
 mod nfs_volumes;
-pub(crate) mod node_local;
-mod node_volumes;
-mod oom;
 mod open_files;
 mod outage;
 pub mod pause;
 pub(crate) mod pressure;
-mod probe;
 mod read_ahead;
-mod registry;
-mod resolv;
-mod start;
 mod storage;
 mod streams;
 pub mod teardown;
 mod usage;
-mod volume_deletion;
-pub mod volumes;
 mod worker;
 
 use std::any::Any;
@@ -50,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
 use bollard::query_parameters::EventsOptionsBuilder;
@@ -61,21 +43,28 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
 
-pub use self::claims::directory;
-use self::create::Site;
-use self::engine::{Engine, message};
 use self::monitoring::Monitor;
 use self::worker::{Shared, Worker};
+use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
+use crate::csi::{self, AgentHost};
+pub use crate::engine::labels;
+use crate::engine::{Engine, Site, message, registry};
+use crate::error::AgentError;
 use crate::network::Network;
 use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
+use crate::pressure::control::Control;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
+pub use crate::volumes::node_volumes::directory;
+use crate::volumes::node_volumes::service::{self, Service};
+use crate::volumes::volume_deletion;
+pub use crate::{engine, volumes};
 
 /// Pause before the engine's events are asked for again.
 const EVENTS_PAUSE: Duration = Duration::from_secs(1);
@@ -131,7 +120,7 @@ impl DockerRuntime {
             open_files: open_files::OpenFiles::default(),
             security_modules: tokio::sync::OnceCell::new(),
             metrics: barque_kubelet::recorder::Recorder::default(),
-            pressure: pressure::Control::default(),
+            pressure: Control::default(),
             mount_support: tokio::sync::OnceCell::new(),
             outbox,
             tokens: OnceLock::new(),
@@ -179,6 +168,21 @@ impl DockerRuntime {
             let (tasks, shutdown) = (self.tasks.clone(), self.shutdown.clone());
             Arc::new(Network::new(options.clone(), address, engine, site, self.watch_services(), tasks, shutdown))
         }))
+    }
+
+    /// Enables CSI volumes. Call it before the first Pod arrives.
+    pub(crate) fn start_csi(&self, options: &Options, node: &mut Node) -> Result<(), AgentError> {
+        let workers = Arc::clone(&self.workers);
+        let wake = Box::new(move |uid: &str| {
+            if let Some(worker) = workers.lock().get(uid) {
+                worker.wake.notify_one();
+            }
+        });
+        let api = ApiClient::new(options.tls.clone(), self.watch_services());
+        let host =
+            AgentHost { api, outbox: Arc::clone(&self.shared.outbox), wake, world: self.shared.engine.world.clone() };
+        let _ = self.shared.csi.set(csi::start(options, node, host, self.shutdown.clone())?);
+        Ok(())
     }
 
     /// Id of the cluster, "" while it is not known.
@@ -347,6 +351,27 @@ impl DockerRuntime {
         self.workers.lock().values().any(|handle| uses(&handle.desired.borrow()))
     }
 
+    /// Fails while a container may still write to the volume, also one whose Pod was deleted by force.
+    fn check_idle(&self, name: &str) -> Result<(), tonic::Status> {
+        let user = self.workers.lock().values().find_map(|handle| {
+            let desired = handle.desired.borrow();
+            let phase = desired.pod.status.as_ref().and_then(|status| status.phase.as_deref());
+            let has_ended = matches!(phase, Some("Succeeded" | "Failed")) && !desired.removed;
+            let uses = desired.volumes.values().any(|volume| volume.metadata.name.as_deref() == Some(name));
+            (uses && !has_ended).then(|| desired.full_name())
+        });
+        if let Some(pod) = user {
+            return Err(tonic::Status::aborted(format!("Pod {pod} still uses the volume")));
+        }
+        let has_searched = self.orphan_search.lock().as_ref().is_some_and(|search| search.is_finished());
+        if !has_searched || self.orphans.lock().values().any(|ended| !ended.is_cancelled()) {
+            return Err(tonic::Status::aborted(
+                "the agent is still looking for containers of deleted Pods, or stopping them",
+            ));
+        }
+        Ok(())
+    }
+
     async fn remove_orphan(&self, uid: &str, grace: Duration) {
         while let Err(error) = stop_and_remove(&self.shared.engine, uid, grace).await {
             tracing::warn!(pod.uid = uid, error = message(&error), "cannot remove orphaned containers");
@@ -484,7 +509,8 @@ impl PodRuntime for DockerRuntime {
             }
             let (runtime, emptied) = (Arc::clone(&self), uid.clone());
             let work = self.tasks.spawn(async move {
-                let deletion = volume_deletion::run(&runtime.shared, &volume, || runtime.uses(&emptied));
+                let (data_dir, outbox) = (&runtime.shared.engine.data_dir, &runtime.shared.outbox);
+                let deletion = volume_deletion::run(data_dir, outbox, &volume, || runtime.uses(&emptied));
                 runtime.shutdown.run_until_cancelled(deletion).await;
                 runtime.emptying.lock().remove(&emptied);
             });
@@ -493,7 +519,10 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn add_services(self: Arc<Self>, routes: Routes, allowed: Arc<AllowedMasters>) -> Routes {
-        node_volumes::service::add(routes, self, allowed)
+        let (data_dir, tasks, shutdown) =
+            (self.shared.engine.data_dir.clone(), self.tasks.clone(), self.shutdown.clone());
+        let check_idle = Arc::new(move |name: &str| self.check_idle(name));
+        service::add(routes, Service { data_dir, check_idle, allowed, tasks, shutdown })
     }
 
     async fn logs(self: Arc<Self>, mut request: LogsRequest) -> Result<LogStream, tonic::Status> {
@@ -520,21 +549,17 @@ pub async fn available(socket: &str) -> bool {
 }
 
 /// Removes all containers of a cluster from the engine at `socket`.
-pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), crate::AgentError> {
+pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentError> {
     let docker = engine::connect(socket).await?;
     let world = barque_api::world::World::system();
     // No directory is needed to remove containers and volumes.
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
-    let failed = |source: bollard::errors::Error| crate::AgentError::Engine {
-        socket: socket.to_owned(),
-        source: Box::new(source),
-    };
-    let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(failed)?;
+    let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(engine::failed(socket))?;
     let uids: BTreeSet<String> = found.into_iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
     let removals = uids.iter().map(|uid| engine.clean_up(uid));
     let mut removals = futures::stream::iter(removals).buffer_unordered(8);
     while let Some(removed) = removals.next().await {
-        removed.map_err(failed)?;
+        removed.map_err(engine::failed(socket))?;
     }
     cgroups::remove_abandoned(&engine.docker, socket).await;
     monitoring::sweep_log_links().await;

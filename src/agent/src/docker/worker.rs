@@ -13,10 +13,12 @@ mod paging;
 mod persisting;
 mod probing;
 mod pulling;
+mod recording;
 mod renewing;
 mod resizing;
 mod resuming;
 mod sandboxing;
+mod start;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -26,15 +28,15 @@ use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::kinds::unsupported_by_docker_agent;
 use barque_api::typed::Encode;
-use barque_proto::v1::{AgentEvent, PodStatusUpdate};
+use barque_proto::v1::PodStatusUpdate;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::create::{self, Site};
-use super::engine::{Engine, message};
-use super::{images, labels, pause, probe, storage, usage, volumes};
+use super::mounts::support::Support;
+use super::{create, images, pause, storage, usage};
 use crate::docker::outage;
+use crate::engine::{Engine, Site, labels, message};
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::pods::backoff::SETUP;
@@ -44,9 +46,11 @@ use crate::pods::model::*;
 use crate::pods::ports::HostPorts;
 use crate::pods::probes::{ProbeKind, Prober};
 use crate::pods::{admission, status, sysctls};
+use crate::pressure::control::Control;
 use crate::services::Services;
 use crate::state_key::StateKey;
 use crate::tokens::{PodTokens, TokenSource};
+use crate::{probe, volumes};
 
 /// Look again after this time even if nothing happened.
 const RESYNC: Duration = Duration::from_mins(1);
@@ -60,7 +64,7 @@ pub struct Shared {
     /// Docker.
     pub engine: Engine,
     /// The node's images.
-    pub images: Arc<super::registry::Images>,
+    pub images: Arc<crate::engine::registry::Images>,
     /// The node's side of container definitions.
     pub site: Arc<parking_lot::RwLock<Site>>,
     /// What `fieldRef` can say about the node; Pod addresses are filled in.
@@ -70,9 +74,9 @@ pub struct Shared {
     /// Ports of the node that Pods hold.
     pub ports: parking_lot::Mutex<HostPorts>,
     /// What the agent and the engine can do with mounts.
-    pub mount_support: tokio::sync::OnceCell<volumes::Support>,
+    pub mount_support: tokio::sync::OnceCell<Support>,
     /// Node pressure, and requests to end Pods.
-    pub(super) pressure: super::pressure::Control,
+    pub(super) pressure: Control,
     /// Counters for the kubelet endpoints.
     pub metrics: barque_kubelet::recorder::Recorder,
     /// The node's cgroups.
@@ -313,15 +317,6 @@ impl Worker {
     }
 
     pub(super) fn tell(&self, desired: &Desired, kind: &str, reason: &str, message: &str, path: &str) {
-        self.shared.outbox.event(AgentEvent {
-            namespace: desired.namespace().to_owned(),
-            name: desired.name().to_owned(),
-            uid: desired.uid().to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: kind.to_owned(),
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-            field_path: path.to_owned(),
-        });
+        self.shared.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], kind, reason, message, path);
     }
 }

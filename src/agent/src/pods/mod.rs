@@ -13,6 +13,7 @@ pub(crate) mod history;
 pub mod logged;
 pub mod messages;
 pub mod model;
+pub(crate) mod named_user;
 pub(crate) mod node_volumes;
 pub mod ports;
 pub mod probes;
@@ -22,6 +23,5 @@ mod restart;
 pub(crate) mod resume;
 pub mod status;
 pub mod sysctls;
-mod termination;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -9,13 +9,11 @@ use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_cgroups::{Resources, cpu_quota, cpu_shares};
 use bollard::models::HostConfig;
 
-use super::Site;
+use crate::engine::{CPU_PERIOD, Site};
 use crate::pods::model::{Desired, Limits};
 use crate::pods::qos;
 use crate::quantity;
 
-/// Length of one scheduling period, in microseconds.
-pub const CPU_PERIOD: i64 = barque_cgroups::CPU_PERIOD.cast_signed();
 /// OOM score adjustments. The kernel adds a process's share of memory, in thousandths.
 pub(super) const OOM_SANDBOX: i64 = -998;
 const OOM_GUARANTEED: i64 = -997;
@@ -24,11 +22,6 @@ const OOM_BEST_EFFORT: i64 = 1000;
 /// What a container may use by its own `resources`.
 pub fn limits(container: &Container) -> Limits {
     effective(&PodSpec::default(), container)
-}
-
-/// A container's limit of a resource, as text.
-pub fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a str> {
-    container.resources.as_ref()?.limits.as_ref()?.get(name).map(|amount| amount.0.as_str())
 }
 
 /// What a container may use. Without a limit of its own it gets the Pod's, so that language

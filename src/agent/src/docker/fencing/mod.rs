@@ -4,9 +4,7 @@
 //! until then the watchdog stays armed.
 
 mod condition;
-mod flush;
 mod kill;
-pub(super) mod ledger;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,17 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::PodStatus;
-use barque_proto::v1::AgentEvent;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::engine::message;
-use super::{DockerRuntime, claims, labels, volumes};
+use super::DockerRuntime;
 use crate::assignments::PodChange;
+use crate::engine::{labels, message};
 use crate::fencing::lease::{Intent, Release};
-use crate::fencing::{self, Fencing, Standing};
+use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
+use crate::volumes::{self, claims};
 
 const TICK: Duration = Duration::from_millis(100);
 /// After a failed step of a stop.
@@ -175,16 +173,7 @@ impl DockerRuntime {
             revoked = pod.revoked,
             "fencing lease lost; killing the Pod"
         );
-        self.shared.outbox.event(AgentEvent {
-            namespace: pod.namespace,
-            name: pod.name,
-            uid: uid.to_owned(),
-            kind: "Pod".to_owned(),
-            r#type: "Warning".to_owned(),
-            reason: fencing::LOST.to_owned(),
-            message: message.to_owned(),
-            field_path: String::new(),
-        });
+        self.shared.outbox.pod_event([&pod.namespace, &pod.name, uid], "Warning", fencing::LOST, message, "");
     }
 
     /// A Pod's mounts may be gone long before it is released, while their file system lives on for another Pod.

@@ -5,8 +5,8 @@ use std::io;
 use tokio::task::spawn_blocking;
 
 use super::*;
-use crate::docker::checkpoint::Checkpoint;
-use crate::tokens::Wish;
+use crate::checkpoint::Checkpoint;
+use crate::pods::files::Wish;
 
 /// Pause after a failed write, as on a full disk. The Pod runs on meanwhile.
 const RETRY: Duration = Duration::from_secs(30);

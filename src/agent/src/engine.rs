@@ -1,0 +1,445 @@
+//! Docker as this crate uses it: few, precise calls.
+
+mod api_version;
+pub(crate) mod exec;
+pub mod labels;
+pub(crate) mod registry;
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::networks::Network;
+use barque_api::world::World;
+use barque_network::attachments;
+use bollard::errors::Error;
+use bollard::models::{
+    ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
+    ImageInspect, VolumeCreateRequest,
+};
+use bollard::query_parameters::{
+    CreateContainerOptionsBuilder, InspectContainerOptions, InspectNetworkOptions, KillContainerOptionsBuilder,
+    ListContainersOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
+};
+use bollard::{API_DEFAULT_VERSION, Docker};
+use futures::StreamExt as _;
+
+pub use self::exec::ExecError;
+use crate::error::AgentError;
+use crate::node::address_towards;
+use crate::options::DockerOptions;
+use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
+use crate::pods::registry::Credentials;
+use crate::state::network_directory;
+use crate::volumes::{self, MountOptions};
+
+/// Length of one scheduling period, in microseconds.
+pub const CPU_PERIOD: i64 = barque_cgroups::CPU_PERIOD.cast_signed();
+/// Longest wait for an answer of the engine, in seconds.
+const TIMEOUT_SECONDS: u64 = 120;
+/// Bytes of a termination message that is taken from a log.
+const MAX_LOG_MESSAGE: usize = 2048;
+/// Lines of a log that may become a termination message.
+const MAX_LOG_LINES: &str = "80";
+
+/// What all containers of a node have in common.
+#[derive(Debug, Clone)]
+pub struct Site {
+    /// Id of the cluster.
+    pub cluster: String,
+    /// Name of the node.
+    pub node: String,
+    /// Options of the runtime.
+    pub docker: DockerOptions,
+    /// Name servers of the cluster.
+    pub cluster_dns: Vec<IpAddr>,
+    /// Domain of the cluster.
+    pub cluster_domain: String,
+    /// Memory of the node, in bytes.
+    pub memory: i64,
+}
+
+/// A connection to the engine; cheap to clone.
+#[derive(Clone)]
+pub struct Engine {
+    /// The client.
+    pub docker: Docker,
+    /// The agent's directory.
+    pub data_dir: PathBuf,
+    /// Clock.
+    pub world: World,
+}
+
+/// Whether the engine answered with this HTTP status.
+pub fn is_status(error: &Error, status: u16) -> bool {
+    matches!(error, Error::DockerResponseServerError { status_code, .. } if *status_code == status)
+}
+
+/// The engine's own words.
+pub fn message(error: &Error) -> String {
+    match error {
+        Error::DockerResponseServerError { message, .. } => message.trim().to_owned(),
+        Error::DockerStreamError { error } => error.trim().to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Names the socket in an error of its engine.
+pub(crate) fn failed(socket: &str) -> impl Fn(Error) -> AgentError {
+    move |source| AgentError::Engine { socket: socket.to_owned(), source: Box::new(source) }
+}
+
+/// Connects and agrees on an API version.
+pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
+    let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed(socket))?;
+    let docker = docker.negotiate_version().await.map_err(failed(socket))?;
+    let version = api_version::ApiVersion::new(socket, &docker);
+    Ok(docker.with_request_modifier(move |mut request| {
+        version.apply(request.uri_mut());
+        registry::make_auth_url_safe(request.headers_mut());
+        request
+    }))
+}
+
+/// The host's own IPv4 address in a network of the engine: containers there
+/// reach the host by it. `None` if the host has none, as beside an engine in a
+/// network namespace of its own.
+pub async fn host_address(docker: &Docker, network: &str) -> Option<Ipv4Addr> {
+    let network = docker.inspect_network(network, None::<InspectNetworkOptions>).await.ok()?;
+    let subnets = network.ipam?.config?.into_iter().filter_map(|config| config.subnet);
+    subnets.into_iter().find_map(|subnet| {
+        let subnet = subnet.parse::<Network>().ok().filter(Network::is_ipv4)?;
+        let neighbour = subnet.nth(2);
+        let IpAddr::V4(own) = address_towards(&format!("{neighbour}:9"))? else { return None };
+        subnet.contains(own.into()).then_some(own)
+    })
+}
+
+/// The host's bridge that connects the containers of a network.
+pub async fn bridge(docker: &Docker, network: &str) -> Option<String> {
+    let network = docker.inspect_network(network, None::<InspectNetworkOptions>).await.ok()?;
+    let named = network.options.and_then(|mut options| options.remove("com.docker.network.bridge.name"));
+    named.or_else(|| Some(format!("br-{}", network.id?.get(..12)?)))
+}
+
+/// A time as the engine writes it; `None` for its zero time.
+fn time(text: Option<&str>) -> Option<Timestamp> {
+    text?.parse::<Timestamp>().ok().filter(|time| time.as_second() > 0)
+}
+
+fn label<'a>(inspect: &'a ContainerInspectResponse, key: &str) -> &'a str {
+    let labels = inspect.config.as_ref().and_then(|config| config.labels.as_ref());
+    labels.and_then(|labels| labels.get(key)).map(String::as_str).unwrap_or_default()
+}
+
+/// Labels and id of a container, for finding Pods.
+pub struct Found {
+    /// Id.
+    pub id: String,
+    /// Its labels.
+    pub labels: HashMap<String, String>,
+    /// Whether it runs.
+    pub running: bool,
+}
+
+impl Engine {
+    /// Containers that carry all the given labels.
+    pub async fn find(&self, wanted: &[(&str, &str)]) -> Result<Vec<Found>, Error> {
+        let filters: Vec<String> = wanted.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let filters = HashMap::from([("label".to_owned(), filters)]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let list = self.docker.list_containers(Some(options)).await?;
+        let found = list.into_iter().filter_map(|summary| {
+            let running = summary.state.is_some_and(|state| {
+                use bollard::models::ContainerSummaryStateEnum as State;
+                matches!(state, State::RUNNING | State::PAUSED | State::RESTARTING)
+            });
+            Some(Found { id: summary.id?, labels: summary.labels.unwrap_or_default(), running })
+        });
+        Ok(found.collect())
+    }
+
+    /// What there is of a Pod. `known` holds containers that had ended before;
+    /// they do not change any more.
+    pub async fn observe(&self, uid: &str, known: &Observed) -> Result<Observed, Error> {
+        let mut seen = Observed::default();
+        let mut sandboxes: Vec<SandboxRecord> = Vec::new();
+        for found in self.find(&[(labels::UID, uid)]).await? {
+            let old = known.containers.iter().find(|record| record.id == found.id);
+            if let Some(old) = old.filter(|old| old.exit().is_some_and(|exit| !exit.is_lost())) {
+                seen.containers.push(old.clone());
+                continue;
+            }
+            let inspect = match self.docker.inspect_container(&found.id, None::<InspectContainerOptions>).await {
+                Ok(inspect) => inspect,
+                Err(error) if is_status(&error, 404) => continue,
+                Err(error) => return Err(error),
+            };
+            if label(&inspect, labels::CONTAINER) == labels::SANDBOX {
+                let mut sandbox = sandbox(&found.id, &inspect);
+                if sandbox.running && !label(&inspect, labels::ATTACHED).is_empty() {
+                    let addresses = attachments::addresses(&network_directory(&self.data_dir), &found.id);
+                    sandbox.ips = addresses.map_err(std::io::Error::other)?.iter().map(ToString::to_string).collect();
+                }
+                sandboxes.push(sandbox);
+            } else if let Some(record) = self.container(&found.id, &inspect).await {
+                seen.containers.push(record);
+            }
+        }
+        sandboxes.sort_by_key(|sandbox| (sandbox.running, sandbox.attempt));
+        seen.sandbox = sandboxes.pop();
+        seen.stale_sandboxes = sandboxes.into_iter().map(|sandbox| sandbox.id).collect();
+        seen.containers.sort_by(|a, b| (&a.name, a.restarts, &a.id).cmp(&(&b.name, b.restarts, &b.id)));
+        Ok(seen)
+    }
+
+    async fn container(&self, id: &str, inspect: &ContainerInspectResponse) -> Option<ContainerRecord> {
+        let created_at = time(inspect.created.as_deref()).unwrap_or_else(|| self.world.now());
+        let state = inspect.state.clone().unwrap_or_default();
+        let state = match run_state(&state, created_at)? {
+            RunState::Exited(mut exit) => {
+                if exit.message.is_empty() {
+                    exit.message = self.termination_message(id, inspect, exit.code).await;
+                }
+                RunState::Exited(exit)
+            }
+            other => other,
+        };
+        Some(ContainerRecord {
+            id: id.to_owned(),
+            name: label(inspect, labels::CONTAINER).to_owned(),
+            sandbox: label(inspect, labels::SANDBOX_ID).to_owned(),
+            restarts: label(inspect, labels::RESTART).parse().unwrap_or(0),
+            backoff_seconds: label(inspect, labels::BACKOFF).parse().unwrap_or(0),
+            spec_hash: label(inspect, labels::SPEC_HASH).to_owned(),
+            image: label(inspect, labels::IMAGE).to_owned(),
+            image_id: label(inspect, labels::IMAGE_ID).to_owned(),
+            created_at,
+            state,
+            limits: limits(inspect),
+        })
+    }
+
+    async fn termination_message(&self, id: &str, inspect: &ContainerInspectResponse, code: i32) -> String {
+        let file = self.termination_log(
+            label(inspect, labels::UID),
+            label(inspect, labels::CONTAINER),
+            label(inspect, labels::RESTART),
+        );
+        if let Ok(text) = crate::pods::messages::read(&file).await
+            && !text.is_empty()
+        {
+            return text;
+        }
+        // Which Pods want their log instead is written beside the file.
+        if code == 0 || !file.with_extension("fallback").exists() {
+            return String::new();
+        }
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail(MAX_LOG_LINES).build();
+        let mut chunks = Box::pin(self.docker.logs(id, Some(options)));
+        let mut text = Vec::new();
+        while let Some(Ok(chunk)) = chunks.next().await {
+            text.extend_from_slice(chunk.as_ref());
+        }
+        String::from_utf8_lossy(&text[text.len().saturating_sub(MAX_LOG_MESSAGE)..]).into_owned()
+    }
+
+    /// File on the host that takes a container's termination message.
+    pub fn termination_log(&self, uid: &str, container: &str, restarts: impl std::fmt::Display) -> PathBuf {
+        volumes::pod_dir(&self.data_dir, uid).join("containers").join(container).join(format!("{restarts}.log"))
+    }
+
+    /// An image, if it is there.
+    pub async fn image(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
+        match self.docker.inspect_image(&registry::parse(name)?.local_name()).await {
+            Ok(image) => Ok(Some(image)),
+            Err(error) if is_status(&error, 404) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fetches an image from its registry, with the first of these names that
+    /// may, or without any if there is none.
+    pub async fn pull(&self, image: &str, credentials: Vec<Credentials>) -> Result<(), Error> {
+        let mut names = credentials.into_iter();
+        let mut result = self.pull_as(image, names.next()).await;
+        for name in names {
+            if result.is_ok() {
+                break;
+            }
+            result = self.pull_as(image, Some(name)).await;
+        }
+        result
+    }
+
+    async fn pull_as(&self, name: &str, credentials: Option<Credentials>) -> Result<(), Error> {
+        let mut progress = registry::pull(&self.docker, &registry::parse(name)?, credentials.as_ref());
+        while let Some(step) = progress.next().await {
+            step?;
+        }
+        Ok(())
+    }
+
+    /// Makes a container. What is left of an earlier attempt under the same
+    /// name is removed first, unless it runs.
+    pub async fn create(&self, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
+        Ok(self.create_with_warnings(name, body).await?.id)
+    }
+
+    /// As [`Self::create`], with the engine's warnings, such as about a limit that it discarded.
+    pub(crate) async fn create_with_warnings(
+        &self,
+        name: &str,
+        body: ContainerCreateBody,
+    ) -> Result<bollard::models::ContainerCreateResponse, Error> {
+        let options = || Some(CreateContainerOptionsBuilder::new().name(name).build());
+        let made = match self.docker.create_container(options(), body.clone()).await {
+            Err(error) if is_status(&error, 409) => {
+                let options_of_removal = RemoveContainerOptionsBuilder::new().v(true).build();
+                self.docker.remove_container(name, Some(options_of_removal)).await?;
+                self.docker.create_container(options(), body).await?
+            }
+            other => other?,
+        };
+        Ok(made)
+    }
+
+    /// Gives a running container other limits.
+    pub async fn resize(&self, id: &str, limits: Limits) -> Result<(), Error> {
+        let body = ContainerUpdateBody {
+            cpu_shares: Some(limits.cpu_shares),
+            cpu_period: (limits.cpu_quota > 0).then_some(CPU_PERIOD),
+            cpu_quota: Some(if limits.cpu_quota > 0 { limits.cpu_quota } else { -1 }),
+            memory: (limits.memory > 0).then_some(limits.memory),
+            memory_swap: (limits.memory > 0).then_some(limits.memory),
+            ..ContainerUpdateBody::default()
+        };
+        self.docker.update_container(id, body).await
+    }
+
+    /// Starts a container.
+    pub async fn start(&self, id: &str) -> Result<(), Error> {
+        self.docker.start_container(id, None).await
+    }
+
+    /// Sends a signal; a container that does not run is fine.
+    pub async fn kill(&self, id: &str, signal: &str) -> Result<(), Error> {
+        let options = KillContainerOptionsBuilder::new().signal(signal).build();
+        match self.docker.kill_container(id, Some(options)).await {
+            Err(error) if is_status(&error, 409) || is_status(&error, 404) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// The signal that asks a container to end: its image may name one.
+    pub async fn stop_signal(&self, id: &str) -> String {
+        let inspect = self.docker.inspect_container(id, None::<InspectContainerOptions>).await.ok();
+        let named = inspect.and_then(|inspect| inspect.config?.stop_signal).filter(|signal| !signal.is_empty());
+        named.unwrap_or_else(|| "SIGTERM".to_owned())
+    }
+
+    /// Removes a container, whatever it does; one that is gone is fine.
+    pub async fn remove(&self, id: &str) -> Result<(), Error> {
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        match self.docker.remove_container(id, Some(options)).await {
+            // 409: somebody else removes it just now.
+            Err(error) if is_status(&error, 404) || is_status(&error, 409) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Makes a volume of a Pod that the engine mounts.
+    pub async fn create_volume(&self, name: &str, uid: &str, options: MountOptions) -> Result<(), Error> {
+        let request = VolumeCreateRequest {
+            name: Some(name.to_owned()),
+            driver: Some("local".to_owned()),
+            driver_opts: Some(options.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()),
+            labels: Some(HashMap::from([(labels::UID.to_owned(), uid.to_owned())])),
+            ..VolumeCreateRequest::default()
+        };
+        self.docker.create_volume(request).await.map(|_| ())
+    }
+
+    /// Removes all volumes of a Pod that the engine keeps.
+    pub async fn remove_volumes(&self, uid: &str) -> Result<(), Error> {
+        let filters = HashMap::from([("label".to_owned(), vec![format!("{}={uid}", labels::UID)])]);
+        let options = bollard::query_parameters::ListVolumesOptionsBuilder::new().filters(&filters).build();
+        for volume in self.docker.list_volumes(Some(options)).await?.volumes.unwrap_or_default() {
+            match self.docker.remove_volume(&volume.name, None::<RemoveVolumeOptions>).await {
+                Err(error) if is_status(&error, 404) => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes everything of a Pod: containers first, the sandbox last.
+    pub async fn clean_up(&self, uid: &str) -> Result<(), Error> {
+        let mut found = self.find(&[(labels::UID, uid)]).await?;
+        found.sort_by_key(|container| {
+            container.labels.get(labels::CONTAINER).is_some_and(|name| name == labels::SANDBOX)
+        });
+        for container in found {
+            self.remove(&container.id).await?;
+        }
+        self.remove_volumes(uid).await?;
+        let dir = volumes::pod_dir(&self.data_dir, uid);
+        Ok(volumes::remove(dir).await?)
+    }
+}
+
+fn sandbox(id: &str, inspect: &ContainerInspectResponse) -> SandboxRecord {
+    let networks = inspect.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+    let mut ips = Vec::new();
+    for network in networks.into_iter().flat_map(|networks| networks.values()) {
+        let both = [network.ip_address.clone(), network.global_ipv6_address.clone()];
+        ips.extend(both.into_iter().flatten().filter(|ip| !ip.is_empty()));
+    }
+    SandboxRecord {
+        id: id.to_owned(),
+        attempt: label(inspect, labels::RESTART).parse().unwrap_or(0),
+        running: inspect.state.as_ref().and_then(|state| state.running).unwrap_or(false),
+        ips,
+        start_time: time(Some(label(inspect, labels::START_TIME))),
+    }
+}
+
+fn limits(inspect: &ContainerInspectResponse) -> Limits {
+    let host = inspect.host_config.as_ref();
+    Limits {
+        cpu_shares: host.and_then(|host| host.cpu_shares).unwrap_or(0),
+        cpu_quota: host.and_then(|host| host.cpu_quota).unwrap_or(0).max(0),
+        memory: host.and_then(|host| host.memory).unwrap_or(0),
+    }
+}
+
+/// `None` for a container that is being removed.
+fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> {
+    let code = i32::try_from(state.exit_code.unwrap_or(0)).unwrap_or(-1);
+    let error = state.error.clone().unwrap_or_default();
+    let started_at = time(state.started_at.as_deref());
+    Some(match state.status.unwrap_or(ContainerStateStatusEnum::EMPTY) {
+        ContainerStateStatusEnum::RUNNING | ContainerStateStatusEnum::PAUSED | ContainerStateStatusEnum::RESTARTING => {
+            RunState::Running { started_at: started_at.unwrap_or(created_at) }
+        }
+        ContainerStateStatusEnum::REMOVING => return None,
+        ContainerStateStatusEnum::CREATED if error.is_empty() && code == 0 => RunState::Created,
+        _ if started_at.is_none() => RunState::Exited(Exit {
+            started_at: None,
+            finished_at: created_at,
+            code: 128,
+            oom_killed: false,
+            start_error: true,
+            message: error,
+        }),
+        _ => RunState::Exited(Exit {
+            started_at,
+            finished_at: time(state.finished_at.as_deref()).unwrap_or(created_at),
+            code,
+            oom_killed: state.oom_killed.unwrap_or(false),
+            start_error: false,
+            message: String::new(),
+        }),
+    })
+}
