@@ -1,4 +1,5 @@
 //! The one binary: `main` composes and nothing else.
+#![deny(clippy::print_stdout, reason = "use barque_process::outln!, which never panics")]
 
 mod cli;
 mod cmd;
@@ -9,7 +10,7 @@ use std::process::ExitCode;
 
 use barque_devtools::dev;
 use barque_pki::tls;
-use barque_process::errors;
+use barque_process::{errors, outln, stdout};
 use clap::{CommandFactory, Parser};
 
 use crate::cli::{Cli, Command};
@@ -25,7 +26,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     // As with diff(1), 1 means that there are differences.
     let failure = if matches!(cli.command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
-    match run(cli) {
+    match run(cli).and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<apply::diff::Differs>() => ExitCode::FAILURE,
         Err(error) => {
@@ -43,7 +44,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Agent(args) => {
             let config = agent::configuration(&args)?;
             if args.check {
-                println!("ok");
+                outln!("ok");
                 return Ok(());
             }
             barque_upgrade::launch(&config.options.data_dir);
@@ -53,7 +54,10 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::DnsServer(args) => dns_server::run(&args),
         Command::Watchdog(args) => Ok(watchdog::run(args)?),
         Command::Certs(args) => Ok(certs::run(args)?),
-        Command::Completion { shell } => Ok(generate::completion(shell, Cli::command())?),
+        Command::Completion { shell } => {
+            generate::completion(shell, Cli::command());
+            Ok(())
+        }
         Command::Generate(document) => generate::run(document, Cli::command()),
         Command::Init(args) => Ok(runtime()?.block_on(init::run(&args))?),
         Command::Install(args) => Ok(runtime()?.block_on(install::run(*args))?),
@@ -73,6 +77,12 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Restore(args) => Ok(runtime()?.block_on(recovery::restore(*args))?),
         Command::Recover(args) => Ok(runtime()?.block_on(recovery::recover(*args))?),
     }
+}
+
+/// A reader that has gone is no error, but a full disk is.
+fn check_stdout() -> Result<(), Box<dyn Error>> {
+    let failure = stdout::failure().filter(|error| error.kind() != std::io::ErrorKind::BrokenPipe);
+    failure.map_or(Ok(()), |error| Err(format!("cannot write the output: {error}").into()))
 }
 
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {

@@ -1,5 +1,6 @@
 //! Tools for trying a cluster out: `barque dev` runs one on this machine, and
 //! `barque drill` injects faults and measures their impact on clients.
+#![deny(clippy::print_stdout, reason = "use barque_process::outln!, which never panics")]
 
 pub mod addons;
 pub mod dev;

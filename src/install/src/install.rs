@@ -9,6 +9,7 @@ use barque_admin::join::ClusterNetworks;
 use barque_admin::remote::Remote;
 use barque_config::ServerConfig;
 use barque_process::errors::chain;
+use barque_process::{out, outln};
 use barque_raft::MemberRole;
 use reqwest::Method;
 use serde_json::json;
@@ -89,7 +90,7 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
     let (new_master, new_node) = (roles.master && installed.master.is_none(), roles.node && installed.node.is_none());
     let identity = if new_master { reach.certify(identity, &request.place.dir) } else { identity };
     if (new_master || new_node) && !request.skip_checks {
-        println!("Checking {} ({})", identity.name, identity.address);
+        outln!("Checking {} ({})", identity.name, identity.address);
         let target = Target {
             address: Some(identity.address.clone()),
             external: reach.external,
@@ -101,7 +102,7 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
         if new_node && request.networks.wireguard.is_enabled() {
             doctor::require_wireguard(&mut report).await;
         }
-        print!("{report}");
+        out!("{report}");
         report.into_preflight_result()?;
     }
     let change = relocate::Change {
@@ -138,10 +139,10 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
         installed.node = Some(options.clone());
         let urls = request.server.iter().cloned().chain(installed.api_urls());
         let masters = urls.map(|url| api::as_node(&options, &url)).collect::<Result<Vec<_>, _>>()?;
-        println!("Starting {}", systemd::NODE.name);
+        outln!("Starting {}", systemd::NODE.name);
         systemd::NODE.start().await?;
         ready::wait(&systemd::NODE, request.timeout, async || pending.node_is_ready(&options, &masters).await).await?;
-        println!("Node {} is ready", options.node_name);
+        outln!("Node {} is ready", options.node_name);
     }
     restore::finish(&request.place)?;
     if let Some(admin) = &admin {
@@ -154,7 +155,7 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
     match admin.as_ref().filter(|_| new_master || backup.is_some()) {
         Some(admin) => print_invitations(admin, request.invitation.as_ref().filter(|it| it.replaces.is_none())).await,
         None => {
-            println!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
+            outln!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
         }
     }
     Ok(())
@@ -223,7 +224,7 @@ async fn set_up_master(
 ) -> Result<ServerConfig, Error> {
     let config = match (existing, &request.invitation) {
         (Some(config), _) => {
-            println!(
+            outln!(
                 "Master {} is installed; options are not changed here, but with `barque cluster config` or in \
                  {MASTER_DIR}/{MASTER_CONFIG}",
                 config.name
@@ -231,11 +232,11 @@ async fn set_up_master(
             config
         }
         (None, Some(invitation)) => {
-            println!("Joining {} as a master", invitation.server);
+            outln!("Joining {} as a master", invitation.server);
             master::join(identity, &request.place, invitation, Detail::Chosen).await?
         }
         (None, None) => {
-            println!("Initializing a new cluster");
+            outln!("Initializing a new cluster");
             master::init(identity, &request.place, request.networks.clone(), None, Detail::Chosen).await?
         }
     };
@@ -251,14 +252,14 @@ async fn start_master(
     pending: &relocate::Pending,
     timeout: Duration,
 ) -> Result<Option<Remote>, Error> {
-    println!("Starting {}", systemd::MASTER.name);
+    outln!("Starting {}", systemd::MASTER.name);
     systemd::MASTER.start().await?;
     let admin = local_admin(config)?;
     ready::wait(&systemd::MASTER, timeout, async || pending.master_is_ready(config, admin.as_ref()).await).await?;
     if admin.is_some() {
-        println!("Master {} is ready", config.name);
+        outln!("Master {} is ready", config.name);
     } else {
-        println!(
+        outln!(
             "The {} {} is running; `barque cluster status` on another master shows its vote",
             config.role(),
             config.name
@@ -284,7 +285,7 @@ async fn set_up_node(
     };
     let options = match (existing, admin, &request.invitation) {
         (Some(options), ..) => {
-            println!(
+            outln!(
                 "Node {} is installed; options are not changed here, but in {NODE_DIR}/{NODE_CONFIG}",
                 options.node_name
             );
@@ -300,7 +301,7 @@ async fn set_up_node(
             joined?.options
         }
         (None, None, Some(invitation)) => {
-            println!("Joining {} as a node", invitation.server);
+            outln!("Joining {} as a node", invitation.server);
             let joined = node::join(&spec, invitation, Detail::Chosen).await?;
             joined.print_notes();
             joined.options
@@ -322,9 +323,9 @@ async fn print_summary(admin: &Remote) {
     admin.learn().await;
     if let Ok(status) = api::status(admin).await {
         let advice = if status.voters < 3 { " High availability needs three." } else { "" };
-        println!("\nVoting masters: {}, of which {} may fail.{advice}", status.voters, status.tolerates);
+        outln!("\nVoting masters: {}, of which {} may fail.{advice}", status.voters, status.tolerates);
     }
-    println!("The administrator's kubeconfig is {MASTER_DIR}/kubeconfig.");
+    outln!("The administrator's kubeconfig is {MASTER_DIR}/kubeconfig.");
 }
 
 /// `used` is the token that this master has just joined with. A failure is only a warning.
@@ -335,7 +336,7 @@ async fn print_invitations(admin: &Remote, used: Option<&Invitation>) {
             None => (invite(admin, role, TOKEN_MINUTES).await, format!(" within {TOKEN_MINUTES} minutes")),
         };
         match invitation {
-            Ok(it) => println!("\nTo add a {machine}, run there{when}:\n\n  {}{flag}", it.command()),
+            Ok(it) => outln!("\nTo add a {machine}, run there{when}:\n\n  {}{flag}", it.command()),
             Err(error) => eprintln!("warning: no token for another {machine}: {}", chain(&error)),
         }
     }

@@ -2,6 +2,7 @@
 
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::token::Token;
+use barque_process::outln;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -40,7 +41,7 @@ impl Invitation {
             other => other?,
         };
         if let Some(old) = &self.replaces {
-            println!("The old machine {old} is removed, and its certificates are revoked");
+            outln!("The old machine {old} is removed, and its certificates are revoked");
         }
         Ok(response)
     }

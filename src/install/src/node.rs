@@ -10,7 +10,7 @@ use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
 use barque_config::{AgentConfig, Defaults, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
-use barque_process::files;
+use barque_process::{files, outln};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -145,7 +145,7 @@ pub(crate) async fn request_certificate(
             break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
         };
         if !told {
-            println!("{name} is waiting for approval: kubectl certificate approve {waits_for}");
+            outln!("{name} is waiting for approval: kubectl certificate approve {waits_for}");
             told = true;
         }
         if start.elapsed() > approval_timeout {

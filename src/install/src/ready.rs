@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_config::ServerConfig;
+use barque_process::outln;
 use barque_raft::MemberRole;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -33,7 +34,7 @@ pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Resul
             break reason;
         }
         if reported.elapsed() >= REPORT_PERIOD {
-            println!("  waiting: {reason}");
+            outln!("  waiting: {reason}");
             reported = Instant::now();
         }
         sleep(POLL).await;

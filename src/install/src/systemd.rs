@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use barque_process::files;
+use barque_process::{files, outln};
 
 use crate::error::Error;
 use crate::program::run;
@@ -63,7 +63,7 @@ impl Unit {
         if self.property("ActiveState").await == "inactive" {
             return change();
         }
-        println!("Restarting {}", self.name);
+        outln!("Restarting {}", self.name);
         run("systemctl", &["stop", self.name]).await?;
         let changed = change();
         run("systemctl", &["start", self.name]).await?;
@@ -115,7 +115,7 @@ fn permanent_binary() -> Result<String, Error> {
             fs::rename(&temporary, target)
         };
         copy().map_err(Error::file("write", target))?;
-        println!("Copied {} to {BINARY}", own.display());
+        outln!("Copied {} to {BINARY}", own.display());
     }
     Ok(BINARY.to_owned())
 }

@@ -1,5 +1,5 @@
 //! What a Barque process needs from the operating system: atomic file writes, pid
-//! files and shutdown signals.
+//! files, shutdown signals and standard output.
 
 pub mod errors;
 pub mod files;
@@ -7,3 +7,4 @@ pub mod parent;
 pub mod pidfile;
 pub mod program;
 pub mod shutdown;
+pub mod stdout;

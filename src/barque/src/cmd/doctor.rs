@@ -7,6 +7,7 @@ use barque_install::doctor::{self, NodeTarget, Roles, Target, WatchdogTest};
 use barque_install::installed::Installed;
 use barque_install::master::{self, Identity, Place};
 use barque_install::{Error, node};
+use barque_process::{out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
@@ -115,15 +116,15 @@ pub async fn run(args: DoctorArgs) -> Result<(), Box<dyn std::error::Error>> {
     let report =
         doctor::examine(&args.dirs.read()?, args.role.map(Roles::from), args.address, args.server.as_deref()).await?;
     match args.output {
-        Output::Text => print!("{report}"),
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        Output::Text => out!("{report}"),
+        Output::Json => outln!("{}", serde_json::to_string_pretty(&report)?),
     }
     report.failures().map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }
 
 async fn test_watchdog(installed: &Installed, is_confirmed: bool) -> Result<(), Box<dyn std::error::Error>> {
     let test = WatchdogTest::plan(installed).await?;
-    print!("{test}");
+    out!("{test}");
     if !is_confirmed {
         eprint!("Continue? [y/N] ");
         let mut reply = String::new();
@@ -132,7 +133,7 @@ async fn test_watchdog(installed: &Installed, is_confirmed: bool) -> Result<(), 
             return Err("nothing was changed; in a script, pass --yes".into());
         }
     }
-    println!("Waiting for the reset...");
+    outln!("Waiting for the reset...");
     let Err(error) = test.run().await;
     Err(error.into())
 }

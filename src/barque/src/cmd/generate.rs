@@ -1,10 +1,10 @@
 //! `barque completion` and `barque generate`: files derived from the command line's definition.
 
 use std::error::Error;
-use std::io::{self, Write};
 use std::path::PathBuf;
 
 use barque_process::files::{self, FileError};
+use barque_process::out;
 use clap::{Arg, Command, Subcommand};
 use clap_complete::Shell;
 
@@ -23,10 +23,10 @@ pub enum Document {
 }
 
 /// Prints a completion script.
-pub fn completion(shell: Shell, mut cli: Command) -> io::Result<()> {
+pub fn completion(shell: Shell, mut cli: Command) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut cli, "barque", &mut script);
-    print(&script)
+    out!("{}", String::from_utf8_lossy(&script));
 }
 
 /// Runs `barque generate`.
@@ -40,15 +40,9 @@ pub fn run(document: Document, cli: Command) -> Result<(), Box<dyn Error>> {
         Document::Markdown => {
             let mut cli = cli.disable_help_subcommand(true);
             cli.build();
-            Ok(print(format!("{INTRODUCTION}{}", sections(&cli, "##")).as_bytes())?)
+            out!("{INTRODUCTION}{}", sections(&cli, "##"));
+            Ok(())
         }
-    }
-}
-
-fn print(text: &[u8]) -> io::Result<()> {
-    match io::stdout().write_all(text) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        result => result,
     }
 }
 

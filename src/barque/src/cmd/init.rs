@@ -7,6 +7,7 @@ use barque_install::config_file::Detail;
 use barque_install::installed::MASTER_CONFIG;
 use barque_install::master::{self, Identity, Place};
 use barque_install::{Error, restore};
+use barque_process::outln;
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
@@ -83,17 +84,17 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
         args.preflight.machine(&identity, reach, &place).await?;
         restore::write(&backup, &identity, &place, args.server.clone(), None).await?;
         restore::finish(&place)?;
-        println!("Cluster restored. Start its first master:");
+        outln!("Cluster restored. Start its first master:");
     } else {
         args.preflight.master(&identity, reach, &place).await?;
         master::init(&identity, &place, networks, args.server.clone(), Detail::Full).await?;
-        println!("Cluster initialized. Start its first master:");
+        outln!("Cluster initialized. Start its first master:");
     }
-    println!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
-    println!("Then, with KUBECONFIG={}:", place.dir.join("kubeconfig").display());
-    println!("  barque cluster status");
-    println!("  barque cluster recovery-key        # prints the key that restores backups: keep it off this machine");
-    println!("  barque cluster token create        # prints the command with which another machine joins");
+    outln!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
+    outln!("Then, with KUBECONFIG={}:", place.dir.join("kubeconfig").display());
+    outln!("  barque cluster status");
+    outln!("  barque cluster recovery-key        # prints the key that restores backups: keep it off this machine");
+    outln!("  barque cluster token create        # prints the command with which another machine joins");
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use barque_install::config_file::Detail;
 use barque_install::installed::MASTER_CONFIG;
 use barque_install::invitation::Invitation;
 use barque_install::master::{self, Identity, Place};
+use barque_process::outln;
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
@@ -56,7 +57,7 @@ pub async fn run(args: JoinArgs) -> Result<(), Error> {
     if config.authority_key().is_some() {
         eprintln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());
     }
-    println!("{} joins as {} with the id {}. Start it:", config.name, config.role(), config.id);
-    println!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
+    outln!("{} joins as {} with the id {}. Start it:", config.name, config.role(), config.id);
+    outln!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
     Ok(())
 }

@@ -8,6 +8,7 @@ use barque_install::config_file::Detail;
 use barque_install::invitation::Invitation;
 use barque_install::master::Identity;
 use barque_install::{Error, node};
+use barque_process::outln;
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
@@ -75,7 +76,7 @@ pub async fn run(args: JoinNodeArgs) -> Result<(), Error> {
     args.preflight.node(&spec).await?;
     let joined = node::join(&spec, &invitation, Detail::Full).await?;
     joined.print_notes();
-    println!("{} joins as a node. Start it:", spec.identity.name);
-    println!("  barque agent --config {}", joined.path.display());
+    outln!("{} joins as a node. Start it:", spec.identity.name);
+    outln!("  barque agent --config {}", joined.path.display());
     Ok(())
 }

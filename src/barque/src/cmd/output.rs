@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use barque_process::outln;
 use serde_json::Value;
 
 /// Output format.
@@ -16,24 +17,17 @@ impl Output {
     /// Prints a result as JSON or as lines of text.
     pub fn print(self, json: &Value, text: impl Display) {
         match self {
-            Self::Json => println!("{json:#}"),
-            Self::Text => println!("{text}"),
+            Self::Json => outln!("{json:#}"),
+            Self::Text => outln!("{text}"),
         }
     }
 
     /// Prints progress or advice. With JSON it goes to standard error, so that standard output stays parseable.
     pub fn note(self, text: impl Display) {
         match self {
-            Self::Json => eprintln!("{text}"),
-            Self::Text => println!("{text}"),
+            // A reader that has gone must not end the operation.
+            Self::Json => drop(writeln!(io::stderr(), "{text}")),
+            Self::Text => outln!("{text}"),
         }
-    }
-}
-
-/// Writes to standard output. A reader that has left, such as `head`, is no error.
-pub fn write_stdout(text: &str) -> io::Result<()> {
-    match io::stdout().write_all(text.as_bytes()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-        _ => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_process::pidfile::{PidFile, PidFileError};
+use barque_process::{out, outln};
 use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
 use barque_raft::{Epoch, Member, Superseded};
@@ -162,10 +163,10 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
             "epoch": restored.epoch, "revision": restored.revision.0, "rejoining": restored.others,
             "setAside": restored.set_aside.map(|path| path.display().to_string()),
         });
-        println!("{document:#}");
+        outln!("{document:#}");
         return Ok(());
     }
-    println!(
+    outln!(
         "restored {} objects of revision {} ({}) into {}",
         restored.objects,
         restored.header.revision,
@@ -173,18 +174,19 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
         config.data_dir.display()
     );
     if let Some(path) = restored.set_aside {
-        println!("the previous data was moved to {}", path.display());
+        outln!("the previous data was moved to {}", path.display());
     }
-    println!("epoch {}, revision {}: clients will relist", restored.epoch, restored.revision);
+    outln!("epoch {}, revision {}: clients will relist", restored.epoch, restored.revision);
     if restored.header.cluster_id != options.cluster_id {
-        println!(
+        outln!(
             "the backup is of cluster {}, this is {}: agents of the old one need new certificates and empty state",
-            restored.header.cluster_id, options.cluster_id
+            restored.header.cluster_id,
+            options.cluster_id
         );
     }
     if !restored.others.is_empty() {
         let others = restored.others.join(", ");
-        println!("start this master first, then {others}: they join it, whatever data they have");
+        outln!("start this master first, then {others}: they join it, whatever data they have");
     }
     Ok(())
 }
@@ -197,7 +199,7 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
     let config = server::configuration(&args.server)?;
     if let Some(revision) = args.lost_after {
         let later = recovery::stored_after(&replica::replica_options(&config)?, Revision(revision))?;
-        print!(
+        out!(
             "{}",
             if args.json || args.output == Output::Json { events(&later) } else { listed(&later, &config.name) }
         );
@@ -218,19 +220,18 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
             "before": describe(&recovered.before), "epoch": recovered.epoch, "revision": recovered.revision.0,
             "rejoining": recovered.rejoining, "setAside": recovered.set_aside.map(|path| path.display().to_string()),
         });
-        println!("{document:#}");
+        outln!("{document:#}");
         return Ok(());
     }
-    print!("{}", told(&recovered.before, &config.name));
-    println!();
-    println!("{} is now the only voter of epoch {}, at revision {}", config.name, recovered.epoch, recovered.revision);
+    outln!("{}", told(&recovered.before, &config.name));
+    outln!("{} is now the only voter of epoch {}, at revision {}", config.name, recovered.epoch, recovered.revision);
     if !recovered.rejoining.is_empty() {
-        println!("start it; {} vote again once they are started and have caught up", recovered.rejoining.join(", "));
+        outln!("start it; {} vote again once they are started and have caught up", recovered.rejoining.join(", "));
         let since = recovered.before.committed_revision;
-        println!("then, to list the writes that only they had, run there: barque recover --lost-after {since}");
+        outln!("then, to list the writes that only they had, run there: barque recover --lost-after {since}");
     }
     if let Some(path) = recovered.set_aside {
-        println!("the previous data was saved in {}", path.display());
+        outln!("the previous data was saved in {}", path.display());
     }
     Ok(())
 }

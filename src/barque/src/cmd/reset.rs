@@ -4,6 +4,7 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use barque_install::reset::{Options, Plan};
+use barque_process::{out, outln};
 use clap::Args;
 
 use crate::cmd::doctor::DirArgs;
@@ -34,10 +35,10 @@ pub struct ResetArgs {
 pub async fn run(args: ResetArgs) -> Result<(), Box<dyn Error>> {
     let ResetArgs { yes, delete_volumes, force, kubeconfig, server, dirs } = args;
     let Some(plan) = Plan::make(dirs.read()?, Options { kubeconfig, server, delete_volumes, force }).await? else {
-        println!("Barque is not installed on this machine.");
+        outln!("Barque is not installed on this machine.");
         return Ok(());
     };
-    print!("{plan}");
+    out!("{plan}");
     if !yes {
         eprint!("Continue? [y/N] ");
         let mut reply = String::new();

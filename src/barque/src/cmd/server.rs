@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ConfigError, ServerConfig, Source, from_value};
+use barque_process::outln;
 use barque_server::ServerError;
 use barque_server::cluster_settings::{Loaded, Loader};
 use clap::Args;
@@ -171,7 +172,7 @@ fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
 pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     let config = configuration(args).inspect_err(|_| launch_upgraded(args))?;
     if args.check {
-        println!("ok");
+        outln!("ok");
         return Ok(());
     }
     barque_upgrade::launch(&config.data_dir);

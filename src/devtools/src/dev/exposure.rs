@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use barque_config::{Overlay, PoolConfig};
+use barque_process::outln;
 
 use super::args::DevArgs;
 use super::hosts::DevHost;
@@ -86,6 +87,6 @@ impl Exposure {
                 )
             }
         };
-        println!("Reach an application:\n  kubectl create deployment web --image nginx:1.27\n{steps}\n");
+        outln!("Reach an application:\n  kubectl create deployment web --image nginx:1.27\n{steps}\n");
     }
 }

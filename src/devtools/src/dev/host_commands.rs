@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use barque_netns::bed::BedError;
+use barque_process::outln;
 
 use super::hosts::{DevHost, find};
 use super::{DevError, control};
@@ -39,7 +40,7 @@ pub async fn load(dir: &Path, images: &[String]) -> Result<(), DevError> {
     let images: Vec<&str> = images.iter().map(String::as_str).collect();
     for host in hosts {
         host.running()?.load_images(&images)?;
-        println!("{}: loaded {} image(s)", host.name, images.len());
+        outln!("{}: loaded {} image(s)", host.name, images.len());
     }
     Ok(())
 }

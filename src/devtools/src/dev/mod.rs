@@ -26,6 +26,7 @@ use barque_netns::bed::BedError;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;
+use barque_process::{out, outln};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -166,7 +167,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     match &args.action {
         None => {}
         Some(DevAction::Restart { name, dir }) => {
-            println!("{name} runs with pid {}", control::restart(dir, name).await?);
+            outln!("{name} runs with pid {}", control::restart(dir, name).await?);
             return Ok(());
         }
         Some(DevAction::Exec { host, command, dir }) => return host_commands::exec(dir, host, command).await,
@@ -198,7 +199,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
             for member in &layout.members {
                 match processes.start(member) {
                     // Left over from a `barque dev` that was killed: adopted.
-                    Err(DevError::Running { name, pid }) => println!("{name} is already running, with pid {pid}"),
+                    Err(DevError::Running { name, pid }) => outln!("{name} is already running, with pid {pid}"),
                     other => {
                         other?;
                     }
@@ -224,7 +225,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         _ = interrupts.recv() => Ok(()),
         _ = terminations.recv() => Ok(()),
     };
-    println!("barque dev: stopping");
+    outln!("barque dev: stopping");
     proxy.abort();
     control.abort();
     stop(&layout, &processes).await;
@@ -263,14 +264,14 @@ async fn wait_until_ready(observer: &Observer, layout: &Layout, patience: Durati
 }
 
 fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: bool) {
-    println!("{:<8} {:<9} {:<24} {:>8}", "NAME", "ROLE", "URL", "PID");
+    outln!("{:<8} {:<9} {:<24} {:>8}", "NAME", "ROLE", "URL", "PID");
     for seen in observer.seen() {
         let pid = seen.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        println!("{:<8} {:<9} {:<24} {pid:>8}", seen.name, seen.role, seen.url);
+        outln!("{:<8} {:<9} {:<24} {pid:>8}", seen.name, seen.role, seen.url);
     }
-    println!();
+    out!("\n");
     if args.agents() > 0 && !with_docker {
-        println!(
+        outln!(
             "There is no Docker engine at {DOCKER_SOCKET}: the {} node(s) are simulated, no container really runs.",
             args.agents()
         );
@@ -278,45 +279,45 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     if !layout.hosts.is_empty() {
         introduce_hosts(layout);
     } else if with_docker && !pod_network::may_change_rules() {
-        println!("Without root and nftables, Pods run on Docker's bridge and lack Services, DNS and NetworkPolicy.");
+        outln!("Without root and nftables, Pods run on Docker's bridge and lack Services, DNS and NetworkPolicy.");
     } else if let Some(why) = layout.pod_network.off_because {
-        println!("Pods run on Docker's bridge and lack NetworkPolicy. The Pod network is off: {why}.");
+        outln!("Pods run on Docker's bridge and lack NetworkPolicy. The Pod network is off: {why}.");
     }
     if let Some(distance) = args.distance() {
         let (round_trip, loss) = (distance.round_trip.as_millis(), distance.loss_percent);
-        println!("Zones:        {round_trip} ms round trip, {loss}% packet loss in each direction");
+        outln!("Zones:        {round_trip} ms round trip, {loss}% packet loss in each direction");
     }
-    println!("All masters:  https://{}", layout.proxy);
-    println!("Kubeconfig:   {}", layout.kubeconfig.display());
-    println!();
-    println!("Try:");
-    println!("  export KUBECONFIG={}", layout.kubeconfig.display());
-    println!("  kubectl get nodes,namespaces -o wide");
-    println!("  kubectl create configmap hello --from-literal=a=1 && kubectl get configmap hello -o yaml");
-    println!("  kill -9 the leader's pid, write again, then: barque dev restart NAME --dir {}", layout.dir.display());
-    println!();
+    outln!("All masters:  https://{}", layout.proxy);
+    outln!("Kubeconfig:   {}", layout.kubeconfig.display());
+    out!("\n");
+    outln!("Try:");
+    outln!("  export KUBECONFIG={}", layout.kubeconfig.display());
+    outln!("  kubectl get nodes,namespaces -o wide");
+    outln!("  kubectl create configmap hello --from-literal=a=1 && kubectl get configmap hello -o yaml");
+    outln!("  kill -9 the leader's pid, write again, then: barque dev restart NAME --dir {}", layout.dir.display());
+    out!("\n");
     layout.exposure.introduce(!layout.hosts.is_empty());
-    println!("Ctrl-C stops everything and removes the containers; the state stays in {}.", layout.dir.display());
-    println!("barque dev: ready");
+    outln!("Ctrl-C stops everything and removes the containers; the state stays in {}.", layout.dir.display());
+    outln!("barque dev: ready");
 }
 
 fn introduce_hosts(layout: &Layout) {
-    println!("{:<8} {:<16} {:<12} MEMBERS", "HOST", "ADDRESS", "ZONE");
+    outln!("{:<8} {:<16} {:<12} MEMBERS", "HOST", "ADDRESS", "ZONE");
     for host in &layout.hosts {
         let here = layout.members.iter().filter(|member| member.host.as_ref().is_some_and(|on| on.name == host.name));
         let names: Vec<&str> = here.map(|member| member.name.as_str()).collect();
         let zone = host.zone.as_deref().unwrap_or("-");
-        println!("{:<8} {:<16} {zone:<12} {}", host.name, host.address, names.join(", "));
+        outln!("{:<8} {:<16} {zone:<12} {}", host.name, host.address, names.join(", "));
     }
     let dir = layout.dir.display();
-    println!();
+    out!("\n");
     if let Some(bed) = &layout.bed {
-        println!("Storage that all hosts share: {}", bed.shared_dir().display());
+        outln!("Storage that all hosts share: {}", bed.shared_dir().display());
     }
-    println!("The hosts reach no registry. As root:");
-    println!("  barque dev load --dir {dir} IMAGE...           # copy images from this machine's Docker");
-    println!("  barque dev exec --dir {dir} h1 -- docker ps    # run a command on a host");
-    println!();
+    outln!("The hosts reach no registry. As root:");
+    outln!("  barque dev load --dir {dir} IMAGE...           # copy images from this machine's Docker");
+    outln!("  barque dev exec --dir {dir} h1 -- docker ps    # run a command on a host");
+    out!("\n");
 }
 
 /// Stops agents first, so that they can report, then removes their

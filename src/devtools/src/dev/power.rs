@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_process::errors;
+use barque_process::{errors, outln};
 use tokio::sync::Mutex;
 
 use super::layout::Layout;
@@ -25,7 +25,7 @@ pub async fn reboot_after_resets(layout: &Arc<Layout>, processes: &Arc<Mutex<Pro
             if std::mem::replace(handled, resets) == resets {
                 continue;
             }
-            println!("{} was reset by its watchdog; booting it", host.name);
+            outln!("{} was reset by its watchdog; booting it", host.name);
             host.set_pid(None);
             let (layout, processes, name) = (Arc::clone(layout), Arc::clone(processes), host.name.clone());
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || switch(&layout, &processes, &name, true)).await

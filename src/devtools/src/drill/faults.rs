@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::remote::Remote;
-use barque_process::errors;
+use barque_process::{errors, outln};
 use futures::future::OptionFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -353,7 +353,7 @@ async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), Drill
     if fault.target() == Target::Zone {
         names.push(format!("the nodes of zone {:?}", victims[0].zone));
     }
-    println!("Now {what} {}, and press Enter at the same moment.", names.join(" and "));
+    outln!("Now {what} {}, and press Enter at the same moment.", names.join(" and "));
     let mut line = String::new();
     let read = tokio::io::BufReader::new(tokio::io::stdin()).read_line(&mut line).await;
     match read {

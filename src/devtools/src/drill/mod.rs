@@ -27,6 +27,7 @@ use std::time::Duration;
 use application::Application;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_history::{register, revisions, watches};
+use barque_process::{out, outln};
 use clap::{Args, ValueEnum};
 use faults::Injector;
 use load::Load;
@@ -260,9 +261,9 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     }
     let report = outcome?;
     if args.json {
-        println!("{}", report.json());
+        outln!("{}", report.json());
     } else {
-        print!("{}", report.text());
+        out!("{}", report.text());
     }
     if let Some(path) = args.html {
         std::fs::write(&path, page::render(&report)).map_err(|source| DrillError::Page { path, source })?;
@@ -297,7 +298,7 @@ async fn rounds(
     let mut steady = None;
     if let Some(seconds) = args.steady {
         if !args.json {
-            println!("running the load for {seconds} s without a fault");
+            outln!("running the load for {seconds} s without a fault");
         }
         steady = Some(unless_interrupted(Steady::observe(entry, &load, application.as_ref(), seconds)).await?);
     }
@@ -307,7 +308,7 @@ async fn rounds(
     for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
         let (round, hit) = runner.run(fault, number).await?;
         if !args.json {
-            println!("{}", round.line());
+            outln!("{}", round.line());
         }
         if fault.means() == Means::PowerOff {
             // Pods go down with their machine. Their replacements are checked from now on.

@@ -7,7 +7,7 @@ use barque_admin::document::Document;
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_pki::{Authority, PkiError, Subject, inspect};
-use barque_process::files;
+use barque_process::{files, outln};
 use barque_raft::MemberRole;
 use barque_server::{announce, kubeconfigs};
 
@@ -56,7 +56,7 @@ impl Move {
         };
         systemd::MASTER.while_stopped(write).await?;
         if self.new.members.len() > 1 {
-            println!(
+            outln!(
                 "If the other masters' files list `members` too, change the address of {} there, and restart them one at a time.",
                 self.new.name
             );

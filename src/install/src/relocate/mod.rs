@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_config::ServerConfig;
+use barque_process::outln;
 use barque_raft::MemberRole;
 use barque_server::announce;
 use futures::future::join_all;
@@ -106,14 +107,14 @@ pub async fn apply(change: &Change<'_>, installed: &mut Installed) -> Result<Pen
     if let Some(master_move) = master_move {
         master_move.commit().await?;
         if members.peers.is_empty() && moving.is_some_and(|it| it.role() != MemberRole::Witness) {
-            println!(
+            outln!(
                 "No other master was reached. If there is none, or all have moved, run `barque install --server {address}` \
                  on the other machines, with their own --address if that has changed."
             );
         }
     }
     if is_moving {
-        println!("This machine's address is now {address}");
+        outln!("This machine's address is now {address}");
     }
     *installed = Installed::read(None, None)?;
     Ok(Pending { peers: members.peers, address: change.is_address_given.then(|| address.to_owned()) })

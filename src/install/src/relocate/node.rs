@@ -12,7 +12,7 @@ use barque_agent::Options;
 use barque_agent::session::masters::{SAVED_MASTERS, last_known};
 use barque_network::addresses::can_be_external;
 use barque_process::errors::chain;
-use barque_process::files;
+use barque_process::{files, outln};
 use serde_json::json;
 
 use super::edit;
@@ -63,7 +63,7 @@ impl<'a> Update<'a> {
             (Err(error), Some(_)) => return keep_masters(&error),
         };
         if masters.iter().collect::<BTreeSet<_>>() != last_known(self.old).iter().collect::<BTreeSet<_>>() {
-            println!("The masters are at {}", masters.join(", "));
+            outln!("The masters are at {}", masters.join(", "));
             (self.new.masters, self.forgets_masters) = (masters, true);
         }
         Ok(())
@@ -117,7 +117,7 @@ impl<'a> Update<'a> {
                 files::write_secret(&new.tls.key, key.as_bytes())?;
                 files::write(&new.tls.cert, admitted.certificate.as_bytes())?;
                 files::write(&new.tls.ca, admitted.authority.as_bytes())?;
-                println!("Node {} has a new certificate", new.node_name);
+                outln!("Node {} has a new certificate", new.node_name);
             }
             edit::save(&path, &document.text)?;
             // Last: while it is there, a repeated command sees that the masters differ.

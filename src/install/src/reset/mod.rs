@@ -15,7 +15,7 @@ use barque_admin::network::abridged;
 use barque_agent::docker::teardown;
 use barque_agent::options::RuntimeOptions;
 use barque_process::errors::chain;
-use barque_process::pidfile;
+use barque_process::{outln, pidfile};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::{Instant, sleep};
@@ -236,7 +236,7 @@ impl Plan {
         if let Some(dir) = &self.installed.master_dir {
             self.keys_at_risk(cluster_survives).iter().try_for_each(|file| keys::save(file, dir))?;
         }
-        println!("Removing files");
+        outln!("Removing files");
         self.remove_shared_files()?;
         if cluster_survives {
             self.default_backups().iter().try_for_each(|directory| files::remove_backups(directory))?;
@@ -249,12 +249,12 @@ impl Plan {
             // Fails for a mount point, and if anything is kept.
             let _ = std::fs::remove_dir(directory);
             for kept in files::entries(directory) {
-                println!("Kept {}", kept.display());
+                outln!("Kept {}", kept.display());
             }
         }
-        println!("This machine is reset.");
+        outln!("This machine is reset.");
         if !left.is_empty() {
-            println!("To finish, run on a remaining master:\n\n  {}", left.join("\n  "));
+            outln!("To finish, run on a remaining master:\n\n  {}", left.join("\n  "));
         }
         Ok(())
     }
@@ -282,7 +282,7 @@ impl Plan {
     /// Whether the master is no member any more.
     async fn leave(&self, master: &barque_config::ServerConfig) -> Result<bool, Error> {
         let Some(cluster) = &self.cluster else { return Ok(false) };
-        println!("Removing master {} from the cluster", master.name);
+        outln!("Removing master {} from the cluster", master.name);
         match cluster.remove_member(master.id).await {
             Ok(()) => Ok(true),
             Err(error) => self.refuse(chain(&error).replace(" (it can be forced)", "")).map(|()| false),
@@ -294,7 +294,7 @@ impl Plan {
         let name = &node.node_name;
         let command = format!("kubectl delete node {name}  # unless another machine has taken that name");
         if barque_agent::is_copy(&node.data_dir) {
-            println!("Kept Node {name}: this machine is a copy of it");
+            outln!("Kept Node {name}: this machine is a copy of it");
             return None;
         }
         // Deleting a Node lets its StatefulSet Pods start elsewhere.
@@ -305,8 +305,8 @@ impl Plan {
         }
         let Some(cluster) = &self.cluster else { return Some(command) };
         match cluster.delete_node(name, &Machine::detect(node.address)).await {
-            Ok(true) => println!("Deleted Node {name}"),
-            Ok(false) => println!("Kept Node {name}: it reports another machine's address or ID"),
+            Ok(true) => outln!("Deleted Node {name}"),
+            Ok(false) => outln!("Kept Node {name}: it reports another machine's address or ID"),
             Err(error) => {
                 eprintln!("warning: {}", chain(&error));
                 return Some(command);
@@ -316,7 +316,7 @@ impl Plan {
     }
 
     async fn stop_services(&self) -> Result<(), Error> {
-        println!("Stopping services");
+        outln!("Stopping services");
         let Installed { master_dir, node_dir, .. } = &self.installed;
         for (unit, dir, config) in
             [(systemd::NODE, node_dir, NODE_CONFIG), (systemd::MASTER, master_dir, MASTER_CONFIG)]
@@ -337,7 +337,7 @@ impl Plan {
     /// Whether the containers are known to be gone.
     async fn clean_node(&self, node: &barque_agent::Options) -> Result<bool, Error> {
         let Some(socket) = self.docker_socket() else { return Ok(true) };
-        println!("Removing containers, mounts, firewall rules and links");
+        outln!("Removing containers, mounts, firewall rules and links");
         // Either file may be lost.
         let ids = [
             barque_agent::state::stored_cluster_id(&node.data_dir, &node.node_name),

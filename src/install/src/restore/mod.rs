@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use barque_api::world::World;
 use barque_config::cluster_settings::read_effective;
 use barque_config::{PoolConfig, ServerConfig};
-use barque_process::files;
+use barque_process::{files, outln};
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
 use barque_server::restore::{dial_out_nodes, responding_nodes};
@@ -83,12 +83,12 @@ pub async fn write(
     node_ca: Option<&str>,
 ) -> Result<ServerConfig, Error> {
     if is_written(place, restore)? {
-        println!("Continuing the interrupted restore of {}", restore.source);
+        outln!("Continuing the interrupted restore of {}", restore.source);
         return Ok(read_effective(&place.dir.join(MASTER_CONFIG))?);
     }
     let backup = source::open(&restore.source, &restore.credentials).await?;
     let header = backup.objects.header();
-    println!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
+    outln!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
     if node_ca.is_some_and(|ca| !barque_pki::certificates::have_one_in_common(ca, &backup.bundle.ca)) {
         return Err(Error::OtherCluster("backup: run `barque reset` first"));
     }
@@ -106,19 +106,19 @@ pub async fn write(
     // Last: with it the machine counts as set up.
     master::write_configuration_over(place, &config, &settings)?;
 
-    println!("Restored {} objects; {} is the only master", restored.objects, config.name);
+    outln!("Restored {} objects; {} is the only master", restored.objects, config.name);
     if !survivors.is_empty() {
-        println!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
+        outln!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
         let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
-        println!("  sudo barque install --server {url}");
+        outln!("  sudo barque install --server {url}");
     }
     if !unprobed.is_empty() {
-        println!("Dial-out nodes cannot be probed, and count as surviving: {}.", listed(&unprobed));
-        println!("  If one is gone, run: kubectl delete node NAME");
+        outln!("Dial-out nodes cannot be probed, and count as surviving: {}.", listed(&unprobed));
+        outln!("  If one is gone, run: kubectl delete node NAME");
     }
     if !absent.is_empty() {
-        println!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
-        println!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
+        outln!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
+        outln!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
     }
     Ok(config)
 }

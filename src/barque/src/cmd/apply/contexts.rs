@@ -5,12 +5,13 @@
 
 use barque_admin::remote::RemoteError;
 use barque_process::errors::chain;
+use barque_process::out;
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
 use super::request::{Request, Watch};
 use super::sources::{Manifests, Sources};
-use crate::cmd::output::{Output, write_stdout};
+use crate::cmd::output::Output;
 use crate::cmd::release::api::{self, Applied, RevisionId};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
@@ -95,7 +96,8 @@ pub async fn run(
         Output::Text if request.dry_run => steps.iter().map(|step| step.preview.lines(&step.cluster.prefix)).collect(),
         Output::Text => steps.iter().map(|step| step.line(request)).collect(),
     };
-    outcome.and(write_stdout(&report).map_err(ApplyError::Output))
+    out!("{report}");
+    outcome
 }
 
 async fn roll_out(steps: &mut [Step<'_>], request: Request<'_>) -> Result<(), ApplyError> {

@@ -6,14 +6,13 @@ use std::time::Duration;
 use barque_admin::remote::RemoteArgs;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
+use barque_process::out;
 use clap::Args;
 use serde_json::{Value, json};
 use similar::TextDiff;
 
-use super::error::ApplyError;
 use super::request::{Request, RequestArgs, Watch};
 use super::sources::{SourceArgs, Sources};
-use crate::cmd::output::write_stdout;
 use crate::cmd::release::api::Item;
 use crate::cmd::release::cluster::Cluster;
 
@@ -58,7 +57,7 @@ pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
             output.push_str(&format!("{}{name} would be pruned\n", cluster.prefix));
         }
     }
-    write_stdout(&output).map_err(ApplyError::Output)?;
+    out!("{output}");
     if output.is_empty() { Ok(()) } else { Err(Differs.into()) }
 }
 

@@ -1,6 +1,5 @@
 //! Why `barque apply` or `barque diff` failed.
 
-use std::io;
 use std::path::Path;
 
 use barque_admin::remote::RemoteError;
@@ -48,8 +47,6 @@ pub enum ApplyError {
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]
     Stopped { context: String, source: Box<ApplyError> },
-    #[error("cannot write the output")]
-    Output(#[source] io::Error),
 }
 
 pub fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {

@@ -14,9 +14,10 @@ use barque_admin::remote::RemoteArgs;
 use barque_api::cron::go_duration;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
+use barque_process::{out, outln};
 use clap::{Args, ValueEnum};
 
-use crate::cmd::output::{Output, write_stdout};
+use crate::cmd::output::Output;
 use crate::cmd::release::api::RevisionId;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::wait;
@@ -84,7 +85,8 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
         sources.build(true)?;
         let manifests = sources.manifests(None).await?;
         eprintln!("Nothing was applied: -o yaml only prints the manifests.");
-        return print(&yaml(&manifests));
+        out!("{}", yaml(&manifests));
+        return Ok(());
     }
     let clusters = Cluster::open_all(&args.remote)?;
     if args.output == Format::Yaml && clusters.len() > 1 {
@@ -116,12 +118,12 @@ async fn apply(
     let mut response = request.send(cluster, manifests).await?;
     if format == Format::Json {
         diff::mask_previous(&mut response.body);
-        print(&format!("{:#}\n", response.body))?;
+        outln!("{:#}", response.body);
     }
     let applied = response.read(cluster, manifests)?;
     match format {
-        Format::Text => print(&applied.lines(""))?,
-        Format::Yaml => print(&yaml(manifests))?,
+        Format::Text => out!("{}", applied.lines("")),
+        Format::Yaml => out!("{}", yaml(manifests)),
         Format::Json => {}
     }
     if request.dry_run {
@@ -145,10 +147,6 @@ async fn apply(
 
 fn yaml(manifests: &Manifests) -> String {
     manifests.objects.iter().map(encode_yaml).collect::<Vec<_>>().join("---\n")
-}
-
-fn print(output: &str) -> Result<(), ApplyError> {
-    write_stdout(output).map_err(ApplyError::Output)
 }
 
 #[cfg(test)]

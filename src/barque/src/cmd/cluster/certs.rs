@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use barque_admin::clients::{ClientError, ClusterClient};
 use barque_admin::expiry::NOTICE_DAYS;
 use barque_admin::remote::RemoteArgs;
+use barque_process::{out, outln};
 use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -53,9 +54,9 @@ pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> R
         }
     }
     if args.json || output == Output::Json {
-        println!("{:#}", json!(masters));
+        outln!("{:#}", json!(masters));
     } else {
-        print!("{}", table(&masters));
+        out!("{}", table(&masters));
     }
     Ok(())
 }

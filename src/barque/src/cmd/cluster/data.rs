@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_backup::{Backup, FormatError, KeyError, RecoveryKey};
 use barque_process::files::{self, FileError};
+use barque_process::{out, outln};
 use barque_raft::backup::{BackupError, Header, Reader, Summary, Writer};
 use barque_raft::{KeyRing, KeyRingError, Vault};
 use bytes::{Buf, Bytes};
@@ -319,7 +320,7 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
     }
     let (header, key_id) = taken?;
     if output == Output::Json {
-        println!("{:#}", json!({"backup": describe(&header), "file": to, "recoveryKeyId": key_id}));
+        outln!("{:#}", json!({"backup": describe(&header), "file": to, "recoveryKeyId": key_id}));
     }
     eprintln!(
         "backup of cluster {} at revision {}, made by {} ({}): {to}",
@@ -451,7 +452,7 @@ async fn history(remote: &Remote, args: &HistoryArgs, output: Output) -> Result<
     } else {
         table(&answer)
     };
-    print!("{text}");
+    out!("{text}");
     Ok(())
 }
 

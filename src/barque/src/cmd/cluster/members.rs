@@ -10,6 +10,7 @@ use barque_admin::masters::url_of;
 use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
+use barque_process::{out, outln};
 use clap::Subcommand;
 use futures::future::join_all;
 use reqwest::Method;
@@ -334,7 +335,7 @@ async fn steps(
         }
         if answer["done"] == true {
             if output == Output::Json {
-                println!("{answer:#}");
+                outln!("{answer:#}");
             }
             for left in answer["left"].as_array().into_iter().flatten() {
                 output.note(format!("next step: {}", text(left)));
@@ -373,13 +374,13 @@ fn show<T: DeserializeOwned>(
     as_text: impl Fn(&T) -> String,
 ) -> Result<(), RemoteError> {
     match output {
-        Output::Json => println!("{answer:#}"),
+        Output::Json => outln!("{answer:#}"),
         Output::Text => {
             let document = serde_json::from_value(answer).map_err(|error| RemoteError::Answer {
                 server: remote.server().to_owned(),
                 problem: error.to_string(),
             })?;
-            print!("{}", as_text(&document));
+            out!("{}", as_text(&document));
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::revocation::{Outcome, PATH, READMIT_PATH, Readmit, Revocations, Revoke};
-use barque_process::files;
+use barque_process::{files, out, outln};
 use barque_revocation::Credential;
 use clap::Subcommand;
 use reqwest::Method;
@@ -75,8 +75,8 @@ pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> 
         RevocationAction::Revocations => {
             let list = request(&remote, Method::GET, PATH, None).await?;
             match output {
-                Output::Json => println!("{list:#}"),
-                Output::Text => print!("{}", table(&serde_json::from_value(list)?)),
+                Output::Json => outln!("{list:#}"),
+                Output::Text => out!("{}", table(&serde_json::from_value(list)?)),
             }
             return Ok(());
         }

@@ -1,7 +1,5 @@
 //! Why a command about releases failed.
 
-use std::io;
-
 use barque_admin::remote::RemoteError;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +33,4 @@ pub enum ReleaseError {
     Superseded { revision: u64 },
     #[error("timed out waiting for revision {revision}; the leader is still monitoring it: see `barque history`")]
     GaveUp { revision: u64 },
-    #[error("cannot write the output")]
-    Output(#[source] io::Error),
 }

@@ -3,12 +3,13 @@
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_api::table::human_duration;
 use barque_api::world::World;
+use barque_process::out;
 use clap::Args;
 
 use super::api::{self, Revision, dns_label};
 use super::error::ReleaseError;
 use crate::cmd::cluster::members::table;
-use crate::cmd::output::{Output, write_stdout};
+use crate::cmd::output::Output;
 
 /// Arguments of `barque history`.
 #[derive(Debug, Args)]
@@ -38,7 +39,8 @@ pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
         }
         Output::Text => text(&revisions, World::system().now().as_second()),
     };
-    write_stdout(&output).map_err(ReleaseError::Output)
+    out!("{output}");
+    Ok(())
 }
 
 fn text(revisions: &[Revision], now: i64) -> String {

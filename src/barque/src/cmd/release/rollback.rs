@@ -1,13 +1,13 @@
 //! `barque rollback`.
 
 use barque_admin::remote::RemoteArgs;
+use barque_process::out;
 use clap::Args;
 
 use super::api::{self, Revision, RevisionId, dns_label};
 use super::cluster::Cluster;
 use super::error::ReleaseError;
 use super::wait;
-use crate::cmd::output::write_stdout;
 
 /// Arguments of `barque rollback`.
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     for note in applied.notes() {
         cluster.note(note);
     }
-    write_stdout(&applied.lines("")).map_err(ReleaseError::Output)?;
+    out!("{}", applied.lines(""));
     let Some(recorded) = applied.release.filter(|_| !args.dry_run) else { return Ok(()) };
     let RevisionId { namespace, name, revision } = &recorded.id;
     cluster.note(format!("Release {namespace}/{name}: revision {revision} goes back to revision {to}."));

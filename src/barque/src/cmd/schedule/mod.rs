@@ -6,7 +6,6 @@
 
 mod text;
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::typed;
 use barque_config::ConfigError;
 use barque_process::files::{self, FileError};
+use barque_process::outln;
 use barque_runtime::ObjectName;
 use barque_scheduler::explain::{Explanation, explain};
 use barque_scheduler::load::{LoadError, PATHS, load, objects};
@@ -121,9 +121,6 @@ pub enum ScheduleError {
     /// There is nothing to look at.
     #[error("{0}")]
     Nothing(String),
-    /// The standard output is gone.
-    #[error("cannot write")]
-    Output(#[source] std::io::Error),
 }
 
 /// What became of the Pods of a recorded cluster.
@@ -189,7 +186,8 @@ pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
 }
 
 fn print(text: &str) -> Result<(), ScheduleError> {
-    writeln!(std::io::stdout(), "{}", text.trim_end()).map_err(ScheduleError::Output)
+    outln!("{}", text.trim_end());
+    Ok(())
 }
 
 fn show<T: Serialize>(output: Output, value: &T, text: impl Fn(&T) -> String) -> Result<(), ScheduleError> {

@@ -3,11 +3,12 @@
 mod sample;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use barque_admin::clients::{ClientError, ClusterClient};
 use barque_admin::remote::RemoteArgs;
+use barque_process::out;
 use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -48,10 +49,10 @@ pub async fn run(args: TopArgs, remote: RemoteArgs, output: Output) -> Result<()
             Output::Text => table(&before, &now),
             Output::Json => format!("{}\n", document(&before, &now)),
         };
-        let mut out = std::io::stdout().lock();
-        let clear = if !args.once && output == Output::Text && out.is_terminal() { CLEAR } else { "" };
+        let clear = if !args.once && output == Output::Text && std::io::stdout().is_terminal() { CLEAR } else { "" };
+        out!("{clear}{text}");
         // Nobody reads any more: that is how such a program ends.
-        if write!(out, "{clear}{text}").and_then(|()| out.flush()).is_err() || args.once {
+        if barque_process::stdout::failure().is_some() || args.once {
             return Ok(());
         }
         before = now;
