@@ -23,8 +23,12 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("store", &["faults", "model"]),
     ("raft", &["faults", "model", "proto", "store"]),
     ("revocation", &["model", "store"]),
+    ("routes", &["model"]),
     ("runtime", &["api", "faults", "model", "store"]),
-    ("apiserver", &["api", "cel", "console-page", "faults", "pipeline", "revocation", "runtime", "store", "tls"]),
+    (
+        "apiserver",
+        &["api", "cel", "console-page", "faults", "pipeline", "revocation", "routes", "runtime", "store", "tls"],
+    ),
     ("scheduler", &["api", "faults", "input", "model", "runtime", "store"]),
     ("controllers", &["api", "faults", "model", "runtime", "settings", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
@@ -51,7 +55,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("backup", &["model", "process", "raft", "settings"]),
     ("balancer", &["api", "network", "runtime", "settings"]),
     ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
-    ("admin", &["kubeconfig", "model", "pki", "process", "settings", "tls"]),
+    ("admin", &["api", "kubeconfig", "model", "pki", "process", "routes", "settings", "tls", "upgrade"]),
     ("console", &["admin", "console-page", "model", "process"]),
     (
         "server",

@@ -1,14 +1,16 @@
-//! Requests without a kubeconfig: from a machine that has only a join token, or
-//! from one master to another.
+//! Requests without a kubeconfig, from a machine that has only a join token.
 
 use std::time::Duration;
 
 use barque_tls::Verifier;
+use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::address::{CLUSTER_PORT_HINT, completed};
+use crate::remote::Remote;
+use crate::routes::{GetCa, Route};
 use crate::token::Token;
 
 /// For a connection.
@@ -61,7 +63,7 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
         .tls_danger_accept_invalid_certs(true)
         .build()
         .map_err(http)?;
-    let answer = unsure.get(format!("{server}/barque/v1/ca")).send().await.map_err(|error| {
+    let answer = unsure.get(format!("{server}{}", GetCa::SPEC.path)).send().await.map_err(|error| {
         // That port ends the connection of a client without a certificate, after the handshake.
         if error.is_request() && !error.is_connect() && !error.is_timeout() {
             RequestError::Refused(format!("{server} closed the connection; {CLUSTER_PORT_HINT}"))
@@ -77,15 +79,26 @@ async fn authority(server: &str, token: &Token) -> Result<Vec<CertificateDer<'st
     Ok(trusted)
 }
 
-/// A client that talks to the token's cluster and to nobody else.
-pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
+/// Trusts the token's cluster and nobody else.
+async fn tls(server: &str, token: &Token) -> Result<ClientConfig, RequestError> {
     let tls = Verifier::control_plane(authority(&completed(server), token).await?).client();
     let tls = tls.map_err(|error| RequestError::Answer { server: server.to_owned(), problem: error.to_string() })?;
+    Ok(tls.with_no_client_auth())
+}
+
+/// A client that talks to the token's cluster and to nobody else.
+pub async fn connect(server: &str, token: &Token) -> Result<Remote, RequestError> {
+    Ok(Remote::with_tls(&completed(server), tls(server, token).await?, CONNECT_TIMEOUT))
+}
+
+/// As [`connect`], for [`post`].
+pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
+    let tls = tls(server, token).await?;
     reqwest::Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(ANSWER_TIMEOUT)
         .no_proxy()
-        .tls_backend_preconfigured(tls.with_no_client_auth())
+        .tls_backend_preconfigured(tls)
         .build()
         .map_err(|source| RequestError::Http { server: server.to_owned(), source })
 }

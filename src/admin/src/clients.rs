@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use kube::config::Cluster;
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::call::{CallError, Options, Reply};
 use crate::context::ContextError;
 use crate::masters::url_of;
-use crate::remote::RemoteArgs;
+use crate::remote::{Remote, RemoteArgs};
+use crate::routes::{GetStatus, Route};
 use crate::transport::{Transport, TransportError};
 
 /// How long a master may take to accept a connection.
@@ -94,14 +97,22 @@ impl ClusterClient {
                     servers.extend(addresses(&leases));
                     // A lease cannot tell a name, which may be all that a certificate has.
                     // Not everybody may ask for the members.
-                    if let Ok(status) = self.get(server, "/barque/v1/cluster").await {
-                        servers.extend(urls(&status));
+                    if let Ok(status) = self.call(server, GetStatus {}).await {
+                        servers.extend(urls(&status.json));
                     }
                     break;
                 }
             }
         }
         servers
+    }
+
+    /// Calls a route on one server, once.
+    pub async fn call<R: Route>(&self, server: &str, route: R) -> Result<Reply<R::Response>, CallError>
+    where
+        R::Response: DeserializeOwned,
+    {
+        Remote::over(self.http.clone(), server).call_with(route, Options::once(ANSWER_TIMEOUT)).await
     }
 
     /// The JSON document at a path of a server.
@@ -120,7 +131,7 @@ impl ClusterClient {
     /// When there is no answer, or none that is good.
     pub async fn text(&self, server: &str, path: &str) -> Result<String, ClientError> {
         let url = format!("{server}{path}");
-        let answer = self.http.send(Method::GET, &url, None, ANSWER_TIMEOUT).await?;
+        let answer = self.http.send(Method::GET, &url, None, None, ANSWER_TIMEOUT).await?;
         let status = answer.status();
         let text = answer.text().await.map_err(TransportError::from)?;
         if status.is_success() {

@@ -1,10 +1,11 @@
-//! The administrative API (`/barque/v1`): its request and response types, and the
-//! client that commands use.
+//! The administrative API (`/barque/v1`): its [`routes`], their request and response types,
+//! and the client that commands use.
 
 pub mod address;
 pub mod authority;
 pub mod backups;
 pub mod bootstrap;
+pub mod call;
 pub mod clients;
 pub mod context;
 pub mod document;
@@ -12,10 +13,12 @@ pub mod expiry;
 pub mod join;
 pub mod kubeconfig;
 pub mod masters;
+pub mod messages;
 pub mod network;
 pub mod remote;
 pub mod renewal;
 pub mod revocation;
+pub mod routes;
 pub mod settings;
 pub mod status;
 pub mod survival;

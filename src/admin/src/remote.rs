@@ -6,27 +6,29 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use barque_model::world::World;
+use barque_routes::{Body as _, Payload, Retry};
 use clap::Args;
-use reqwest::{Method, StatusCode};
+use futures::TryFutureExt as _;
+use reqwest::{Method, Response};
+use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::address::server_url;
+use crate::call::{CallError, Options, Reply};
 use crate::context::{self, Context, ContextError};
 use crate::expiry;
 use crate::masters::{Masters, url_of};
+use crate::routes::{GetStatus, Raw, Route};
 use crate::transport::{Transport, TransportError};
 
 /// For a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For an answer; the server gives up on its own before that.
-const ANSWER_TIMEOUT: Duration = Duration::from_mins(2);
-/// For a download as a whole.
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_hours(24);
-/// Attempts to get a connection: one of several masters may be gone.
-const ATTEMPTS: usize = 5;
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(300);
+/// Between two rounds over the masters.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(1));
 /// For news about where masters are.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -93,6 +95,39 @@ pub enum RemoteError {
     },
 }
 
+impl From<CallError> for RemoteError {
+    fn from(error: CallError) -> Self {
+        let message = error.to_string();
+        match error {
+            CallError::Http { server, source } => Self::Http { server, source },
+            CallError::TooOld { code, .. } | CallError::Refused { code, .. } => Self::Refused { code, message },
+            CallError::Malformed { server, problem } => Self::Answer { server, problem },
+        }
+    }
+}
+
+/// A request, and when it may be sent again.
+struct Request {
+    method: Method,
+    target: String,
+    body: Option<Payload>,
+    retry: Retry,
+    is_declared: bool,
+}
+
+impl Request {
+    fn declared<R: Route>(route: R) -> Self {
+        let (encoded, method) = (route.encode(), R::SPEC.method.clone());
+        Self { method, target: encoded.target, body: encoded.body, retry: R::SPEC.retry, is_declared: true }
+    }
+
+    /// To the Kubernetes API, where only reads are safe to repeat.
+    fn new(method: Method, path: &str, body: Option<&Value>) -> Self {
+        let retry = if method.is_safe() { Retry::Always } else { Retry::IfNotExecuted };
+        Self { method, target: path.to_owned(), body: body.map(Value::encode), retry, is_declared: false }
+    }
+}
+
 /// What came of one request, without any second attempt.
 #[derive(Debug)]
 pub enum Attempt {
@@ -110,7 +145,7 @@ pub struct Remote {
     server: String,
     /// Other masters of the same cluster, for when that one is gone.
     others: Vec<String>,
-    /// Who responded last: 0 for `server`, then `others`.
+    /// Who responded last, and is tried first: 0 for `server`, then `others`.
     responder: AtomicUsize,
     /// Somebody named the address, and means that one.
     is_named: bool,
@@ -141,19 +176,25 @@ impl Remote {
         Ok(Self { client, server, others, responder: AtomicUsize::new(0), is_named, masters, namespace, certificates })
     }
 
+    /// A client for exactly one master, with TLS settings instead of a kubeconfig.
+    pub fn with_tls(server: &str, tls: ClientConfig, connect_timeout: Duration) -> Self {
+        Self::over(Transport::with_tls(tls, connect_timeout), server)
+    }
+
+    pub(crate) fn over(client: Transport, server: &str) -> Self {
+        let (server, namespace) = (server.trim_end_matches('/').to_owned(), "default".to_owned());
+        let (others, responder, certificates) = (Vec::new(), AtomicUsize::new(0), Value::Null);
+        Self { client, server, others, responder, is_named: true, masters: None, namespace, certificates }
+    }
+
     /// The same user's way to another master; `None` if somebody has named the one
     /// that is to be asked.
     #[must_use]
     pub fn at(&self, server: &str) -> Option<Self> {
         (!self.is_named).then(|| Self {
-            client: self.client.clone(),
-            server: server.trim_end_matches('/').to_owned(),
-            others: Vec::new(),
-            responder: AtomicUsize::new(0),
-            is_named: true,
-            masters: None,
             namespace: self.namespace.clone(),
             certificates: self.certificates.clone(),
+            ..Self::over(self.client.clone(), server)
         })
     }
 
@@ -184,7 +225,7 @@ impl Remote {
         &self,
         request: http::Request<Vec<u8>>,
         timeout: Duration,
-    ) -> Result<reqwest::Response, TransportError> {
+    ) -> Result<Response, TransportError> {
         self.client.forward(request, timeout).await
     }
 
@@ -206,10 +247,10 @@ impl Remote {
         if self.masters.is_none() {
             return;
         }
-        let news = tokio::time::timeout(NEWS_TIMEOUT, self.json(Method::GET, "/barque/v1/cluster", None)).await;
+        let news = tokio::time::timeout(NEWS_TIMEOUT, self.call(GetStatus {})).await;
         // The command itself has succeeded: this is for the next one.
         if let Ok(Ok(status)) = news {
-            self.remember(&status);
+            self.remember(&status.json);
         }
     }
 
@@ -221,33 +262,56 @@ impl Remote {
         masters.remember(&urls.collect::<Vec<_>>());
     }
 
+    /// Calls a route. Temporary failures are retried on all masters, as far as its declaration allows.
+    pub async fn call<R: Route>(&self, route: R) -> Result<Reply<R::Response>, CallError>
+    where
+        R::Response: DeserializeOwned,
+    {
+        self.call_with(route, Options::DEFAULT).await
+    }
+
+    /// As [`Remote::call`], with other limits.
+    pub async fn call_with<R: Route>(&self, route: R, options: Options<'_>) -> Result<Reply<R::Response>, CallError>
+    where
+        R::Response: DeserializeOwned,
+    {
+        let json = self.read_json(Request::declared(route), options).await?;
+        let body: R::Response = serde::Deserialize::deserialize(&json).map_err(|error| self.malformed(error))?;
+        Ok(Reply { body, json })
+    }
+
+    /// Calls a route whose response is streamed, and returns when that begins.
+    pub async fn stream<R: Route<Response = Raw>>(&self, route: R) -> Result<Response, CallError> {
+        self.execute(Request::declared(route), Options::LONG, futures::future::ok).await
+    }
+
+    /// The error for a part of the last response that cannot be decoded.
+    pub fn malformed(&self, error: serde_json::Error) -> CallError {
+        CallError::Malformed { server: self.responder().to_owned(), problem: error.to_string() }
+    }
+
     /// Asks, and reads the answer's head; what the server refuses is an error.
     ///
     /// # Errors
     /// When there is no answer, or a refusal.
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<reqwest::Response, RemoteError> {
-        self.send_within(ANSWER_TIMEOUT, method, path, body).await
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response, RemoteError> {
+        self.send_within(Options::DEFAULT, method, path, body).await
     }
 
     /// Asks for something that may take as long as it takes to arrive.
     ///
     /// # Errors
     /// As [`Remote::send`].
-    pub async fn download(&self, path: &str) -> Result<reqwest::Response, RemoteError> {
-        self.send_within(DOWNLOAD_TIMEOUT, Method::GET, path, None).await
+    pub async fn download(&self, path: &str) -> Result<Response, RemoteError> {
+        self.send_within(Options::LONG, Method::GET, path, None).await
     }
 
     /// Posts a request whose response is streamed for as long as the work takes.
     ///
     /// # Errors
     /// As [`Remote::send`].
-    pub async fn post_streaming(&self, path: &str, body: &Value) -> Result<reqwest::Response, RemoteError> {
-        self.send_within(DOWNLOAD_TIMEOUT, Method::POST, path, Some(body)).await
+    pub async fn post_streaming(&self, path: &str, body: &Value) -> Result<Response, RemoteError> {
+        self.send_within(Options::LONG, Method::POST, path, Some(body)).await
     }
 
     /// What to say of a server that does not answer.
@@ -263,44 +327,78 @@ impl Remote {
 
     async fn send_within(
         &self,
-        timeout: Duration,
+        options: Options<'_>,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<reqwest::Response, RemoteError> {
-        let servers: Vec<&String> = std::iter::once(&self.server).chain(&self.others).collect();
-        let attempts = ATTEMPTS.max(2 * servers.len());
-        let mut attempt = 0;
-        let answer = loop {
-            let server = servers[attempt % servers.len()];
-            attempt += 1;
-            match self.client.send(method.clone(), &format!("{server}{path}"), body, timeout).await {
-                // It did nothing, and may be cut off from the others.
-                Ok(answer) if answer.status() == StatusCode::SERVICE_UNAVAILABLE && attempt < servers.len() => {}
-                Ok(answer) => break answer,
-                // Nothing was sent: another master may be there.
-                Err(error) if error.is_connect() && attempt < attempts => {
-                    if attempt % servers.len() == 0 {
-                        tokio::time::sleep(PAUSE).await;
-                    }
+    ) -> Result<Response, RemoteError> {
+        Ok(self.execute(Request::new(method, path, body), options, futures::future::ok).await?)
+    }
+
+    async fn read_json(&self, request: Request, options: Options<'_>) -> Result<Value, CallError> {
+        let bytes = self.execute(request, options, Response::bytes).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.malformed(error))
+    }
+
+    /// The one retry loop. An attempt lasts until `read` has finished with a successful response.
+    async fn execute<T, F>(
+        &self,
+        request: Request,
+        options: Options<'_>,
+        read: impl Fn(Response) -> F,
+    ) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<T, reqwest::Error>>,
+    {
+        let Request { method, target, body, retry, is_declared } = request;
+        let is_repeatable = options.is_repeatable || retry != Retry::IfNotExecuted;
+        let random = (retry == Retry::WithKey).then(|| World::system().new_uid());
+        let key = options.key.or(random.as_deref());
+        let others: &[String] = if options.retry_for.is_some() { &self.others } else { &[] };
+        let servers: Vec<&String> = std::iter::once(&self.server).chain(others).collect();
+        let first = self.responder.load(Ordering::Relaxed);
+        let (mut attempts, mut deadline, mut kept) = (0_usize, None::<Instant>, None::<CallError>);
+        loop {
+            let index = (first + attempts) % servers.len();
+            let attempt = async {
+                let url = format!("{}{target}", servers[index]);
+                let sent = self.client.send(method.clone(), &url, body.as_ref(), key, options.timeout).await;
+                let response = sent.map_err(|source| self.lost(source))?;
+                self.responder.store(index, Ordering::Relaxed);
+                let code = response.status().as_u16();
+                if code < 400 {
+                    return read(response).await.map_err(|source| self.lost(source.into()));
                 }
-                Err(source) => return Err(RemoteError::Http { server: self.server.clone(), source }),
+                let text = response.text().await.unwrap_or_default();
+                Err::<T, CallError>(CallError::of_response(servers[index], code, &text, is_declared))
+            };
+            let error = match attempt.await {
+                Err(error) if error.is_temporary() && (is_repeatable || !error.is_outcome_unknown()) => error,
+                result => return result,
+            };
+            let error = kept.take().filter(|earlier| earlier.rank() > error.rank()).unwrap_or(error);
+            attempts += 1;
+            if attempts >= servers.len() {
+                let end = *deadline.get_or_insert_with(|| Instant::now() + options.retry_for.unwrap_or_default());
+                if Instant::now() >= end || matches!(error, CallError::TooOld { .. }) {
+                    return Err(error);
+                }
             }
-        };
-        self.responder.store((attempt - 1) % servers.len(), Ordering::Relaxed);
-        let code = answer.status().as_u16();
-        if code < 400 {
-            return Ok(answer);
+            kept = Some(error);
+            if attempts.is_multiple_of(servers.len()) {
+                tokio::time::sleep(BACKOFF.delay((attempts / servers.len() - 1) as u32)).await;
+            }
         }
-        let text = answer.text().await.unwrap_or_default();
-        let message = serde_json::from_str::<Value>(&text).ok();
-        let message = message.and_then(|status| status["message"].as_str().map(ToOwned::to_owned));
-        Err(RemoteError::Refused { code, message: message.unwrap_or_else(|| format!("{code}: {}", text.trim())) })
+    }
+
+    fn lost(&self, source: TransportError) -> CallError {
+        CallError::Http { server: self.server.clone(), source }
     }
 
     /// Asks once, for so long at most, and tells exactly what came of it.
     pub async fn attempt(&self, method: Method, path: &str, body: Option<&Value>, timeout: Duration) -> Attempt {
-        let answer = match self.client.send(method, &format!("{}{path}", self.server), body, timeout).await {
+        let (url, body) = (format!("{}{path}", self.server), body.map(Value::encode));
+        let answer = match self.client.send(method, &url, body.as_ref(), None, timeout).await {
             Ok(answer) => answer,
             Err(error) if error.is_connect() => return Attempt::Unsent,
             Err(_) => return Attempt::Unanswered,
@@ -318,35 +416,20 @@ impl Remote {
     /// # Errors
     /// When no master was reached, so that nothing was sent.
     pub async fn post_idempotent(&self, path: &str, body: &Value, key: &str) -> Result<Attempt, RemoteError> {
-        let mut client = self.client.clone();
-        client.idempotency_key = Some(key.to_owned());
-        let servers: Vec<&String> = std::iter::once(&self.server).chain(&self.others).collect();
-        let (mut last, mut may_have_committed) = (Ok(Attempt::Unsent), false);
-        for attempt in 0..ATTEMPTS.max(2 * servers.len()) {
-            tokio::time::sleep(PAUSE * attempt as u32).await;
-            let url = format!("{}{path}", servers[attempt % servers.len()]);
-            match client.send(Method::POST, &url, Some(body), ANSWER_TIMEOUT).await {
-                Ok(response) => match (response.status().as_u16(), response.bytes().await) {
-                    (502 | 504, _) | (_, Err(_)) => may_have_committed = true,
-                    (code, Ok(bytes)) => {
-                        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-                        // A master of an earlier version may not have the route.
-                        let is_unrouted = code == 404 && body["details"]["causes"].is_null();
-                        last = Ok(Attempt::Answered(code, body));
-                        if !is_unrouted && !matches!(code, 429 | 503) {
-                            return last;
-                        }
-                    }
-                },
-                Err(source) if source.is_connect() || matches!(source, TransportError::Request(_)) => {
-                    if matches!(last, Ok(Attempt::Unsent)) {
-                        last = Err(RemoteError::Http { server: self.server.clone(), source });
-                    }
-                }
-                Err(_) => may_have_committed = true,
+        let read = |response: Response| {
+            let code = response.status().as_u16();
+            response
+                .bytes()
+                .map_ok(move |bytes| Attempt::Answered(code, serde_json::from_slice(&bytes).unwrap_or_default()))
+        };
+        let request = Request { is_declared: true, ..Request::new(Method::POST, path, Some(body)) };
+        match self.execute(request, Options::DEFAULT.with_key(key), read).await {
+            Err(error) if error.is_outcome_unknown() => Ok(Attempt::Unanswered),
+            Err(CallError::Refused { code, status, .. } | CallError::TooOld { code, status, .. }) => {
+                Ok(Attempt::Answered(code, status))
             }
+            other => Ok(other?),
         }
-        if may_have_committed { Ok(Attempt::Unanswered) } else { last }
     }
 
     /// Asks for JSON.
@@ -354,11 +437,18 @@ impl Remote {
     /// # Errors
     /// As [`Remote::send`]; and when the answer is not JSON.
     pub async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, RemoteError> {
-        let answer = self.send(method, path, body).await?;
-        answer
-            .json()
-            .await
-            .map_err(|error| RemoteError::Answer { server: self.server.clone(), problem: error.to_string() })
+        Ok(self.json_with(method, path, body, Options::DEFAULT).await?)
+    }
+
+    /// As [`Remote::json`], with other limits.
+    pub async fn json_with(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        options: Options<'_>,
+    ) -> Result<Value, CallError> {
+        self.read_json(Request::new(method, path, body), options).await
     }
 }
 
@@ -368,6 +458,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::routes::{DeleteToken, ListTokens};
 
     /// A master that gives the same answer to whoever asks; its address.
     pub async fn master(code: u16, answer: &Value) -> String {
@@ -405,6 +496,7 @@ mod tests {
         action(&RemoteArgs { kubeconfig: Some(path), ..RemoteArgs::default() })
     }
 
+    const ONE_ROUND: Options<'static> = Options::new(Duration::from_secs(30), Duration::ZERO);
     const FINE: &str = "
 current-context: c
 contexts: [{name: c, context: {cluster: k, user: u}}]
@@ -434,7 +526,7 @@ users: [{name: u, user: {tokenFile: token}}]
     #[tokio::test]
     async fn a_server_that_is_not_there_is_named() {
         let remote = open(FINE).unwrap();
-        let error = remote.json(Method::GET, "/x", None).await.unwrap_err();
+        let error = remote.json_with(Method::GET, "/x", None, ONE_ROUND).await.unwrap_err();
         assert!(error.to_string().contains("cannot reach https://127.0.0.1:1"), "{error}");
     }
 
@@ -445,11 +537,37 @@ users: [{name: u, user: {tokenFile: token}}]
         let cut_off = master(503, &json!({"message": "no leader is known"})).await;
         let whole = master(200, &json!({"leader": "m2"})).await;
         let mut remote = way_to(&cut_off);
-        let refused = remote.json(Method::POST, "/x", None).await.unwrap_err();
-        assert!(matches!(&refused, RemoteError::Refused { code: 503, .. }), "{refused}");
+        let refused = remote.json_with(Method::POST, "/x", None, ONE_ROUND).await.unwrap_err();
+        assert!(matches!(&refused, CallError::Refused { code: 503, .. }), "{refused}");
         assert_eq!(refused.to_string(), "no leader is known");
         remote.others = vec![whole];
         assert_eq!(remote.json(Method::POST, "/x", None).await.unwrap(), json!({"leader": "m2"}));
         assert_eq!(remote.responder(), remote.others[0]);
+    }
+
+    /// Keeps out a change that is made twice, and an unknown outcome that a later refusal hides.
+    #[tokio::test]
+    async fn only_a_repeatable_request_is_sent_again_after_an_unknown_outcome() {
+        let mut remote = way_to(&master(504, &json!({})).await);
+        remote.others = vec![master(200, &json!({"id": "a", "tokens": []})).await];
+        assert!(remote.call(DeleteToken { id: "a".to_owned() }).await.err().unwrap().is_outcome_unknown());
+        assert!(remote.call(ListTokens {}).await.is_ok());
+        remote.server = master(503, &json!({})).await;
+        remote.others = vec![master(504, &json!({})).await, remote.server.clone()];
+        assert!(remote.call_with(ListTokens {}, ONE_ROUND).await.err().unwrap().is_outcome_unknown());
+    }
+
+    /// The responses are those of the releases.
+    #[tokio::test]
+    async fn a_master_that_is_too_old_is_told_from_other_refusals() {
+        for (code, status, expected) in [
+            (404, json!({"message": "the server could not find the requested resource", "details": {}}), true),
+            (404, json!({"message": "there is no token"}), false),
+            (400, json!({"message": "the body is not valid: unknown field `poweredOff`"}), true),
+            (400, json!({"message": "m1 cannot use these settings: unknown field `a`"}), false),
+        ] {
+            let error = way_to(&master(code, &status).await).call(ListTokens {}).await.err().unwrap();
+            assert_eq!(matches!(error, CallError::TooOld { .. }), expected, "{status}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use barque_kubeconfig::Selected;
+use barque_routes::Payload;
 use barque_tls::Verifier;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,9 +20,9 @@ use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use kube::client::{AuthError, Body, ConfigExt};
 use kube::config::{AuthInfo, ExecAuthCluster};
+use rustls::ClientConfig;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
-use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use tower::{BoxError, ServiceBuilder};
 
@@ -130,12 +131,48 @@ fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
     Ok(config)
 }
 
+/// Sends requests over pooled connections. `name` is the server's in TLS, if not that in the URL.
+fn pools(
+    tls: &ClientConfig,
+    name: Option<&ServerName<'static>>,
+    connect_timeout: Duration,
+) -> impl Fn(Request<Body>) -> legacy::ResponseFuture + Clone + Send + use<> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    // Shared among a name's addresses, so that a dead one does not use it up.
+    tcp.set_connect_timeout(Some(connect_timeout));
+    tcp.set_keepalive(Some(KEEPALIVE));
+    tcp.set_keepalive_interval(Some(KEEPALIVE));
+    tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT));
+    let pool = |http2: bool| -> legacy::Client<TimeoutConnector<HttpsConnector<HttpConnector>>, Body> {
+        let mut builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
+        if let Some(name) = name {
+            builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
+        }
+        let https = if http2 {
+            builder.enable_all_versions().wrap_connector(tcp.clone())
+        } else {
+            builder.enable_http1().wrap_connector(tcp.clone())
+        };
+        // Covers the handshake too: a hung master still accepts TCP connections.
+        let mut connector = TimeoutConnector::new(https);
+        connector.set_connect_timeout(Some(connect_timeout));
+        legacy::Client::builder(TokioExecutor::new()).build(connector)
+    };
+    // HTTP/2 has no `Upgrade`.
+    let (requests, upgrades) = (pool(true), pool(false));
+    move |request: Request<Body>| {
+        if request.headers().contains_key(UPGRADE) { upgrades.request(request) } else { requests.request(request) }
+    }
+}
+
 /// A connection pool. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Transport {
     client: kube::Client,
-    /// Sent with every request.
-    pub idempotency_key: Option<String>,
 }
 
 impl Transport {
@@ -148,48 +185,25 @@ impl Transport {
             config.auth_info.exec = None;
             config.auth_info.auth_provider = None;
         }
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        // Shared among a name's addresses, so that a dead one does not use it up.
-        tcp.set_connect_timeout(Some(connect_timeout));
-        tcp.set_keepalive(Some(KEEPALIVE));
-        tcp.set_keepalive_interval(Some(KEEPALIVE));
-        tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
-        #[cfg(target_os = "linux")]
-        tcp.set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT));
         let mut tls = config.rustls_client_config()?;
         if let Some(ca) = selected.ca.as_ref().filter(|_| !selected.insecure) {
             tls.dangerous().set_certificate_verifier(Verifier::control_plane(barque_tls::roots(ca.as_bytes())?));
         }
         let name = selected.server_name.clone().map(ServerName::try_from).transpose();
         let name = name.map_err(|error| format!("tls-server-name: {error}"))?;
-        let pool = |http2: bool| -> legacy::Client<TimeoutConnector<HttpsConnector<HttpConnector>>, Body> {
-            let mut builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
-            if let Some(name) = &name {
-                builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
-            }
-            let https = if http2 {
-                builder.enable_all_versions().wrap_connector(tcp.clone())
-            } else {
-                builder.enable_http1().wrap_connector(tcp.clone())
-            };
-            // Covers the handshake too: a hung master still accepts TCP connections.
-            let mut connector = TimeoutConnector::new(https);
-            connector.set_connect_timeout(Some(connect_timeout));
-            legacy::Client::builder(TokioExecutor::new()).build(connector)
-        };
-        // HTTP/2 has no `Upgrade`.
-        let (requests, upgrades) = (pool(true), pool(false));
-        let send = move |request: Request<Body>| {
-            if request.headers().contains_key(UPGRADE) { upgrades.request(request) } else { requests.request(request) }
-        };
         let service = ServiceBuilder::new()
             .option_layer(auth)
             .layer(config.extra_headers_layer()?)
             .map_err(BoxError::from)
-            .service_fn(send);
-        Ok(Self { client: kube::Client::new(service, config.default_namespace), idempotency_key: None })
+            .service_fn(pools(&tls, name.as_ref(), connect_timeout));
+        Ok(Self { client: kube::Client::new(service, config.default_namespace) })
+    }
+
+    /// Without a kubeconfig. Needs a Tokio runtime.
+    pub fn with_tls(mut tls: ClientConfig, connect_timeout: Duration) -> Self {
+        // The connector sets its own.
+        tls.alpn_protocols.clear();
+        Self { client: kube::Client::new(tower::service_fn(pools(&tls, None, connect_timeout)), "default") }
     }
 
     /// Sends a prepared request once. The timeout also covers reading the response's body.
@@ -209,7 +223,8 @@ impl Transport {
         &self,
         method: Method,
         url: &str,
-        body: Option<&Value>,
+        body: Option<&Payload>,
+        idempotency_key: Option<&str>,
         timeout: Duration,
     ) -> Result<reqwest::Response, TransportError> {
         let deadline = Instant::now() + timeout;
@@ -218,13 +233,11 @@ impl Transport {
         let mut retries = 0;
         let response = loop {
             let mut request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
-            if let Some(key) = &self.idempotency_key {
-                request = request.header("idempotency-key", key.as_str());
+            if let Some(key) = idempotency_key {
+                request = request.header("idempotency-key", key);
             }
             let request = match body {
-                Some(body) => {
-                    request.header(CONTENT_TYPE, "application/json").body(Body::from(body.to_string().into_bytes()))?
-                }
+                Some((kind, bytes)) => request.header(CONTENT_TYPE, *kind).body(Body::from(bytes.clone()))?,
                 None => request.body(Body::empty())?,
             };
             let sent = timeout_at(deadline, self.client.send(request)).await.map_err(|_| TransportError::Timeout)?;

@@ -22,8 +22,8 @@ pub use barque_api::patch::PatchType as PatchKind;
 pub use barque_pipeline::{admission, audit, outbound, pipeline, records};
 pub use http::{
     Api, ApiBuilder, ExecRequest, FromContainer, FromPort, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer,
-    OwnPaths, OwnRequest, PortRequest, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders, encode_protobuf,
-    serve,
+    OwnPaths, OwnRequest, PortRequest, Router, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders,
+    encode_protobuf, serve,
 };
 pub use options::{PipelineOptions, ServerOptions};
 pub use pipeline::history;

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_admin::messages::LeadershipReport;
+use barque_admin::routes::GetLeadership;
 use barque_api::StatusError;
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
+use barque_apiserver::User;
 use barque_raft::{Description, LeaderChange, MemberRole, RaftStore, Status};
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, ObjectName, record_event};
 use barque_store::{Leadership, MasterId, Store, Term};
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::readiness::{OUTAGE_AFTER, Readiness};
@@ -40,6 +39,15 @@ impl LeadershipPage {
         Self { store, readiness }
     }
 
+    /// The handler.
+    pub async fn report(&self, _: &User, _: GetLeadership) -> Result<LeadershipReport, StatusError> {
+        let status = self.store.status();
+        let leadership = *self.store.leadership().borrow();
+        let (told, changes) = (self.store.descriptions(), self.store.leader_changes());
+        let page = document(&status, leadership, &told, &changes, &self.store.write_gaps());
+        Ok(LeadershipReport { quorum: Some(self.quorum()), ..page })
+    }
+
     /// Whether a quorum confirms this master's state, and when none did. A quorum can
     /// be lost and regained without an election.
     fn quorum(&self) -> Value {
@@ -59,27 +67,6 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl OwnPaths for LeadershipPage {
-    fn serves(&self, path: &[String]) -> bool {
-        path == ["v1", "leadership"]
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        async move {
-            if request.method != Method::GET {
-                return Ok(OwnAnswer::WrongMethod);
-            }
-            let status = self.store.status();
-            let leadership = *self.store.leadership().borrow();
-            let (told, changes) = (self.store.descriptions(), self.store.leader_changes());
-            let mut page = document(&status, leadership, &told, &changes, &self.store.write_gaps());
-            page["quorum"] = self.quorum();
-            Ok(OwnAnswer::Json(StatusCode::OK, page))
-        }
-        .boxed()
-    }
-}
-
 /// What members say of themselves is missing for those that are silent.
 fn document(
     status: &Status,
@@ -87,7 +74,7 @@ fn document(
     told: &BTreeMap<MasterId, Description>,
     changes: &[LeaderChange],
     write_gaps: &BTreeMap<Term, Duration>,
-) -> Value {
+) -> LeadershipReport {
     let masters: Vec<Value> = status
         .members
         .iter()
@@ -130,13 +117,8 @@ fn document(
             })
         })
         .collect();
-    json!({
-        "answeredBy": name_of(status, status.id),
-        "term": leadership.term.0,
-        "leader": leadership.leader.map(|id| name_of(status, id)),
-        "masters": masters,
-        "changes": changes,
-    })
+    let (answered_by, leader) = (name_of(status, status.id), leadership.leader.map(|id| name_of(status, id)));
+    LeadershipReport { answered_by, term: leadership.term.0, leader, masters, changes, quorum: None }
 }
 
 /// Records an Event for each new leader.
@@ -240,7 +222,8 @@ mod tests {
     fn the_page_names_masters_and_changes() {
         let leadership = Leadership { term: Term(7), leader: Some(MasterId(2)), established: false };
         let gaps = BTreeMap::from([(Term(7), Duration::from_millis(470))]);
-        let page = document(&status(), leadership, &BTreeMap::new(), &[change(9, None), change(2, Some(9))], &gaps);
+        let page =
+            json!(document(&status(), leadership, &BTreeMap::new(), &[change(9, None), change(2, Some(9))], &gaps));
         assert_eq!(page["answeredBy"], "m1");
         assert_eq!(page["leader"], "m2");
         let roles: Vec<_> = page["masters"].as_array().unwrap().iter().map(|m| m["role"].as_str().unwrap()).collect();
@@ -263,7 +246,7 @@ mod tests {
             Description { disk_free: 7 << 30, version: "1.2.3".to_owned(), sync: Some(sync), ..Description::default() };
         let page =
             document(&status, Leadership::default(), &BTreeMap::from([(MasterId(1), told)]), &[], &BTreeMap::new());
-        let (first, second) = (&page["masters"][0], &page["masters"][1]);
+        let (first, second) = (&page.masters[0], &page.masters[1]);
         assert_eq!(
             (&first["zone"], &first["version"], &first["syncMs"]),
             (&json!("east"), &json!("1.2.3"), &json!(2.5))

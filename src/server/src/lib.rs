@@ -8,7 +8,6 @@ mod aggregation;
 pub mod announce;
 mod backup;
 mod cluster;
-mod cluster_admin;
 mod cluster_port;
 pub mod cluster_settings;
 mod dns_update;

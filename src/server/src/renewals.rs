@@ -2,9 +2,11 @@
 //! operators see what expires when (`/barque/v1/certificates`).
 
 use async_trait::async_trait;
+use barque_admin::messages::CertificateReport;
+use barque_admin::routes::GetCertificates;
 use barque_api::StatusError;
 use barque_api::world::{World, format_time};
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
+use barque_apiserver::User;
 use barque_config::ServerConfig;
 use barque_pki::certificates::{self, Certificates, authority_key};
 use barque_pki::inspect::{self, Inspected};
@@ -13,9 +15,6 @@ use barque_process::errors;
 use barque_proto::v1::{RenewReply, RenewRequest};
 use barque_sessions::{CertificateIssuer, Identity, SessionServer, ShownCertificate};
 use barque_store::MasterId;
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use http::{Method, StatusCode};
 use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -102,7 +101,8 @@ impl CertificatesPage {
         Self { config, agents, world }
     }
 
-    fn document(&self) -> Value {
+    /// The handler.
+    pub async fn report(&self, _: &User, _: GetCertificates) -> Result<CertificateReport, StatusError> {
         let now = self.world.now();
         let own = certificates::shown(&self.config);
         let authority = own.iter().find(|shown| shown.role == "authority").map(|shown| shown.certificate.name.clone());
@@ -137,31 +137,14 @@ impl CertificatesPage {
             .into_iter()
             .chain(accounts.verification_keys.iter().map(|path| ("service-accounts, verifies", path.clone())))
             .map(|(role, path)| json!({"role": role, "path": path.display().to_string()}));
-        json!({
-            "answeredBy": self.config.name,
-            "certificates": own,
-            "agents": others("agent", self.agents.agents_certificates()),
-            "witnesses": others("witness", self.agents.witnesses_certificates()),
-            "keys": keys.collect::<Vec<_>>(),
-            "signs": authority_key(&self.config.tls.ca).is_some(),
+        Ok(CertificateReport {
+            answered_by: self.config.name.clone(),
+            certificates: own,
+            agents: others("agent", self.agents.agents_certificates()),
+            witnesses: others("witness", self.agents.witnesses_certificates()),
+            keys: keys.collect(),
+            signs: authority_key(&self.config.tls.ca).is_some(),
         })
-    }
-}
-
-impl OwnPaths for CertificatesPage {
-    fn serves(&self, path: &[String]) -> bool {
-        path == ["v1", "certificates"]
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        async move {
-            Ok(if request.method == Method::GET {
-                OwnAnswer::Json(StatusCode::OK, self.document())
-            } else {
-                OwnAnswer::WrongMethod
-            })
-        }
-        .boxed()
     }
 }
 

@@ -9,7 +9,7 @@ use barque_api::world::World;
 use barque_apiserver::audit::{Audit, FileOptions, FileSink};
 use barque_apiserver::http::SharedRegistry;
 use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, ServerOptions, serve};
+use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, Router, ServerOptions, serve};
 use barque_config::cluster_settings::ClusterSettings;
 use barque_config::{ServerConfig, overrides, switched_off};
 use barque_pki::certificates::{self, Certificates};
@@ -29,7 +29,7 @@ use tracing::{info, warn};
 use crate::acme::challenges::ChallengePaths;
 use crate::aggregation::Aggregation;
 use crate::backup::{self, BackupPaths, Backups};
-use crate::cluster::ClusterPaths;
+use crate::cluster::{ClusterPaths, is_master};
 use crate::cluster_settings::{Active, Gate, Loaded, Loader, Reconciler, standby};
 use crate::error::ServerError;
 use crate::kubeconfigs::Kubeconfigs;
@@ -257,42 +257,47 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let vip = config
         .vip
         .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), readiness.clone(), World::system(), &for_agents));
-    let (backed_up, joined) = (Arc::clone(&pipeline), Arc::clone(&pipeline));
     let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), readiness.clone(), World::system());
-    let volumes = VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams));
+    let group = store.clone();
+    let mut router = Router::new(Arc::clone(&pipeline), move |user| is_master(&group, user));
+    ClusterPaths::new(
+        store.clone(),
+        Arc::clone(&pipeline),
+        Arc::clone(&backups),
+        World::system(),
+        config.clone(),
+        certificates.clone(),
+        agents.clone(),
+        Arc::clone(&node_streams),
+        restart.clone(),
+        Arc::clone(settings),
+    )?
+    .register(&mut router);
+    VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams)).register(&mut router);
+    ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
+    BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
+    router.route(&Arc::new(LeadershipPage::new(store.clone(), Arc::clone(&readiness))), LeadershipPage::report);
+    router.route(
+        &Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())),
+        CertificatesPage::report,
+    );
     let upgrade_paths = UpgradePaths {
         store: store.clone(),
-        pipeline: Arc::clone(&pipeline),
         nodes: Arc::clone(&node_streams),
         certificates: certificates.clone(),
         upgrader: Arc::clone(&upgrader),
         world: World::system(),
     };
+    router.route_raw(&Arc::new(upgrade_paths), UpgradePaths::act);
+    router.assert_serves(barque_admin::routes::ALL);
     let health = Arc::clone(&readiness);
     upgrader.serving(move || barque_apiserver::HealthCheck::check(&*health));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))
         .identity(identity)
         .service_accounts(tokens)
-        .check(readiness.clone())
-        .own_paths(Arc::new(ClusterPaths::new(
-            store.clone(),
-            joined,
-            Arc::clone(&backups),
-            World::system(),
-            config.clone(),
-            certificates.clone(),
-            agents.clone(),
-            Arc::clone(&node_streams),
-            restart.clone(),
-            Arc::clone(settings),
-        )?))
-        .own_paths(Arc::new(volumes))
-        .own_paths(Arc::new(upgrade_paths))
-        .own_paths(Arc::new(ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some())))
-        .own_paths(Arc::new(BackupPaths::new(backups, backed_up)))
-        .own_paths(Arc::new(LeadershipPage::new(store.clone(), readiness)))
-        .own_paths(Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())))
+        .check(readiness)
+        .own_paths(Arc::new(router))
         .proxy(node_streams);
     let mut api = api.proxy_identity(front_proxy.clone());
     if let Some(proxy) = certificates.front_proxy() {

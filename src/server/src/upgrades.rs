@@ -4,23 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::routes::UpgradeAction;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest, Pipeline};
+use barque_apiserver::{OwnAnswer, User};
 use barque_pki::certificates::Certificates;
 use barque_process::errors;
 use barque_raft::{Member, MemberRole, RaftStore};
 use barque_upgrade::rpc::{self, UpgradeService};
 use barque_upgrade::{Action, Upgrader};
 use bytes::Bytes;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use reqwest::{Method, StatusCode};
+use reqwest::StatusCode;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster_admin::is_cluster_admin;
 use crate::member_endpoint::member_endpoint;
 use crate::nodes::NodeStreams;
 use crate::restart_lock;
@@ -48,7 +46,6 @@ pub fn service(upgrader: &Arc<Upgrader>, store: &RaftStore) -> UpgradeService {
 /// See the module.
 pub struct UpgradePaths {
     pub store: RaftStore,
-    pub pipeline: Arc<Pipeline>,
     pub nodes: Arc<NodeStreams>,
     pub certificates: Certificates,
     pub upgrader: Arc<Upgrader>,
@@ -56,29 +53,20 @@ pub struct UpgradePaths {
 }
 
 impl UpgradePaths {
-    async fn route(&self, request: OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
-        let [_, _, kind @ ("masters" | "nodes"), name, action] = path.as_slice() else {
+    /// The handler. It relays the report undecoded: the service may be of a later version.
+    pub async fn act(&self, user: &User, request: UpgradeAction) -> Result<OwnAnswer, StatusError> {
+        let UpgradeAction { kind, name, action, parameters, body } = request;
+        if kind != "masters" && kind != "nodes" {
             return Ok(OwnAnswer::NotFound);
-        };
-        if request.method != Method::POST {
-            return Ok(OwnAnswer::WrongMethod);
         }
-        let user = &request.user;
-        if !is_cluster_admin(&self.pipeline, user).await {
-            let text = format!("user {:?} cannot upgrade the cluster: that requires cluster-admin", user.name);
-            return Err(StatusError::new(Reason::Forbidden, text));
-        }
-        let action =
-            Action::new(action, &request.query).map_err(|error| StatusError::bad_request(error.to_string()))?;
+        let action = Action::new(&action, &parameters).map_err(|error| StatusError::bad_request(error.to_string()))?;
         if action.is_notable() {
             tracing::info!(user = %user.name, %kind, name = ?name, %action, "upgrade step requested");
         }
-        let data = request.body.clone();
-        let report = if *kind == "nodes" {
-            call(self.nodes.channel(name).await?, &action, data).await?
+        let report = if kind == "nodes" {
+            call(self.nodes.channel(&name).await?, &action, body.0).await?
         } else {
-            self.on_member(name, action, data).await?
+            self.on_member(&name, action, body.0).await?
         };
         Ok(OwnAnswer::Json(StatusCode::OK, report))
     }
@@ -115,16 +103,6 @@ impl UpgradePaths {
         let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
         let channel = endpoint.connect().await.map_err(|error| unreachable(&error))?;
         call(channel, &action, data).await
-    }
-}
-
-impl OwnPaths for UpgradePaths {
-    fn serves(&self, path: &[String]) -> bool {
-        matches!(path, [version, upgrade, ..] if version == "v1" && upgrade == "upgrade")
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        self.route(request).boxed()
     }
 }
 

@@ -29,6 +29,7 @@ mod record;
 mod resource;
 mod respond;
 mod review;
+mod router;
 mod select;
 mod serve;
 mod stall;
@@ -57,6 +58,7 @@ pub use logs::{LogRequest, LogStream, NodeProxy};
 pub(crate) use metrics::Counted;
 pub use metrics::SharedRegistry;
 pub use own::{OwnAnswer, OwnPaths, OwnRequest};
+pub use router::{Handler, Router, is_cluster_admin};
 pub use serve::{ServerTls, serve};
 pub use stream::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, ToProcess};
 

@@ -47,11 +47,7 @@ impl OwnRequest {
     /// # Errors
     /// 400 when it says neither yes nor no.
     pub fn flag(&self, name: &str) -> Result<bool, StatusError> {
-        match self.parameter(name) {
-            None | Some("false" | "0") => Ok(false),
-            Some("" | "true" | "1") => Ok(true),
-            Some(other) => Err(StatusError::bad_request(format!("{name}={other:?} is neither true nor false"))),
-        }
+        <bool as barque_routes::Parameter>::decode(name, &self.query)
     }
 }
 

@@ -5,12 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::routes::GetChallenge;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest};
+use barque_apiserver::{OwnAnswer, Router, User};
 use barque_store::Store;
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use http::Method;
 
 use crate::records;
 
@@ -54,36 +52,15 @@ impl ChallengePaths {
         barrier.map_err(|error| StatusError::new(Reason::ServiceUnavailable, error.to_string()))?;
         Ok(self.stored(token))
     }
-}
 
-fn token(path: &[String]) -> Option<&str> {
-    match path {
-        [version, name, token] if version == "v1" && name == "acme-challenges" && is_token(token) => {
-            Some(token.as_str())
-        }
-        _ => None,
-    }
-}
-
-impl OwnPaths for ChallengePaths {
-    fn serves(&self, path: &[String]) -> bool {
-        token(path).is_some()
+    /// Adds the route.
+    pub fn register(self, router: &mut Router) {
+        router.route_raw(&Arc::new(self), Self::respond);
     }
 
-    fn is_open(&self, method: &Method, _path: &[String]) -> bool {
-        *method == Method::GET
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        async move {
-            if request.method != Method::GET {
-                return Ok(OwnAnswer::WrongMethod);
-            }
-            let Some(token) = token(&request.path) else { return Ok(OwnAnswer::NotFound) };
-            let found = self.key_authorization(token).await?;
-            Ok(found.map_or(OwnAnswer::NotFound, |text| OwnAnswer::Text("text/plain", text)))
-        }
-        .boxed()
+    async fn respond(&self, _: &User, GetChallenge { token }: GetChallenge) -> Result<OwnAnswer, StatusError> {
+        let found = if is_token(&token) { self.key_authorization(&token).await? } else { None };
+        Ok(found.map_or(OwnAnswer::NotFound, |text| OwnAnswer::Text("text/plain", text)))
     }
 }
 
@@ -97,10 +74,9 @@ mod tests {
 
     #[test]
     fn only_paths_with_a_token_are_served() {
-        let served = |path: &str| token(&path.split('/').map(str::to_owned).collect::<Vec<_>>()).is_some();
-        assert!(served(&format!("v1/acme-challenges/{TOKEN}")));
+        assert!(is_token(TOKEN));
         for rest in [TOKEN[1..].to_owned(), "a".repeat(129), format!("{TOKEN}."), format!("{TOKEN}/more")] {
-            assert!(!served(&format!("v1/acme-challenges/{rest}")), "{rest}");
+            assert!(!is_token(&rest), "{rest}");
         }
     }
 

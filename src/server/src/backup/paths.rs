@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use barque_admin::messages::{ObjectHistory, ObjectRevision, Undeletion};
+use barque_admin::routes::{GetHistory, GetPastObject, StreamBackup, Undelete};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::history::{Change, History, Version};
-use barque_apiserver::http::{OwnAnswer, OwnPaths, OwnRequest};
-use barque_apiserver::{Pipeline, RequestContext, Target};
+use barque_apiserver::{OwnAnswer, Pipeline, RequestContext, Router, Target, User};
 use barque_store::Revision;
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
-use reqwest::{Method, StatusCode};
-use serde_json::{Value, json};
+use futures::StreamExt;
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::service::Backups;
@@ -34,10 +33,16 @@ impl BackupPaths {
         Self { backups, pipeline, slots: Arc::new(Semaphore::new(BACKUPS_AT_ONCE)) }
     }
 
-    async fn backup(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let rate = number(request, "rate")?.unwrap_or(0);
-        // The latest format that the client reads.
-        let format = number(request, "format")?.unwrap_or(1);
+    /// Adds the routes.
+    pub fn register(self, router: &mut Router) {
+        let paths = &Arc::new(self);
+        router.route_raw(paths, Self::backup);
+        router.route(paths, Self::history);
+        router.route(paths, Self::past_object);
+        router.route(paths, Self::undelete);
+    }
+
+    async fn backup(&self, user: &User, StreamBackup { rate, format }: StreamBackup) -> Result<OwnAnswer, StatusError> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             let text = format!("this master is already streaming {BACKUPS_AT_ONCE} backups");
             let mut error = StatusError::new(Reason::TooManyRequests, text);
@@ -52,7 +57,7 @@ impl BackupPaths {
             source.prepare_format_1(now).await.map_err(|error| barque_apiserver::pipeline::store_error(&error))?
         };
         let (header, pieces) = (prepared.header, prepared.pieces);
-        tracing::info!(user = request.user.name, revision = header.revision, id = header.id, "streaming a backup");
+        tracing::info!(user = user.name, revision = header.revision, id = header.id, "streaming a backup");
         let pieces = stream(pieces, rate).map(move |piece| {
             let _ = &slot;
             piece
@@ -60,44 +65,44 @@ impl BackupPaths {
         Ok(OwnAnswer::Stream(CONTENT_TYPE, pieces.boxed()))
     }
 
-    fn target(&self, request: &OwnRequest) -> Result<Target, StatusError> {
-        let text = |name: &str| request.parameter(name).unwrap_or_default();
-        if text("kind").is_empty() {
+    fn target(&self, kind: &str, namespace: &str, name: &str) -> Result<Target, StatusError> {
+        if kind.is_empty() {
             return Err(StatusError::bad_request("the parameter kind is missing"));
         }
-        self.pipeline.named_target(text("kind"), text("namespace"), text("name"))
+        self.pipeline.named_target(kind, namespace, name)
     }
 
-    async fn history(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let target = self.target(request)?;
-        let context = RequestContext::for_user(Arc::clone(&request.user));
-        let history = self.pipeline.history(&context, &target).await?;
-        let answer = match number(request, "revision")? {
-            Some(revision) => {
-                let version = history.at(&target, Revision(revision))?;
-                Value::Object(version.record.object().0.clone())
-            }
-            None => shown(&target, &history),
-        };
-        Ok(OwnAnswer::Json(StatusCode::OK, answer))
+    async fn history(&self, user: &User, request: GetHistory) -> Result<ObjectHistory, StatusError> {
+        let target = self.target(&request.kind, &request.namespace, &request.name)?;
+        let history = self.pipeline.history(&RequestContext::for_user(Arc::new(user.clone())), &target).await?;
+        Ok(shown(&target, &history))
     }
 
-    async fn undelete(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let target = self.target(request)?;
-        let mut context = RequestContext::for_user(Arc::clone(&request.user));
-        context.dry_run = request.flag("dryRun")?;
+    async fn past_object(&self, user: &User, request: GetPastObject) -> Result<Value, StatusError> {
+        let target = self.target(&request.kind, &request.namespace, &request.name)?;
+        let history = self.pipeline.history(&RequestContext::for_user(Arc::new(user.clone())), &target).await?;
+        let version = history.at(&target, Revision(request.revision))?;
+        Ok(Value::Object(version.record.object().0.clone()))
+    }
+
+    async fn undelete(&self, user: &User, request: Undelete) -> Result<Undeletion, StatusError> {
+        let target = self.target(&request.kind, &request.namespace, &request.name)?;
+        let mut context = RequestContext::for_user(Arc::new(user.clone()));
+        context.dry_run = request.dry_run;
         context.field_manager = Arc::from(FIELD_MANAGER);
-        let revision = match number(request, "revision")? {
+        let revision = match request.revision {
             Some(revision) => Revision(revision),
             None => before_deletion(&self.pipeline.history(&context, &target).await?, &target)?,
         };
         let written = self.pipeline.undelete(&context, &target, revision).await?;
-        let object = Value::Object(written.record.object().0.clone());
-        let answer = json!({
-            "apiVersion": "barque/v1", "kind": "Undeletion", "resource": &*target.resource.storage,
-            "revision": revision.0.to_string(), "object": object, "warnings": written.warnings,
-        });
-        Ok(OwnAnswer::Json(StatusCode::CREATED, answer))
+        Ok(Undeletion {
+            api_version: "barque/v1".to_owned(),
+            kind: "Undeletion".to_owned(),
+            resource: target.resource.storage.to_string(),
+            revision: revision.0.to_string(),
+            object: Value::Object(written.record.object().0.clone()),
+            warnings: written.warnings,
+        })
     }
 }
 
@@ -111,45 +116,22 @@ fn before_deletion(history: &History, target: &Target) -> Result<Revision, Statu
     }
 }
 
-fn shown(target: &Target, history: &History) -> Value {
-    let items: Vec<Value> = history
-        .versions
-        .iter()
-        .map(|version| {
-            json!({
-                "revision": version.revision.0.to_string(), "change": version.change.as_str(),
-                "time": version.time, "by": version.by, "uid": version.record.object().uid(),
-            })
-        })
-        .collect();
-    json!({
-        "apiVersion": "barque/v1", "kind": "History", "resource": &*target.resource.storage,
-        "namespace": target.namespace, "name": target.name, "completeAfter": history.floor.0.to_string(),
-        "revision": history.newest.0.to_string(), "items": items,
-    })
-}
-
-fn number(request: &OwnRequest, name: &str) -> Result<Option<u64>, StatusError> {
-    let Some(text) = request.parameter(name).filter(|text| !text.is_empty()) else { return Ok(None) };
-    text.parse().map(Some).map_err(|_| StatusError::bad_request(format!("{name}={text:?} is not a number")))
-}
-
-impl OwnPaths for BackupPaths {
-    fn serves(&self, path: &[String]) -> bool {
-        matches!(path, [version, what] if version == "v1" && matches!(what.as_str(), "backup" | "history" | "undelete"))
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        async move {
-            let what = request.path.get(1).map(String::as_str).unwrap_or_default();
-            match (what, &request.method) {
-                ("backup", &Method::GET) => self.backup(&request).await,
-                ("history", &Method::GET) => self.history(&request).await,
-                ("undelete", &Method::POST) => self.undelete(&request).await,
-                ("backup" | "history" | "undelete", _) => Ok(OwnAnswer::WrongMethod),
-                _ => Ok(OwnAnswer::NotFound),
-            }
-        }
-        .boxed()
+fn shown(target: &Target, history: &History) -> ObjectHistory {
+    let items = history.versions.iter().map(|version| ObjectRevision {
+        revision: version.revision.0.to_string(),
+        change: version.change.as_str().to_owned(),
+        time: version.time.clone(),
+        by: version.by.clone(),
+        uid: version.record.object().uid().to_owned(),
+    });
+    ObjectHistory {
+        api_version: "barque/v1".to_owned(),
+        kind: "History".to_owned(),
+        resource: target.resource.storage.to_string(),
+        namespace: target.namespace.clone(),
+        name: target.name.clone(),
+        complete_after: history.floor.0.to_string(),
+        revision: history.newest.0.to_string(),
+        items: items.collect(),
     }
 }

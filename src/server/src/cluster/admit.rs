@@ -3,16 +3,17 @@
 
 use std::path::Path;
 
-use barque_admin::join::{Admitted, Asked, ClusterNetworks, FrontProxyFiles};
+use barque_admin::join::{Admitted, ClusterNetworks, FrontProxyFiles};
+use barque_admin::messages::Joining;
+use barque_admin::routes::Join;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::OwnAnswer;
+use barque_apiserver::User;
 use barque_config::Defaults;
 use barque_pki::certificates::authority_key;
 use barque_pki::{Authority, Subject};
 use barque_process::files;
 use barque_raft::{Member, MemberRole};
 use barque_store::Store;
-use reqwest::StatusCode;
 use tracing::{info, warn};
 
 use super::{CHANGE_WAIT, ClusterPaths, MAX_NAMES, check_address, check_name, membership_error, token};
@@ -52,13 +53,8 @@ impl ClusterPaths {
             .map_err(|error| StatusError::internal(format!("cannot load the CA: {error}")))
     }
 
-    pub(super) async fn admit(
-        &self,
-        asked: Asked,
-        replace: Option<&str>,
-        adopts_networks: bool,
-        known_defaults: Option<u8>,
-    ) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn admit(&self, _: &User, request: Join) -> Result<Admitted, StatusError> {
+        let Join { networks: adopts_networks, defaults: known, body: Joining { asked, replace } } = request;
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let now = self.world.now();
@@ -69,7 +65,7 @@ impl ClusterPaths {
                 "the token is for a node: use `barque join-node`, or `barque install --role node`",
             )
         })?;
-        token.check_replaces(replace)?;
+        token.check_replaces(replace.as_deref())?;
         check_name(&asked.name)?;
         check_address(&asked.address)?;
         if asked.names.len() > MAX_NAMES {
@@ -80,7 +76,7 @@ impl ClusterPaths {
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
         let own = self.config.defaults;
-        let defaults = if adopts_networks { defaults_for(own, known_defaults, role)? } else { own };
+        let defaults = if adopts_networks { defaults_for(own, known.parse().ok(), role)? } else { own };
         let networks = ClusterNetworks {
             pod_networks: self.config.pod_networks.clone(),
             services: self.config.services.clone(),
@@ -123,7 +119,7 @@ impl ClusterPaths {
             warn!(%id, %error, "the new master's names are not reserved until it starts");
         }
         info!(%id, name = member.name, role = %member.role, token = token.id, "member joining");
-        let admitted = Admitted {
+        Ok(Admitted {
             id: id.0,
             role,
             cluster_id: self.store.cluster_id().to_owned(),
@@ -131,9 +127,7 @@ impl ClusterPaths {
             authority: self.authority(),
             networks,
             ..shared.unwrap_or_else(nothing)
-        };
-        let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
-        Ok(OwnAnswer::Json(StatusCode::CREATED, document))
+        })
     }
 
     /// What all masters have in common.

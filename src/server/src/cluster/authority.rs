@@ -11,8 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use barque_admin::authority::AuthorityStep;
+use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, Rotation};
+use barque_admin::routes::{RotateCa, RotateOwnCa};
 use barque_api::{Object, Reason, StatusError};
-use barque_apiserver::{OwnAnswer, OwnRequest};
+use barque_apiserver::User;
 use barque_pki::certificates::have_one_in_common;
 use barque_pki::{PkiError, Subject, inspect};
 use barque_process::errors::chain;
@@ -22,8 +24,8 @@ use barque_store::{Draft, Key, Op, Store};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::orders::{finished, progress, refused, report};
-use super::{ClusterPaths, body};
+use super::ClusterPaths;
+use super::orders::{finished, progress, refused};
 
 /// Where the state is kept; no kind of the API is stored under it.
 pub(crate) const REPLACEMENTS: &str = "authorityreplacements.barque";
@@ -40,39 +42,6 @@ struct Replacement {
     step: AuthorityStep,
     /// It was done, and people were told what is left for them.
     done: bool,
-}
-
-/// What a master is told.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Order {
-    step: AuthorityStep,
-    /// Certificate of the next authority, PEM.
-    next: String,
-    /// Its key, as soon as the master that gives orders knows it.
-    key: Option<String>,
-}
-
-/// What a master has.
-#[derive(Default, Serialize, Deserialize)]
-struct Held {
-    /// It has taken the step, and uses what came of it.
-    ready: bool,
-    /// The key of the next authority, until that signs.
-    key: Option<String>,
-    /// Agents and witnesses that have asked it about their certificates: how many
-    /// milliseconds ago, and whether they were ready, too.
-    heard: BTreeMap<String, (u64, bool)>,
-}
-
-/// What the kubeconfig of whoever asks holds, PEM.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct Kubeconfig {
-    /// Whom it trusts.
-    authority: Option<String>,
-    /// Its user's certificate.
-    certificate: Option<String>,
 }
 
 /// Takes a step in an authority's directory, unless it was taken there: masters
@@ -118,7 +87,7 @@ fn waiting(step: AuthorityStep, late: &BTreeSet<String>) -> String {
 }
 
 /// The end of a step, and what people have to do before the next one.
-fn end_of(step: AuthorityStep) -> OwnAnswer {
+fn end_of(step: AuthorityStep) -> Rotation {
     let (text, left): (_, &[&str]) = match step {
         AuthorityStep::Prepare => (
             "masters, agents and witnesses trust the new CA",
@@ -143,11 +112,8 @@ fn end_of(step: AuthorityStep) -> OwnAnswer {
 impl ClusterPaths {
     /// Does what is missing of the step under way; begins the next one only if it
     /// shall.
-    pub(super) async fn replace_authority(
-        &self,
-        begin: bool,
-        kubeconfig: &Kubeconfig,
-    ) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn replace_authority(&self, _: &User, request: RotateCa) -> Result<Rotation, StatusError> {
+        let RotateCa { begin, body: kubeconfig } = request;
         self.barrier().await?;
         let row = Key::new(REPLACEMENTS, "", "current");
         let snapshot = self.store.view().snapshot();
@@ -170,7 +136,7 @@ impl ClusterPaths {
             None => return Ok(end_of(AuthorityStep::Finish)),
         };
         if begin {
-            self.check_kubeconfig(&current, kubeconfig)?;
+            self.check_kubeconfig(&current, &kubeconfig)?;
             self.remember(&row, &current).await?;
         }
 
@@ -260,13 +226,12 @@ impl ClusterPaths {
         if master.id == self.store.id() {
             return self.obey(order);
         }
-        self.order(master, "/barque/v1/cluster/authority/own", order).await
+        self.order(master, RotateOwnCa { body: order.clone() }).await
     }
 
     /// Answers another master.
-    pub(super) fn own_authority(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        self.check_master(request)?;
-        report(&self.obey(&body(request)?)?)
+    pub(super) async fn own_authority(&self, _: &User, request: RotateOwnCa) -> Result<Held, StatusError> {
+        self.obey(&request.body)
     }
 
     /// Does what this master is told; gives what it has then.

@@ -3,34 +3,24 @@
 
 use std::sync::Arc;
 
+use barque_admin::messages::Verdict;
+use barque_admin::routes::{ChangeSettings, CheckSettings, ConfirmSettings, GetSettings, invalid_body};
 use barque_admin::settings::{Accepted, Change, Confirmation, Overview, Progress};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, OwnRequest, User};
+use barque_apiserver::User;
 use barque_config::cluster_settings::ClusterSettings;
 use barque_raft::{MASTERS_GROUP, Member, MemberRole};
 use barque_store::Store;
-use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tracing::info;
 
-use super::orders::{refused, report};
-use super::{ClusterPaths, body, store_error};
-use crate::cluster_admin::is_cluster_admin;
+use super::orders::refused;
+use super::{ClusterPaths, store_error};
 use crate::cluster_settings::{reports, versions};
 
-const CHECK_PATH: &str = "/barque/v1/cluster/config/check";
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const MAX_NOTE_BYTES: usize = 200;
 const CHANGED_MEANWHILE: &str = "the cluster's settings were changed meanwhile: look at them, and try again";
-
-/// What one master finds in settings.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Verdict {
-    error: Option<String>,
-    overridden: Vec<String>,
-    /// Why it could not hold a new virtual IP.
-    vip_problem: Option<String>,
-}
 
 /// Whether a change could take a user's access away. Only `auth.requestHeader` affects the
 /// certificates of `system:masters`, which the masters' own kubeconfigs have.
@@ -42,26 +32,12 @@ fn may_lock_out(user: &User, changed: &[String]) -> bool {
 }
 
 impl ClusterPaths {
-    /// Whoever sets `auth` can become anybody, and the settings hold credentials.
-    async fn check_settings_admin(&self, user: &User) -> Result<(), StatusError> {
-        if is_cluster_admin(&self.pipeline, user).await {
-            return Ok(());
-        }
-        let text =
-            format!("user {:?} cannot read or change the cluster's settings: that requires cluster-admin", user.name);
-        Err(StatusError::new(Reason::Forbidden, text))
-    }
-
-    pub(super) async fn read_settings(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        self.check_settings_admin(&request.user).await?;
+    pub(super) async fn read_settings(&self, _: &User, request: GetSettings) -> Result<Overview<Value>, StatusError> {
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
-        let mut versions: Vec<versions::Version> = if request.flag("history")? {
-            versions::all(&snapshot)
-        } else {
-            versions::latest(&snapshot).into_iter().collect()
-        };
-        if !request.flag("secrets")? {
+        let mut versions: Vec<versions::Version> =
+            if request.history { versions::all(&snapshot) } else { versions::latest(&snapshot).into_iter().collect() };
+        if !request.secrets {
             for version in &mut versions {
                 version.settings = version.settings.without_secrets();
             }
@@ -69,13 +45,14 @@ impl ClusterPaths {
         let masters = reports::all(&self.store)
             .into_iter()
             .map(|(status, published)| Progress { name: status.member.name, ..published.unwrap_or_default().progress });
-        report(&Overview { versions, masters: masters.collect() })
+        let versions =
+            serde_json::from_value(json!(versions)).map_err(|error| StatusError::internal(error.to_string()))?;
+        Ok(Overview { versions, masters: masters.collect() })
     }
 
-    pub(super) async fn change_settings(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let user = &request.user;
-        self.check_settings_admin(user).await?;
-        let Change { base, mut settings, note, dry_run } = body::<Change<ClusterSettings>>(request)?;
+    pub(super) async fn change_settings(&self, user: &User, request: ChangeSettings) -> Result<Accepted, StatusError> {
+        let Change { base, settings, note, dry_run } = request.body;
+        let mut settings: ClusterSettings = serde_json::from_value(settings).map_err(invalid_body)?;
         if note.len() > MAX_NOTE_BYTES {
             return Err(StatusError::bad_request(format!("the note is longer than {MAX_NOTE_BYTES} bytes")));
         }
@@ -102,7 +79,7 @@ impl ClusterPaths {
             }
             info!(version = new.version, user = user.name, changed = ?new.changed, "the cluster's settings were changed");
         }
-        report(&accepted)
+        Ok(accepted)
     }
 
     async fn validate_everywhere(&self, new: &versions::Version) -> Result<Accepted, StatusError> {
@@ -150,15 +127,12 @@ impl ClusterPaths {
         if master.id == self.store.id() {
             return self.own_verdict(settings.clone()).await;
         }
-        self.order(master, CHECK_PATH, settings).await
+        self.order(master, CheckSettings { body: json!(settings) }).await
     }
 
     /// Answers another master.
-    pub(super) async fn check_settings(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        self.check_master(request)?;
-        let settings: ClusterSettings = body(request)?;
-        let verdict = self.own_verdict(settings).await?;
-        report(&verdict)
+    pub(super) async fn check_settings(&self, _: &User, request: CheckSettings) -> Result<Verdict, StatusError> {
+        self.own_verdict(serde_json::from_value(request.body).map_err(invalid_body)?).await
     }
 
     async fn own_verdict(&self, settings: ClusterSettings) -> Result<Verdict, StatusError> {
@@ -174,9 +148,12 @@ impl ClusterPaths {
     }
 
     /// That the request got here shows access, provided this master runs with the version.
-    pub(super) async fn confirm_settings(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        self.check_settings_admin(&request.user).await?;
-        let Confirmation { version } = body(request)?;
+    pub(super) async fn confirm_settings(
+        &self,
+        _: &User,
+        request: ConfirmSettings,
+    ) -> Result<Confirmation, StatusError> {
+        let version = request.body.version;
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let latest = versions::latest(&snapshot).filter(|latest| latest.version == version);
@@ -188,7 +165,7 @@ impl ClusterPaths {
         if !versions::confirm(&self.store, &self.world, &snapshot, latest).await.map_err(store_error)? {
             return Err(refused(CHANGED_MEANWHILE));
         }
-        report(&Confirmation { version })
+        Ok(Confirmation { version })
     }
 }
 

@@ -10,20 +10,21 @@
 use std::path::Path;
 use std::time::Duration;
 
+use barque_admin::messages::{KeyCommand as Order, KeyState as Held, Rotation};
+use barque_admin::routes::{RotateKeys, RotateOwnKeys};
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::{OwnAnswer, OwnRequest};
+use barque_apiserver::User;
 use barque_process::errors::chain;
 use barque_process::files::{self, FileError};
 use barque_raft::{KeyRing, Member, MemberRole, MemberStatus};
 use barque_store::{Draft, Key, Op, Store};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::process::Command;
 use tracing::{debug, info};
 
-use super::orders::{finished, progress, refused, report};
-use super::{ClusterPaths, body};
+use super::ClusterPaths;
+use super::orders::{finished, progress, refused};
 use crate::restart_lock;
 
 /// Where the name of the new key is kept; no kind of the API is stored under it.
@@ -35,29 +36,6 @@ const MAX_FORMER: usize = 32;
 const LOCK_PURPOSE: &str = "key rotation";
 /// How long an interrupted rotation keeps others from restarting a master.
 const LOCK_TTL: Duration = Duration::from_mins(2);
-
-/// What a master has. Keys are lines of their file; the first one encrypts.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(Debug))]
-struct Held {
-    /// In its file.
-    file: Vec<String>,
-    /// Read when it started: all that it stores is under the first one.
-    uses: Vec<String>,
-    /// It is about to restart.
-    restarts: bool,
-}
-
-/// What a master is told.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-#[cfg_attr(test, derive(Debug))]
-struct Order {
-    /// Its keys from now on; none if it shall only say what it has.
-    keys: Vec<String>,
-    /// Whether it restarts to use them.
-    restart: bool,
-}
 
 /// The keys of a file, as [`KeyRing::parse`] finds them.
 pub(super) fn lines(text: &str) -> Vec<String> {
@@ -131,7 +109,9 @@ async fn would_start() -> Result<(), String> {
 impl ClusterPaths {
     /// Takes the next step; begins a rotation only if it shall. Members may be
     /// left out: then the former keys stay in the files.
-    pub(super) async fn rotate_keys(&self, begin: bool, without: &[&str]) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn rotate_keys(&self, _: &User, request: RotateKeys) -> Result<Rotation, StatusError> {
+        let RotateKeys { begin, without } = request;
+        let without: Vec<&str> = without.split(',').filter(|name| !name.is_empty()).collect();
         self.barrier().await?;
         let left_out = without.iter().map(|name| self.find(name).map(|status| status.member));
         let mut left_out = left_out.collect::<Result<Vec<Member>, _>>()?;
@@ -211,7 +191,7 @@ impl ClusterPaths {
         master: &Member,
         order: &Order,
         new: Option<&String>,
-    ) -> Result<OwnAnswer, StatusError> {
+    ) -> Result<Rotation, StatusError> {
         if order.restart {
             // All are healthy but those that the operator skips.
             let locked =
@@ -242,7 +222,7 @@ impl ClusterPaths {
     }
 
     /// Makes the new key. It is in this master's file before anybody hears of it.
-    async fn make_key(&self, row: Key) -> Result<OwnAnswer, StatusError> {
+    async fn make_key(&self, row: Key) -> Result<Rotation, StatusError> {
         let key = KeyRing::new_line().trim().to_owned();
         let name = name_of(&key);
         let mut keys = self.take(&Order::default()).await?.file;
@@ -259,13 +239,12 @@ impl ClusterPaths {
         if master.id == self.store.id() {
             return self.take(order).await;
         }
-        self.order(master, "/barque/v1/cluster/keys/own", order).await
+        self.order(master, RotateOwnKeys { body: order.clone() }).await
     }
 
     /// Answers another master.
-    pub(super) async fn own_keys(&self, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
-        self.check_master(request)?;
-        report(&self.take(&body(request)?).await?)
+    pub(super) async fn own_keys(&self, _: &User, request: RotateOwnKeys) -> Result<Held, StatusError> {
+        self.take(&request.body).await
     }
 
     /// Does what this master is told; gives what it has then.
@@ -292,7 +271,7 @@ impl ClusterPaths {
 }
 
 /// The end, and what is left for people.
-fn done(left_out: &[Member], witnesses: &[Member]) -> OwnAnswer {
+fn done(left_out: &[Member], witnesses: &[Member]) -> Rotation {
     let mut left = Vec::new();
     if left_out.is_empty() {
         left.push(

@@ -24,26 +24,23 @@ mod token;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::messages::{ChangedMember, Leader, NewMember};
+use barque_admin::routes::{AddMember, GetCa, PromoteMember, RemoveMember, TransferLeader};
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, OwnPaths, OwnRequest, Pipeline};
+use barque_apiserver::{OwnAnswer, Pipeline, Router, User};
 use barque_config::{ConfigError, ServerConfig};
 use barque_pki::certificates::Certificates;
 use barque_process::files;
-use barque_raft::{Member, MemberRole, MemberStatus, MembershipError, RaftStore};
+use barque_raft::{Member, MemberStatus, MembershipError, RaftStore};
 use barque_scheduler::profile::Profiles;
 use barque_sessions::SessionServer;
 use barque_store::{MasterId, Store, StoreError};
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use reqwest::{Method, StatusCode};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::authority::REPLACEMENTS as CA_ROTATIONS;
 pub(crate) use self::keys::ROTATIONS as KEY_ROTATIONS;
+pub(crate) use self::orders::is_master;
 pub(crate) use self::token::TOKENS as JOIN_TOKENS;
 use crate::backup::Backups;
 use crate::cluster_settings::Active;
@@ -76,24 +73,6 @@ pub struct ClusterPaths {
     /// Lets this master end in order and begin again.
     restart: CancellationToken,
     settings: Arc<Active>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct TransferBody {
-    #[serde(default)]
-    to: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct AddBody {
-    name: String,
-    address: String,
-    #[serde(default)]
-    zone: String,
-    #[serde(default)]
-    role: MemberRole,
 }
 
 impl ClusterPaths {
@@ -137,69 +116,42 @@ impl ClusterPaths {
         self.certificates.current().authority.clone()
     }
 
-    async fn route(&self, request: OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
-        let get = matches!(request.method, Method::GET | Method::HEAD);
-        let post = request.method == Method::POST;
-        let delete = request.method == Method::DELETE;
-        match path.as_slice() {
-            ["v1", "ca"] if get => Ok(OwnAnswer::Text("application/x-pem-file", self.authority())),
-            ["v1", "masters"] if get => self.masters(&request.user),
-            ["v1", "join"] if post => {
-                let known_defaults = request.parameter("defaults").and_then(|number| number.parse::<u8>().ok());
-                let (asked, replace) = join_body(&request)?;
-                self.admit(asked, replace.as_deref(), request.flag("networks")?, known_defaults).await
-            }
-            ["v1", "join", "node"] if post => {
-                let (asked, replace) = join_body(&request)?;
-                self.admit_node(asked, replace.as_deref()).await
-            }
-            ["v1", "revocations"] if get => self.revocations().await,
-            ["v1", "revocations"] if post => self.revoke(&request.user, body(&request)?).await,
-            ["v1", "revocations", "readmit"] if post => self.readmit(&request.user, body(&request)?).await,
-            ["v1", "backups"] if get => self.list_backups(request.flag("bucket")?).await,
-            ["v1", "backups"] if post => self.take_backup(&request).await,
-            ["v1", "backups", "own"] if post => self.own_backups(&request).await,
-            ["v1", "recovery-key"] if post => self.export_recovery_key(&request).await,
-            ["v1", "cluster"] if get => self.status().await,
-            ["v1", "cluster", "leader"] if post => self.transfer(body(&request)?).await,
-            ["v1", "cluster", "members"] if post => self.add(body(&request)?).await,
-            ["v1", "cluster", "members", member] if delete => self.remove(member, request.flag("force")?).await,
-            ["v1", "cluster", "members", member, "promote"] if post => self.promote(member).await,
-            ["v1", "cluster", "tokens"] if get => self.list_tokens().await,
-            ["v1", "cluster", "tokens"] if post => self.create_token(&request.user, body(&request)?).await,
-            ["v1", "cluster", "tokens", id] if delete => self.delete_token(id).await,
-            ["v1", "cluster", "config"] if get => self.read_settings(&request).await,
-            ["v1", "cluster", "config"] if post => self.change_settings(&request).await,
-            ["v1", "cluster", "config", "check"] if post => self.check_settings(&request).await,
-            ["v1", "cluster", "config", "confirm"] if post => self.confirm_settings(&request).await,
-            ["v1", "cluster", "network"] if get => self.network().await,
-            ["v1", "cluster", "survive"] if get => self.survive().await,
-            ["v1", "cluster", "keys"] if post => {
-                let without = request.parameter("without").unwrap_or_default().split(',');
-                let without: Vec<&str> = without.filter(|name| !name.is_empty()).collect();
-                self.rotate_keys(request.flag("begin")?, &without).await
-            }
-            ["v1", "cluster", "keys", "own"] if post => self.own_keys(&request).await,
-            ["v1", "cluster", "authority"] if post => {
-                self.replace_authority(request.flag("begin")?, &body(&request)?).await
-            }
-            ["v1", "cluster", "authority", "own"] if post => self.own_authority(&request),
-            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations" | "backups" | "recovery-key"]
-            | ["v1", "revocations", "readmit"]
-            | ["v1", "backups", "own"]
-            | ["v1", "join", "node"]
-            | [
-                "v1",
-                "cluster",
-                "config" | "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority",
-            ]
-            | ["v1", "cluster", "config", "check" | "confirm"]
-            | ["v1", "cluster", "members" | "tokens", _]
-            | ["v1", "cluster", "keys" | "authority", "own"]
-            | ["v1", "cluster", "members", _, "promote"] => Ok(OwnAnswer::WrongMethod),
-            _ => Ok(OwnAnswer::NotFound),
-        }
+    /// Adds the routes.
+    pub fn register(self, router: &mut Router) {
+        let paths = &Arc::new(self);
+        router.route_raw(paths, Self::ca);
+        router.route_raw(paths, Self::admit_node);
+        router.route(paths, Self::masters);
+        router.route(paths, Self::admit);
+        router.route(paths, Self::revocations);
+        router.route(paths, Self::revoke);
+        router.route(paths, Self::readmit);
+        router.route(paths, Self::list_backups);
+        router.route(paths, Self::take_backup);
+        router.route(paths, Self::own_backups);
+        router.route(paths, Self::export_recovery_key);
+        router.route(paths, Self::status);
+        router.route(paths, Self::transfer);
+        router.route(paths, Self::add);
+        router.route(paths, Self::remove);
+        router.route(paths, Self::promote);
+        router.route(paths, Self::list_tokens);
+        router.route(paths, Self::create_token);
+        router.route(paths, Self::delete_token);
+        router.route(paths, Self::read_settings);
+        router.route(paths, Self::change_settings);
+        router.route(paths, Self::check_settings);
+        router.route(paths, Self::confirm_settings);
+        router.route(paths, Self::network);
+        router.route(paths, Self::survive);
+        router.route(paths, Self::rotate_keys);
+        router.route(paths, Self::own_keys);
+        router.route(paths, Self::replace_authority);
+        router.route(paths, Self::own_authority);
+    }
+
+    async fn ca(&self, _: &User, _: GetCa) -> Result<OwnAnswer, StatusError> {
+        Ok(OwnAnswer::Text("application/x-pem-file", self.authority()))
     }
 
     /// Waits until this master knows what was decided before. If it cannot, nothing
@@ -223,7 +175,7 @@ impl ClusterPaths {
         })
     }
 
-    async fn transfer(&self, body: TransferBody) -> Result<OwnAnswer, StatusError> {
+    async fn transfer(&self, _: &User, TransferLeader { body }: TransferLeader) -> Result<Leader, StatusError> {
         let to = body.to.map(|name| self.find(&name)).transpose()?.map(|member| member.member.id);
         let mut leadership = self.store.leadership();
         let before = leadership.borrow().leader;
@@ -239,17 +191,17 @@ impl ClusterPaths {
         };
         let members = self.store.status().members;
         let name = members.into_iter().find(|m| Some(m.member.id) == leads).map(|m| m.member.name);
-        Ok(OwnAnswer::Json(StatusCode::OK, json!({"leader": name})))
+        Ok(Leader { leader: name })
     }
 
-    async fn add(&self, body: AddBody) -> Result<OwnAnswer, StatusError> {
-        check_name(&body.name)?;
-        check_address(&body.address)?;
-        let id = self.take_id(&body.name, &body.address).await?;
-        let member =
-            Member { id, name: body.name, address: body.address, zone: body.zone, url: String::new(), role: body.role };
+    async fn add(&self, _: &User, request: AddMember) -> Result<ChangedMember, StatusError> {
+        let NewMember { name, address, zone, role } = request.body;
+        check_name(&name)?;
+        check_address(&address)?;
+        let id = self.take_id(&name, &address).await?;
+        let member = Member { id, name, address, zone, url: String::new(), role };
         self.store.admit(&member, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
-        Ok(OwnAnswer::Json(StatusCode::CREATED, json!({"id": id.0, "name": member.name, "role": member.role})))
+        Ok(ChangedMember { id: id.0, name: member.name, role: Some(role) })
     }
 
     fn check_outside_pod_range(&self, name: &str, address: &str) -> Result<(), StatusError> {
@@ -272,71 +224,18 @@ impl ClusterPaths {
         self.store.take_id(name, WAIT).await.map_err(store_error)
     }
 
-    async fn remove(&self, named: &str, force: bool) -> Result<OwnAnswer, StatusError> {
+    async fn remove(&self, _: &User, request: RemoveMember) -> Result<ChangedMember, StatusError> {
         self.barrier().await?;
-        let member = self.find(named)?;
-        self.store.remove(member.member.id, force, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
-        Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": member.member.id.0, "name": member.member.name})))
+        let member = self.find(&request.member)?.member;
+        self.store.remove(member.id, request.force, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        Ok(ChangedMember { id: member.id.0, name: member.name, role: None })
     }
 
-    async fn promote(&self, named: &str) -> Result<OwnAnswer, StatusError> {
-        let member = self.find(named)?;
-        self.store.promote(member.member.id, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
-        Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": member.member.id.0, "name": member.member.name})))
+    async fn promote(&self, _: &User, request: PromoteMember) -> Result<ChangedMember, StatusError> {
+        let member = self.find(&request.member)?.member;
+        self.store.promote(member.id, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        Ok(ChangedMember { id: member.id.0, name: member.name, role: None })
     }
-}
-
-impl OwnPaths for ClusterPaths {
-    fn serves(&self, path: &[String]) -> bool {
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
-        matches!(
-            path.as_slice(),
-            ["v1", "ca" | "masters" | "join" | "cluster" | "revocations" | "backups" | "recovery-key"]
-                | ["v1", "revocations", "readmit"]
-                | ["v1", "backups", "own"]
-                | ["v1", "join", "node"]
-                | [
-                    "v1",
-                    "cluster",
-                    "config" | "leader" | "members" | "tokens" | "survive" | "network" | "keys" | "authority",
-                    ..
-                ]
-        )
-    }
-
-    fn is_open(&self, method: &Method, path: &[String]) -> bool {
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
-        match path.as_slice() {
-            ["v1", "ca" | "masters"] => matches!(*method, Method::GET | Method::HEAD),
-            ["v1", "join"] | ["v1", "join", "node"] => *method == Method::POST,
-            _ => false,
-        }
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        self.route(request).boxed()
-    }
-}
-
-/// A request's body; nothing at all counts as an empty object.
-fn body<T: DeserializeOwned>(request: &OwnRequest) -> Result<T, StatusError> {
-    let bytes: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
-    barque_api::json::from_untrusted(bytes).map_err(invalid_body)
-}
-
-fn invalid_body(error: serde_json::Error) -> StatusError {
-    StatusError::bad_request(format!("the body is not valid: {error}"))
-}
-
-/// A join request, and the machine that it replaces. That is a field because older masters
-/// refuse an unknown field, and would ignore a parameter.
-fn join_body<T: DeserializeOwned>(request: &OwnRequest) -> Result<(T, Option<String>), StatusError> {
-    let mut document: serde_json::Value = body(request)?;
-    let replace = document.as_object_mut().and_then(|fields| fields.remove("replace")).unwrap_or_default();
-    Ok((
-        serde_json::from_value(document).map_err(invalid_body)?,
-        serde_json::from_value(replace).map_err(invalid_body)?,
-    ))
 }
 
 /// Names are shown to people, and part of file names.

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use barque_admin::network::{NetworkStatus, abridged};
+use barque_admin::routes::GetNetwork;
 use barque_api::StatusError;
 use barque_api::json::member;
 use barque_api::networks::Network;
 use barque_api::selector::LabelSelector;
 use barque_api::validation::Fields as _;
-use barque_apiserver::OwnAnswer;
+use barque_apiserver::User;
 use barque_config::PodNetworksConfig;
 use barque_network::addresses::DIAL_OUT;
 use barque_network::records::{CONDITION, ENCRYPTED, ENCRYPTION, HOST_PROBLEM, SWITCHING};
@@ -22,7 +23,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::ClusterPaths;
-use super::orders::report;
 
 const POLICIES: &str = "networkpolicies.networking.k8s.io";
 const MANUAL: &str = "see docs/operate/networking.md";
@@ -31,11 +31,11 @@ const ENCRYPTION_MANUAL: &str = "see docs/operate/wireguard.md";
 const MAX_NODE_LINES: usize = 10;
 
 impl ClusterPaths {
-    pub(super) async fn network(&self) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn network(&self, _: &User, _: GetNetwork) -> Result<NetworkStatus, StatusError> {
         let (snapshot, config) = (self.store.view().snapshot(), self.config.pod_networks.clone());
         let encrypts = self.config.wireguard.is_enabled();
         let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config, encrypts)).await;
-        report(&status.map_err(|error| StatusError::internal(error.to_string()))?)
+        status.map_err(|error| StatusError::internal(error.to_string()))
     }
 }
 

@@ -2,6 +2,8 @@
 //! in, a certificate out; at once, or when somebody has approved it.
 
 use barque_admin::join::{NodeAdmitted, NodeAsked};
+use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
+use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, RequestContext, User};
 use barque_config::Defaults;
@@ -15,8 +17,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tracing::info;
 
-use super::token::{self, Entrant};
-use super::{ClusterPaths, MAX_NAMES};
+use super::{ClusterPaths, MAX_NAMES, token};
 use crate::master_names::MasterNames;
 use crate::sessions;
 
@@ -102,15 +103,13 @@ fn fate(request: &Object) -> Fate {
 }
 
 impl ClusterPaths {
-    /// Where agents connect, for a machine that has lost track. No role is needed, because nodes and witnesses have none for it.
-    pub(super) fn masters(&self, user: &User) -> Result<OwnAnswer, StatusError> {
-        if !user.is_authenticated() {
-            return Err(StatusError::new(Reason::Unauthorized, "Unauthorized"));
-        }
-        Ok(OwnAnswer::Json(StatusCode::OK, json!({"masters": sessions::serving(&self.store)})))
+    /// Where agents connect, for a machine that has lost track.
+    pub(super) async fn masters(&self, _: &User, _: ListMasters) -> Result<MasterAddresses, StatusError> {
+        Ok(MasterAddresses { masters: sessions::serving(&self.store) })
     }
 
-    pub(super) async fn admit_node(&self, asked: NodeAsked, replace: Option<&str>) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn admit_node(&self, _: &User, request: JoinNode) -> Result<OwnAnswer, StatusError> {
+        let Joining { asked, replace } = request.body;
         self.barrier().await?;
         let now = self.world.now();
         let token = token::check(&self.store.view().snapshot(), &asked.token_id, &asked.token_secret, now)?;
@@ -118,7 +117,7 @@ impl ClusterPaths {
         if token.role == Entrant::Witness {
             return Err(forbidden(format!("the token is for a {}: use `barque join`", token.role.as_str())));
         }
-        token.check_replaces(replace)?;
+        token.check_replaces(replace.as_deref())?;
         // Nodes are called as their hosts are.
         if let Some(problem) = barque_api::names::dns_subdomain(&asked.name).first() {
             return Err(StatusError::bad_request(format!("{:?} is not a valid node name: {problem}", asked.name)));
@@ -146,7 +145,7 @@ impl ClusterPaths {
                 Fate::Approved => {}
                 Fate::Refused(why) => return Err(forbidden(format!("{} was not approved: {why}", asked.name))),
                 Fate::Waits => {
-                    let waits = json!({"waitsFor": request_name(&asked.name, &asked.request)});
+                    let waits = json!(NodeAdmission::Pending { waits_for: request_name(&asked.name, &asked.request) });
                     return Ok(OwnAnswer::Json(StatusCode::ACCEPTED, waits));
                 }
             }
@@ -165,8 +164,7 @@ impl ClusterPaths {
         let upgrades_enabled = self.config.defaults >= Defaults::V3;
         let defaults = u8::from(self.config.defaults);
         let admitted = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled, defaults };
-        let document = serde_json::to_value(admitted).map_err(|error| StatusError::internal(error.to_string()))?;
-        Ok(OwnAnswer::Json(StatusCode::CREATED, document))
+        Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted(admitted))))
     }
 
     /// Otherwise a token's holder could fetch a certificate for a name in advance,

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::messages::Entrant;
 use barque_api::{Object, Reason, StatusError, node_volumes};
 use barque_apiserver::{DeleteOptions, RequestContext};
 use barque_raft::{Member, MemberRole, MemberStatus};
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::orders::refused;
-use super::token::{Entrant, Replacement, Row};
+use super::token::{Replacement, Row};
 use super::{CHANGE_WAIT, ClusterPaths, membership_error};
 
 /// How long the old machine's agent gets to accept a connection.

@@ -3,8 +3,9 @@
 //! cannot lock its administrators out.
 
 use barque_admin::revocation::{Outcome, Readmit, Revocation, Revocations, Revoke};
+use barque_admin::routes::{AddRevocation, ListRevocations, ReadmitNode};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{Door, OwnAnswer, Patch, PatchKind, RequestContext, User};
+use barque_apiserver::{Door, Patch, PatchKind, RequestContext, User};
 use barque_network::records::ENCRYPTION;
 use barque_pki::inspect;
 use barque_raft::{MASTER_PREFIX, MemberRole, MembershipError, feature_level, is_removed};
@@ -16,7 +17,7 @@ use serde_json::json;
 use tracing::info;
 
 use super::node::put_joined;
-use super::orders::{refused, report};
+use super::orders::refused;
 use super::{CHANGE_WAIT, ClusterPaths, membership_error};
 
 fn self_lockout() -> StatusError {
@@ -28,7 +29,7 @@ fn parse(certificate: &str) -> Result<Credential, StatusError> {
 }
 
 impl ClusterPaths {
-    pub(super) async fn revocations(&self) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn revocations(&self, _: &User, _: ListRevocations) -> Result<Revocations, StatusError> {
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let item = |kind: &str, name: &str, state: &str, id: &str| Revocation {
@@ -53,10 +54,10 @@ impl ClusterPaths {
         for record in snapshot.list(REVOKED_KEYS, None) {
             items.push(item("certificate", &RevokedKey::of(record).subject, "revoked", &record.key().object.name));
         }
-        report(&Revocations { enforced: records::is_enforced(&snapshot), items })
+        Ok(Revocations { enforced: records::is_enforced(&snapshot), items })
     }
 
-    pub(super) async fn revoke(&self, caller: &User, request: Revoke) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn revoke(&self, caller: &User, request: AddRevocation) -> Result<Outcome, StatusError> {
         self.barrier().await?;
         if !records::is_enforced(&self.store.view().snapshot()) {
             let level = feature_level(&self.store.view().snapshot());
@@ -66,13 +67,13 @@ impl ClusterPaths {
                  storage.maxFeatureLevel"
             )));
         }
-        let message = match request {
+        let message = match request.body {
             Revoke::Node { name, force } => self.revoke_node(caller, &name, force).await?,
             Revoke::Member { name } => self.revoke_member(caller, &name).await?,
             Revoke::Certificate { certificate } => self.revoke_certificate(caller, &certificate).await?,
         };
         info!(user = caller.name, outcome = message.lines().next(), "credential revoked");
-        report(&Outcome { message })
+        Ok(Outcome { message })
     }
 
     async fn revoke_node(&self, caller: &User, name: &str, force: bool) -> Result<String, StatusError> {
@@ -152,8 +153,8 @@ impl ClusterPaths {
         Ok(message)
     }
 
-    pub(super) async fn readmit(&self, caller: &User, request: Readmit) -> Result<OwnAnswer, StatusError> {
-        let Readmit { node, certificate } = request;
+    pub(super) async fn readmit(&self, caller: &User, request: ReadmitNode) -> Result<Outcome, StatusError> {
+        let Readmit { node, certificate } = request.body;
         self.barrier().await?;
         if RevokedNode::find(&self.store.view().snapshot(), &node).is_none() {
             return Err(StatusError::new(Reason::NotFound, format!("node {node:?} is not revoked")));
@@ -172,7 +173,7 @@ impl ClusterPaths {
             format!("node {node} is readmitted with all its certificates")
         };
         info!(user = caller.name, node, "node readmitted");
-        report(&Outcome { message })
+        Ok(Outcome { message })
     }
 
     /// If the name is revoked, admits this certificate (PEM) for it, and no other.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use barque_admin::status::{BrokenLink, ClusterStatus, MemberView, StorageView, TimingView};
+use barque_admin::messages::Status;
+use barque_admin::routes::GetStatus;
+use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::OwnAnswer;
+use barque_apiserver::User;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
 use barque_store::{MasterId, Store, StoreError, Term};
 
-use super::orders::report;
 use super::{ClusterPaths, links};
 use crate::backup::failures;
 
@@ -154,15 +155,6 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
     found
 }
 
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Response {
-    #[serde(flatten)]
-    status: ClusterStatus,
-    storage: Option<StorageView>,
-    broken_links: Vec<BrokenLink>,
-}
-
 impl ClusterPaths {
     /// What all members tell now.
     pub(super) async fn overview(&self) -> ClusterStatus {
@@ -176,7 +168,7 @@ impl ClusterPaths {
         status
     }
 
-    pub(super) async fn status(&self) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn status(&self, _: &User, _: GetStatus) -> Result<Status, StatusError> {
         let mut status = self.overview().await;
         if self.store.is_expelled() {
             let text = "this master was removed from the cluster: ask another one";
@@ -193,7 +185,7 @@ impl ClusterPaths {
         status.problems.extend(crate::unique_pods::problems(&self.store.view().snapshot(), Term(status.term)));
         status.problems.extend(crate::cluster_settings::reports::problems(&self.store));
         status.problems.extend(super::duplicates::problems(&self.store));
-        report(&Response { status, storage, broken_links })
+        Ok(Status { cluster: status, storage, broken_links })
     }
 }
 

@@ -5,10 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use barque_admin::messages::Survival;
+use barque_admin::routes::GetSurvival;
 use barque_admin::survival::{Fate, QuorumReport, Safeguards, SurvivalReport, WorkloadReport, ZoneReport};
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::{Object, StatusError};
-use barque_apiserver::OwnAnswer;
+use barque_apiserver::User;
 use barque_config::ServerConfig;
 use barque_raft::{Epoch, MemberRole, MemberStatus, majority};
 use barque_scheduler::node::NodeInfo;
@@ -274,15 +276,8 @@ fn safeguards(config: &ServerConfig) -> Safeguards {
     }
 }
 
-#[derive(serde::Serialize)]
-struct Response {
-    #[serde(flatten)]
-    report: SurvivalReport,
-    safeguards: Safeguards,
-}
-
 impl ClusterPaths {
-    pub(super) async fn survive(&self) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn survive(&self, _: &User, _: GetSurvival) -> Result<Survival, StatusError> {
         self.barrier().await?;
         let status = self.store.status();
         let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
@@ -298,7 +293,7 @@ impl ClusterPaths {
         };
         let report = tokio::task::spawn_blocking(report).await;
         let report = report.map_err(|error| StatusError::internal(error.to_string()))?;
-        super::orders::report(&Response { report, safeguards: safeguards(&self.config) })
+        Ok(Survival { report, safeguards: Some(safeguards(&self.config)) })
     }
 }
 

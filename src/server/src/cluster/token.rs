@@ -4,20 +4,20 @@
 
 use std::sync::Arc;
 
+use barque_admin::messages::{CreatedToken, DeletedToken, Entrant, ReplacedMachine, TokenList, TokenView};
+use barque_admin::routes::{CreateToken, DeleteToken, ListTokens};
 use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::{OwnAnswer, User};
-use barque_raft::MemberRole;
+use barque_apiserver::User;
+use barque_apiserver::http::is_cluster_admin;
 use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
-use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::{ClusterPaths, WAIT, store_error};
-use crate::cluster_admin::is_cluster_admin;
 
 /// Where tokens are kept; no kind of the API is stored under it.
 pub(crate) const TOKENS: &str = "jointokens.barque";
@@ -25,40 +25,6 @@ pub(crate) const TOKENS: &str = "jointokens.barque";
 const MAX_TOKENS: usize = 100;
 /// Longest life, in minutes.
 const MAX_MINUTES: u64 = 10_080;
-
-/// What joins with a token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Entrant {
-    /// A master that votes.
-    #[default]
-    Voter,
-    /// A master without a vote.
-    Learner,
-    /// A master without objects.
-    Witness,
-    /// A node.
-    Node,
-}
-
-impl Entrant {
-    /// In lower case.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        self.member().map_or("node", MemberRole::as_str)
-    }
-
-    /// What it is in the group of masters, if it belongs there.
-    #[must_use]
-    pub fn member(self) -> Option<MemberRole> {
-        match self {
-            Self::Voter => Some(MemberRole::Voter),
-            Self::Learner => Some(MemberRole::Learner),
-            Self::Witness => Some(MemberRole::Witness),
-            Self::Node => None,
-        }
-    }
-}
 
 /// The dead machine that a token may remove.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,13 +91,16 @@ impl Row {
         })
     }
 
-    fn view(&self) -> Value {
+    fn view(&self) -> TokenView {
         let expires = barque_api::world::format_time(self.expires);
-        let mut view = json!({"id": self.id, "role": self.role, "approval": self.approval, "expires": expires});
-        if let Some(old) = &self.replaces {
-            view["replaces"] = json!(old.name);
+        let replaces = self.replaces.as_ref().map(|old| old.name.clone());
+        TokenView {
+            id: self.id.clone(),
+            role: self.role.as_str().to_owned(),
+            approval: self.approval,
+            expires,
+            replaces,
         }
-        view
     }
 
     /// Whether a machine with this token may take the name, and so the Pods, of a Node that a restore found absent.
@@ -182,27 +151,6 @@ fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: S
     (token, row)
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct CreateBody {
-    #[serde(default)]
-    role: Option<Entrant>,
-    #[serde(default)]
-    approval: bool,
-    /// The name of a dead machine.
-    #[serde(default)]
-    replace: Option<String>,
-    /// The administrator's confirmation that it is off.
-    #[serde(default)]
-    powered_off: bool,
-    #[serde(default = "an_hour")]
-    minutes: u64,
-}
-
-fn an_hour() -> u64 {
-    60
-}
-
 impl ClusterPaths {
     pub(super) async fn write(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<bool, StatusError> {
         let request_id = RequestId(self.world.new_request_id());
@@ -232,7 +180,8 @@ impl ClusterPaths {
         Err(StatusError::new(Reason::Forbidden, text))
     }
 
-    pub(super) async fn create_token(&self, user: &User, body: CreateBody) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn create_token(&self, user: &User, request: CreateToken) -> Result<CreatedToken, StatusError> {
+        let body = request.body;
         let role = body.role.unwrap_or_default();
         let by_admin = self.check_escalation(user, role, body.replace.is_some()).await?;
         if body.replace.is_some() && (body.role.is_some() || body.approval) {
@@ -270,27 +219,25 @@ impl ClusterPaths {
         if !self.write(vec![Precondition::Absent(key(&row.id))], ops).await? {
             return Err(StatusError::new(Reason::Conflict, "another token has the same id: try again"));
         }
-        let mut answer = row.view();
-        answer["token"] = json!(token.to_string());
-        if let Some(plan) = plan {
-            answer["consequences"] = json!(plan.consequences);
-            answer["zone"] = json!(plan.zone);
-            answer["hasNode"] = json!(plan.old.node_uid.is_some());
-        }
-        Ok(OwnAnswer::Json(StatusCode::CREATED, answer))
+        let replaced = plan.map(|plan| ReplacedMachine {
+            has_node: plan.old.node_uid.is_some(),
+            consequences: plan.consequences,
+            zone: plan.zone,
+        });
+        Ok(CreatedToken { token: token.to_string(), view: row.view(), replaced })
     }
 
-    pub(super) async fn list_tokens(&self) -> Result<OwnAnswer, StatusError> {
+    pub(super) async fn list_tokens(&self, _: &User, _: ListTokens) -> Result<TokenList, StatusError> {
         self.barrier().await?;
         let now = self.world.now();
         let rows = rows(&self.store.view().snapshot());
-        let good: Vec<Value> = rows.iter().filter(|row| row.expires > now).map(Row::view).collect();
-        Ok(OwnAnswer::Json(StatusCode::OK, json!({"tokens": good})))
+        Ok(TokenList { tokens: rows.iter().filter(|row| row.expires > now).map(Row::view).collect() })
     }
 
-    pub(super) async fn delete_token(&self, id: &str) -> Result<OwnAnswer, StatusError> {
-        if self.write(vec![Precondition::Exists(key(id))], vec![Op::Delete(key(id))]).await? {
-            Ok(OwnAnswer::Json(StatusCode::OK, json!({"id": id})))
+    pub(super) async fn delete_token(&self, _: &User, request: DeleteToken) -> Result<DeletedToken, StatusError> {
+        let id = request.id;
+        if self.write(vec![Precondition::Exists(key(&id))], vec![Op::Delete(key(&id))]).await? {
+            Ok(DeletedToken { id })
         } else {
             Err(StatusError::new(Reason::NotFound, format!("there is no token {id:?}")))
         }

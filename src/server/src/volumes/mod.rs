@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use barque_admin::volumes::{CheckMove, Progress};
+use barque_admin::routes::{CheckVolume, CleanUpVolume, CopyVolume, ListVolumes};
+use barque_admin::volumes::{Progress, VolumeList};
 use barque_api::volume_move::{Move, Phase};
 use barque_api::{Object, Reason, StatusError, node_volumes};
-use barque_apiserver::{Consistency, OwnAnswer, OwnPaths, OwnRequest, Pipeline};
+use barque_apiserver::{Consistency, OwnAnswer, Pipeline, Router, User};
+use barque_store::Snapshot;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use reqwest::{Method, StatusCode};
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::nodes::NodeStreams;
@@ -39,46 +39,48 @@ impl VolumePaths {
         Self { pipeline, nodes }
     }
 
-    async fn route(&self, request: OwnRequest) -> Result<OwnAnswer, StatusError> {
-        let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
-        match path.as_slice() {
-            ["v1", "volumes"] if request.method == Method::GET => {
-                let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
-                let volumes = list::by_node(&snapshot);
-                drop(snapshot);
-                let report = list::report(&self.nodes, volumes).await;
-                Ok(OwnAnswer::Json(StatusCode::OK, json!(report)))
-            }
-            ["v1", "volumes", name, step @ ("check" | "copy" | "cleanup")] if request.method == Method::POST => {
-                self.step(name, step, &request).await
-            }
-            ["v1", "volumes"] | ["v1", "volumes", _, "check" | "copy" | "cleanup"] => Ok(OwnAnswer::WrongMethod),
-            _ => Ok(OwnAnswer::NotFound),
-        }
+    pub fn register(self, router: &mut Router) {
+        let paths = &Arc::new(self);
+        router.route(paths, Self::list);
+        router.route(paths, Self::check);
+        router.route_raw(paths, Self::copy);
+        router.route_raw(paths, Self::clean_up);
     }
 
-    async fn step(&self, name: &str, step: &str, request: &OwnRequest) -> Result<OwnAnswer, StatusError> {
+    async fn list(&self, _: &User, _: ListVolumes) -> Result<VolumeList, StatusError> {
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
-        let find = |resource: &str, name: &str| snapshot.find(resource, "", name).map(|it| Object::clone(it.object()));
-        let volume = find("persistentvolumes", name).filter(|volume| node_volumes::node(volume).is_some());
-        let volume = volume.ok_or_else(|| StatusError::bad_request(format!("{name:?} is not a node-local volume")))?;
-        if step == "check" {
-            let CheckMove { to } = body(request)?;
-            let target = find("nodes", &to);
-            let target = target.ok_or_else(|| StatusError::bad_request(format!("there is no node {to:?}")))?;
-            let planned = steps::plan(&volume, &target, self.pipeline.world().new_uid())?;
-            let checked = steps::check(&self.nodes, &volume, planned).await?;
-            return Ok(OwnAnswer::Json(StatusCode::OK, json!(checked)));
-        }
-        let wanted: Move = body(request)?;
-        if Move::of(&volume).as_ref() != Some(&wanted) || (step == "copy") != (wanted.phase == Phase::Copying) {
+        let volumes = list::by_node(&snapshot);
+        drop(snapshot);
+        Ok(list::report(&self.nodes, volumes).await)
+    }
+
+    async fn check(&self, _: &User, CheckVolume { name, body }: CheckVolume) -> Result<Move, StatusError> {
+        let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
+        let (volume, target) = (find_volume(&snapshot, &name)?, snapshot.find("nodes", "", &body.to));
+        let target = target.ok_or_else(|| StatusError::bad_request(format!("there is no node {:?}", body.to)))?;
+        let planned = steps::plan(&volume, target.object(), self.pipeline.world().new_uid())?;
+        steps::check(&self.nodes, &volume, planned).await
+    }
+
+    async fn copy(&self, _: &User, request: CopyVolume) -> Result<OwnAnswer, StatusError> {
+        self.step(&request.name, request.body, true).await
+    }
+
+    async fn clean_up(&self, _: &User, request: CleanUpVolume) -> Result<OwnAnswer, StatusError> {
+        self.step(&request.name, request.body, false).await
+    }
+
+    async fn step(&self, name: &str, wanted: Move, is_copy: bool) -> Result<OwnAnswer, StatusError> {
+        let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
+        let volume = find_volume(&snapshot, name)?;
+        if Move::of(&volume).as_ref() != Some(&wanted) || is_copy != (wanted.phase == Phase::Copying) {
             return Err(StatusError::new(Reason::Conflict, "the volume's move has been changed by another command"));
         }
         let (nodes, copied) = (Arc::clone(&self.nodes), Arc::new(AtomicU64::new(0)));
         let work = match wanted.phase {
             Phase::Copying => steps::copy(nodes, volume, wanted, Arc::clone(&copied)).boxed(),
             // Its directory went with the machine.
-            Phase::Switched if find("nodes", &wanted.from).is_none() => std::future::ready(Ok(())).boxed(),
+            Phase::Switched if snapshot.find("nodes", "", &wanted.from).is_none() => std::future::ready(Ok(())).boxed(),
             Phase::Switched => steps::remove_source(nodes, volume, wanted).boxed(),
             Phase::Cancelled => steps::discard_copy(nodes, volume, wanted).boxed(),
         };
@@ -86,19 +88,10 @@ impl VolumePaths {
     }
 }
 
-impl OwnPaths for VolumePaths {
-    fn serves(&self, path: &[String]) -> bool {
-        matches!(path, [version, volumes, ..] if version == "v1" && volumes == "volumes")
-    }
-
-    fn answer(&self, request: OwnRequest) -> BoxFuture<'_, Result<OwnAnswer, StatusError>> {
-        self.route(request).boxed()
-    }
-}
-
-fn body<T: DeserializeOwned>(request: &OwnRequest) -> Result<T, StatusError> {
-    barque_api::json::from_untrusted(&request.body)
-        .map_err(|error| StatusError::bad_request(format!("the body is not valid: {error}")))
+fn find_volume(snapshot: &Snapshot, name: &str) -> Result<Object, StatusError> {
+    let volume = snapshot.find("persistentvolumes", "", name).map(|it| Object::clone(it.object()));
+    let volume = volume.filter(|volume| node_volumes::node(volume).is_some());
+    volume.ok_or_else(|| StatusError::bad_request(format!("{name:?} is not a node-local volume")))
 }
 
 type Work = BoxFuture<'static, Result<(), StatusError>>;

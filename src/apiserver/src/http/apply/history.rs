@@ -11,19 +11,17 @@ use serde_json::{Value, json};
 
 use crate::auth::User;
 use crate::http::Api;
-use crate::http::handle::{Call, no_such_resource};
-use crate::http::path::{Route, parse};
+use crate::http::handle::Call;
 use crate::pipeline::Consistency;
 use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, WORKLOADS, health};
 
 impl Api {
-    pub(super) async fn release_history(&self, call: &Call) -> Result<Response<Body>, StatusError> {
-        let Route::Own(path) = parse(call.uri.path()) else { return Err(no_such_resource()) };
-        let (namespace, name) = match path.as_slice() {
-            [_, _, namespace] => (namespace.as_str(), None),
-            [_, _, namespace, name] => (namespace.as_str(), Some(name.as_str())),
-            _ => return Err(no_such_resource()),
-        };
+    pub(super) async fn release_history(
+        &self,
+        call: &Call,
+        namespace: &str,
+        name: Option<&str>,
+    ) -> Result<Response<Body>, StatusError> {
         let wanted = call.query.integer("revision")?;
         if wanted.is_some() && name.is_none() {
             return Err(StatusError::bad_request("the query parameter revision needs the name of a release"));

@@ -17,7 +17,9 @@ use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
 use barque_api::{Reason, StatusError};
-use http::{Method, Response, StatusCode};
+use barque_routes::releases::{self, Apply, ListReleases, ListRevisions, RollBack};
+use barque_routes::{Right, Route as _, Spec};
+use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::Api;
@@ -60,21 +62,24 @@ pub(super) struct Caller {
 
 pub(super) fn is_apply(route: &Route) -> bool {
     let Route::Own(path) = route else { return false };
-    *path == ["v1", "apply"] || path.get(..2).is_some_and(|start| *start == ["v1", "releases"])
+    releases::ALL.iter().any(|spec| spec.right == Right::PerObject && spec.captures(path).is_some())
 }
 
 impl Api {
     pub(super) async fn apply(&self, call: &Call, caller: &Caller) -> Result<Response<Body>, StatusError> {
         let Route::Own(path) = parse(call.uri.path()) else { return Err(no_such_resource()) };
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
-        let (posts, gets) = (call.method == Method::POST, matches!(call.method, Method::GET | Method::HEAD));
-        match path[..] {
-            [_, "apply"] if posts => self.apply_objects(call, caller).await,
-            [_, _, _] | [_, _, _, _] if gets => self.release_history(call).await,
-            [_, _, namespace, name, "rollback"] if posts => self.roll_back(call, caller, namespace, name).await,
-            [_, "apply"] | [_, _, _] | [_, _, _, _] | [_, _, _, _, "rollback"] => Err(method_not_allowed()),
-            _ => Err(no_such_resource()),
+        let matches = |spec: &Spec| spec.captures(&path).filter(|_| spec.accepts(&call.method, &[]));
+        if matches(Apply::SPEC).is_some() {
+            return self.apply_objects(call, caller).await;
         }
+        if let Some(parameters) = matches(RollBack::SPEC) {
+            let RollBack { namespace, name, .. } = RollBack::decode(&parameters, &call.body)?;
+            return self.roll_back(call, caller, &namespace, &name).await;
+        }
+        let parameters = matches(ListRevisions::SPEC).or_else(|| matches(ListReleases::SPEC));
+        let ListRevisions { namespace, name } =
+            ListRevisions::decode(&parameters.ok_or_else(method_not_allowed)?, &call.body)?;
+        self.release_history(call, &namespace, Some(name.as_str()).filter(|name| !name.is_empty())).await
     }
 
     async fn apply_objects(&self, call: &Call, caller: &Caller) -> Result<Response<Body>, StatusError> {

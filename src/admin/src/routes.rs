@@ -1,0 +1,147 @@
+//! Every route below `/barque/v1`. Masters route, authorize and decode by this table, and clients
+//! encode and retry by it.
+
+use barque_api::volume_move::Move;
+pub use barque_routes::{Bytes, Raw, Route, escape, invalid_body, releases};
+use barque_routes::{Pairs, routes};
+use barque_upgrade::Report;
+use serde_json::Value;
+
+use crate::backups::{BackupList, MasterBackups, Taken};
+use crate::join::{Admitted, Asked, NodeAsked};
+use crate::messages::*;
+use crate::network::NetworkStatus;
+use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
+use crate::settings::{Accepted, Change, Confirmation, Overview};
+use crate::volumes::{CheckMove, VolumeList};
+
+routes! {
+    /// The CA certificates, PEM.
+    GetCa {} = GET "/ca" => 200 Raw, Anyone, Always;
+    /// The response to a pending ACME HTTP-01 challenge.
+    GetChallenge { token: String } = GET "/acme-challenges/{token}" => 200 Raw, Anyone, Always;
+    /// Where agents connect. Nodes and witnesses have no role that would grant the URL.
+    ListMasters {} = GET "/masters" => 200 MasterAddresses, Authenticated, Always;
+    /// Joins as a member. [`crate::join::ClusterNetworks`] explains the parameters.
+    Join { networks: bool, defaults: String } body: Joining<Asked> =
+        POST "/join" => 201 Admitted, JoinToken, IfNotExecuted;
+    /// Joins as a node. The status is 202 while it awaits approval.
+    JoinNode {} body: Joining<NodeAsked> = POST "/join/node" => 201 NodeAdmission, JoinToken, IfNotExecuted;
+
+    /// The cluster as one master sees it.
+    GetStatus {} = GET "/cluster" => 200 Status, Url, Always;
+    /// The state of the Pod network.
+    GetNetwork {} = GET "/cluster/network" => 200 NetworkStatus, Url, Always;
+    /// What would survive the loss of a zone.
+    GetSurvival {} = GET "/cluster/survive" => 200 Survival, Url, Always;
+    /// Who leads, and who led.
+    GetLeadership {} = GET "/leadership" => 200 LeadershipReport, Url, Always;
+    /// What expires when.
+    GetCertificates {} = GET "/certificates" => 200 CertificateReport, Url, Always;
+
+    /// Transfers leadership.
+    TransferLeader {} body: Transferee = POST "/cluster/leader" => 200 Leader, Url, IfNotExecuted;
+    /// Adds a member that has a certificate already.
+    AddMember {} body: NewMember = POST "/cluster/members" => 201 ChangedMember, Url, IfNotExecuted;
+    /// Removes a member, by name or id.
+    RemoveMember { member: String, force: bool } =
+        DELETE "/cluster/members/{member}" => 200 ChangedMember, Url, IfNotExecuted;
+    /// Makes a learner a voter.
+    PromoteMember { member: String } =
+        POST "/cluster/members/{member}/promote" => 200 ChangedMember, Url, IfNotExecuted;
+
+    /// The join tokens, without their secrets.
+    ListTokens {} = GET "/cluster/tokens" => 200 TokenList, Url, Always;
+    /// Creates a join token. For any but a plain node token, the handler also requires `cluster-admin`.
+    CreateToken {} body: TokenRequest = POST "/cluster/tokens" => 201 CreatedToken, Url, IfNotExecuted;
+    /// Deletes a join token.
+    DeleteToken { id: String } = DELETE "/cluster/tokens/{id}" => 200 DeletedToken, Url, IfNotExecuted;
+
+    /// Everything that is revoked.
+    ListRevocations {} = GET "/revocations" => 200 Revocations, Url, Always;
+    /// Revokes a node, a member or a certificate.
+    AddRevocation {} body: Revoke = POST "/revocations" => 200 Outcome, Url, Always;
+    /// Lets a node back in.
+    ReadmitNode {} body: Readmit = POST "/revocations/readmit" => 200 Outcome, Url, IfNotExecuted;
+
+    /// The cluster's settings, which hold credentials.
+    GetSettings { history: bool, secrets: bool } = GET "/cluster/config" => 200 Overview<Value>,
+        ClusterAdmin("read or change the cluster's settings"), Always;
+    /// Replaces them. Whoever sets `auth` can become anybody.
+    ChangeSettings {} body: Change<Value> = POST "/cluster/config" => 200 Accepted,
+        ClusterAdmin("read or change the cluster's settings"), IfNotExecuted;
+    /// Keeps an unconfirmed version from being undone.
+    ConfirmSettings {} body: Confirmation = POST "/cluster/config/confirm" => 200 Confirmation,
+        ClusterAdmin("read or change the cluster's settings"), Always;
+    /// Has another master validate settings.
+    CheckSettings {} body: Value = POST "/cluster/config/check" => 200 Verdict, Master, Always;
+
+    /// One step of a key rotation. `without` has the names of members, separated by commas.
+    RotateKeys { begin: bool, without: String } = POST "/cluster/keys" => 200 Rotation, Url, IfNotExecuted;
+    /// Another master's part in it.
+    RotateOwnKeys {} body: KeyCommand = POST "/cluster/keys/own" => 200 KeyState, Master, IfNotExecuted;
+    /// One step of a CA rotation.
+    RotateCa { begin: bool } body: Kubeconfig = POST "/cluster/authority" => 200 Rotation, Url, IfNotExecuted;
+    /// Another master's part in it.
+    RotateOwnCa {} body: CaCommand = POST "/cluster/authority/own" => 200 CaState, Master, Always;
+
+    /// Streams a backup at `rate` bytes a second, or unlimited with 0. `format` is the latest that the client reads.
+    StreamBackup { rate: u64, format: u64 } = GET "/backup" => 200 Raw, Url, Always;
+    /// The backups on all masters, and optionally in the bucket.
+    ListBackups { bucket: bool } = GET "/backups" => 200 BackupList, Url, Always;
+    /// Another master's backups.
+    ListOwnBackups {} = POST "/backups/own" => 200 MasterBackups, Master, Always;
+    /// Has a master write a backup, and by default upload it.
+    TakeBackup { upload: Option<bool> } = POST "/backups" => 201 Taken, Url, IfNotExecuted;
+    /// The recovery key, which is created if there is none. With any backup it gives the CA's key.
+    ExportRecoveryKey {} = POST "/recovery-key" => 200 ExportedKey, ClusterAdmin("export the recovery key"), Always;
+
+    /// The retained revisions of an object. The pipeline authorizes the object too, as for the next two.
+    GetHistory { kind: String, namespace: String, name: String } = GET "/history" => 200 ObjectHistory, Url, Always;
+    /// An object as it was at a revision.
+    GetPastObject { kind: String, namespace: String, name: String, revision: u64 } =
+        GET "/history" if "revision" => 200 Value, Url, Always;
+    /// Recreates a deleted object, by default as it was last.
+    Undelete { kind: String, namespace: String, name: String, revision: Option<u64>, dry_run: bool } =
+        POST "/undelete" => 201 Undeletion, Url, IfNotExecuted;
+
+    /// The node-local volumes and their usage.
+    ListVolumes {} = GET "/volumes" => 200 VolumeList, Url, Always;
+    /// Plans a volume's move.
+    CheckVolume { name: String } body: CheckMove = POST "/volumes/{name}/check" => 200 Move, Url, Always;
+    /// Copies it. The response is lines of [`crate::volumes::Progress`].
+    CopyVolume { name: String } body: Move = POST "/volumes/{name}/copy" => 200 Raw, Url, IfNotExecuted;
+    /// Deletes the directory that a move leaves behind, with the same response.
+    CleanUpVolume { name: String } body: Move = POST "/volumes/{name}/cleanup" => 200 Raw, Url, IfNotExecuted;
+
+    /// A [`barque_upgrade::Action`] on one of the `masters` or `nodes`. The body is an upload's chunk.
+    UpgradeAction { kind: String, name: String, action: String, parameters: Pairs } body: Raw =
+        POST "/upgrade/{kind}/{name}/{action}" => 200 Report, ClusterAdmin("upgrade the cluster"), Always;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A selector must not change the right: the API server looks that up without the query.
+    #[test]
+    fn no_two_routes_clash() {
+        let all = [ALL, releases::ALL].concat();
+        for (index, one) in all.iter().enumerate() {
+            for other in &all[..index] {
+                let [a, b] = [one.path, other.path].map(|path| path.split('/').collect::<Vec<_>>());
+                let overlap = a.len() == b.len()
+                    && a.iter().zip(&b).all(|(x, y)| x == y || x.starts_with('{') || y.starts_with('{'));
+                let differ = one.method != other.method || (one.selector != other.selector && one.right == other.right);
+                assert!(!overlap || differ, "{one:?} and {other:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn parameters_stay_in_their_place() {
+        let (namespace, name, dry_run) = ("a/b?".to_owned(), "{x}&\u{e4}".to_owned(), Some("All".to_owned()));
+        let target = releases::RollBack { namespace, name, revision: 2, to: 0, dry_run }.encode().target;
+        assert_eq!(target, "/barque/v1/releases/a%2Fb%3F/%7Bx%7D%26%C3%A4/rollback?revision=2&to=0&dryRun=All");
+    }
+}
