@@ -279,7 +279,7 @@ pub struct CaState {
 }
 
 /// What the kubeconfig of whoever asks holds, PEM.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Kubeconfig {
     /// Whom it trusts.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_admin::masters::url_of;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::{GetStatus, Route};
 use barque_admin::transport::TransportError;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -166,7 +167,7 @@ impl Upstream {
         if self.is_pinned {
             return;
         }
-        if let Some(status) = self.read("/barque/v1/cluster").await {
+        if let Some(status) = self.read(GetStatus::SPEC.path).await {
             self.remote.remember(&status);
             *self.known.lock() = items(&status["members"]).filter_map(url_of).map(str::to_owned).collect();
         } else if let Some(endpoints) = self.read("/api/v1/namespaces/default/endpoints/kubernetes").await {

@@ -4,12 +4,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use barque_admin::call::Options;
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::{GetStatus, ListMasters};
 use barque_admin::status::ClusterStatus;
 use barque_api::world::World;
 use barque_config::ServerConfig;
 use barque_pki::{Authority, CertificatePaths, Subject};
+use barque_process::errors::chain;
 use barque_process::files;
 use reqwest::Method;
 use serde_json::Value;
@@ -41,8 +44,7 @@ pub fn as_member(config: &ServerConfig, url: &str) -> Result<Remote, Error> {
 
 /// The cluster ports (`host:port`) of all masters but witnesses.
 pub async fn masters(remote: &Remote) -> Result<Vec<String>, Error> {
-    let response = remote.json(Method::GET, "/barque/v1/masters", None).await?;
-    let masters: Vec<String> = serde_json::from_value(response["masters"].clone()).unwrap_or_default();
+    let masters = remote.call(ListMasters {}).await?.body.masters;
     if masters.is_empty() {
         let (server, problem) = (remote.server().to_owned(), "it knows no masters yet".to_owned());
         return Err(RemoteError::Answer { server, problem }.into());
@@ -75,5 +77,6 @@ pub async fn get(remote: &Remote, path: &str) -> Result<Value, String> {
 
 /// The cluster as one master sees it.
 pub async fn status(remote: &Remote) -> Result<ClusterStatus, String> {
-    serde_json::from_value(get(remote, "/barque/v1/cluster").await?).map_err(|error| error.to_string())
+    let reply = remote.call_with(GetStatus {}, Options::once(TIMEOUT)).await;
+    reply.map(|reply| reply.body.cluster).map_err(|error| chain(&error))
 }

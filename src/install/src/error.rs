@@ -170,6 +170,12 @@ pub enum Error {
     Network(#[from] barque_network::NetworkError),
 }
 
+impl From<barque_admin::call::CallError> for Error {
+    fn from(error: barque_admin::call::CallError) -> Self {
+        Self::Remote(error.into())
+    }
+}
+
 impl Error {
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::File(barque_process::files::FileError { action, path: path.into(), source })

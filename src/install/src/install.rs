@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::join::ClusterNetworks;
+use barque_admin::messages::{Entrant, TokenRequest};
 use barque_admin::remote::Remote;
+use barque_admin::routes::{CreateToken, DeleteToken};
 use barque_config::ServerConfig;
 use barque_process::errors::chain;
 use barque_process::{out, outln};
 use barque_raft::MemberRole;
-use reqwest::Method;
-use serde_json::json;
 
 use crate::addresses::Reach;
 use crate::config_file::Detail;
@@ -23,7 +23,6 @@ use crate::invitation::Invitation;
 use crate::restore::{self, Restore};
 use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
 
-const TOKENS: &str = "/barque/v1/cluster/tokens";
 const TOKEN_MINUTES: u64 = 60;
 const APPROVAL_TIMEOUT: Duration = Duration::from_hours(1);
 
@@ -293,11 +292,11 @@ async fn set_up_node(
         }
         // A master invites its own node: the first has no token, and another's may have expired.
         (None, Some(admin), _) => {
-            let invitation = invite(admin, "node", 5).await?;
+            let invitation = invite(admin, Entrant::Node, 5).await?;
             let identity = master::Identity { also: Vec::new(), ..spec.identity.clone() };
             let joined = node::join(&node::Spec { identity, ..spec }, &invitation, Detail::Chosen).await;
             // If this fails, the token expires without anybody having seen it.
-            let _ = admin.json(Method::DELETE, &format!("{TOKENS}/{}", invitation.token.id), None).await;
+            let _ = admin.call(DeleteToken { id: invitation.token.id }).await;
             joined?.options
         }
         (None, None, Some(invitation)) => {
@@ -313,9 +312,9 @@ async fn set_up_node(
     Ok(options)
 }
 
-async fn invite(admin: &Remote, role: &str, minutes: u64) -> Result<Invitation, Error> {
-    let created = admin.json(Method::POST, TOKENS, Some(&json!({"role": role, "minutes": minutes}))).await?;
-    Invitation::parse(created["token"].as_str().unwrap_or_default(), admin.server())
+async fn invite(admin: &Remote, role: Entrant, minutes: u64) -> Result<Invitation, Error> {
+    let body = TokenRequest { role: Some(role), minutes, ..TokenRequest::default() };
+    Invitation::parse(&admin.call(CreateToken { body }).await?.body.token, admin.server())
 }
 
 /// The machine is installed by now, so nothing here fails the command.
@@ -330,7 +329,9 @@ async fn print_summary(admin: &Remote) {
 
 /// `used` is the token that this master has just joined with. A failure is only a warning.
 async fn print_invitations(admin: &Remote, used: Option<&Invitation>) {
-    for (machine, role, flag, existing) in [("master", "voter", "", used), ("node", "node", " --role node", None)] {
+    for (machine, role, flag, existing) in
+        [("master", Entrant::Voter, "", used), ("node", Entrant::Node, " --role node", None)]
+    {
         let (invitation, when) = match existing {
             Some(it) => (Ok(it.clone()), String::new()),
             None => (invite(admin, role, TOKEN_MINUTES).await, format!(" within {TOKEN_MINUTES} minutes")),

@@ -1,9 +1,12 @@
 //! What a machine needs to join: a token, and where to present it.
 
-use barque_admin::bootstrap::{self, RequestError};
+use barque_admin::bootstrap::RequestError;
+use barque_admin::call::CallError;
+use barque_admin::remote::Remote;
+use barque_admin::routes::Route;
 use barque_admin::token::Token;
 use barque_process::outln;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
@@ -29,16 +32,15 @@ impl Invitation {
         Self { replaces: old, ..self }
     }
 
-    /// Sends a join request, which is a JSON object.
-    pub(crate) async fn post(&self, client: &reqwest::Client, path: &str, mut request: Value) -> Result<Value, Error> {
-        if let Some(old) = &self.replaces {
-            request["replace"] = json!(old);
-        }
-        let response = match bootstrap::post(client, &self.server, path, &request).await {
-            Err(RequestError::Refused(why)) if why.contains("unknown field `replace`") => {
-                return Err(Error::CannotReplace(self.server.clone()));
-            }
-            other => other?,
+    /// Sends a join request.
+    pub(crate) async fn post<R: Route>(&self, remote: &Remote, request: R) -> Result<R::Response, Error>
+    where
+        R::Response: DeserializeOwned,
+    {
+        let response = match remote.call(request).await {
+            Err(CallError::TooOld { code: 400, .. }) => return Err(Error::CannotReplace(self.server.clone())),
+            Err(CallError::Refused { message, .. }) => return Err(RequestError::Refused(message).into()),
+            other => other?.body,
         };
         if let Some(old) = &self.replaces {
             outln!("The old machine {old} is removed, and its certificates are revoked");

@@ -3,9 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use barque_admin::bootstrap::{client, unreadable};
-use barque_admin::join::{Admitted, Asked, ClusterNetworks};
+use barque_admin::bootstrap::{connect, unreadable};
+use barque_admin::join::{Asked, ClusterNetworks};
 use barque_admin::kubeconfig::{self, Endpoint};
+use barque_admin::messages::Joining;
+use barque_admin::routes::Join;
 use barque_api::world::World;
 use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ApiConfig, ClusterConfig, Defaults, FrontProxyConfig, ServerConfig, TlsConfig};
@@ -191,9 +193,9 @@ pub async fn join(
         names,
         request,
     };
-    let path = format!("/barque/v1/join?networks=true&defaults={}", u8::from(Defaults::LATEST));
-    let answer = invitation.post(&client(server, token).await?, &path, json!(asked)).await?;
-    let admitted: Admitted = serde_json::from_value(answer).map_err(|error| unreadable(server, &error))?;
+    let body = Joining { asked, replace: invitation.replaces.clone() };
+    let request = Join { networks: true, defaults: u8::from(Defaults::LATEST).to_string(), body };
+    let admitted = invitation.post(&connect(server, token).await?, request).await?;
 
     let settings = admitted.settings.clone().map(serde_json::from_value::<ClusterSettings>).transpose();
     let settings = settings.map_err(|error| unreadable(server, &error))?;

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
+use barque_admin::messages::{Joining, NodeAdmission};
+use barque_admin::routes::JoinNode;
 use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
 use barque_config::{AgentConfig, Defaults, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{files, outln};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::addresses::{Reach, add_name};
@@ -136,13 +137,14 @@ pub(crate) async fn request_certificate(
         names: names.to_vec(),
         request,
     };
-    let client = bootstrap::client(server, token).await?;
+    let remote = bootstrap::connect(server, token).await?;
     let start = Instant::now();
     let mut told = false;
     let admitted: NodeAdmitted = loop {
-        let answer = invitation.post(&client, "/barque/v1/join/node", json!(asked)).await?;
-        let Some(waits_for) = answer["waitsFor"].as_str() else {
-            break serde_json::from_value(answer).map_err(|error| bootstrap::unreadable(server, &error))?;
+        let body = Joining { asked: asked.clone(), replace: invitation.replaces.clone() };
+        let waits_for = match invitation.post(&remote, JoinNode { body }).await? {
+            NodeAdmission::Admitted(admitted) => break admitted,
+            NodeAdmission::Pending { waits_for } => waits_for,
         };
         if !told {
             outln!("{name} is waiting for approval: kubectl certificate approve {waits_for}");

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_admin::remote::Remote;
+use barque_admin::messages::Transferee;
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::TransferLeader;
 use barque_process::{errors, outln};
 use futures::future::OptionFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use reqwest::Method;
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
 use tokio::time::{Instant, timeout};
@@ -171,8 +172,7 @@ impl Injector {
         let (means, began) = (fault.means(), Instant::now());
         match (means, &self.place) {
             (Means::Transfer, _) => {
-                let body = serde_json::json!({"to": null});
-                entry.json(Method::POST, "/barque/v1/cluster/leader", Some(&body)).await?;
+                entry.call(TransferLeader { body: Transferee { to: None } }).await.map_err(RemoteError::from)?;
                 return Ok(began);
             }
             (Means::Command, _) => command(self.inject.as_deref().unwrap_or_default(), &victims[0]).await?,

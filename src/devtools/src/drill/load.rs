@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use barque_admin::call::Options;
 use barque_admin::remote::{Attempt, Remote};
+use barque_admin::routes::GetLeadership;
 use barque_history::watches::{Event, Kind, Segment, Watcher};
 use barque_history::{Action, Operation, Outcome};
 use futures::StreamExt;
@@ -138,15 +140,11 @@ impl Load {
     /// Whether some master knows a leader of a later term.
     pub async fn leader_after(&self, term: u64) -> bool {
         // This page is told at once; that of the cluster waits for silent members.
-        let path = "/barque/v1/leadership";
-        let looks = self.masters.iter().map(|master| master.attempt(Method::GET, path, None, LOOK_TIMEOUT));
+        let looks = self.masters.iter().map(|master| master.call_with(GetLeadership {}, Options::once(LOOK_TIMEOUT)));
         // The first that knows is enough: others may be silent.
         let mut looks: FuturesUnordered<_> = looks.collect();
         while let Some(look) = looks.next().await {
-            if let Attempt::Answered(200, page) = look
-                && page["term"].as_u64() > Some(term)
-                && page["leader"].is_string()
-            {
+            if look.is_ok_and(|page| page.body.term > term && page.body.leader.is_some()) {
                 return true;
             }
         }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::messages::Transferee;
 use barque_admin::remote::Remote;
+use barque_admin::routes::TransferLeader;
 use barque_history::gaps;
-use reqwest::Method;
-use serde_json::json;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::Application;
@@ -141,9 +141,9 @@ impl Runner<'_> {
             if nodes::hit(std::slice::from_ref(node), fault, std::slice::from_ref(master)).await.is_empty() {
                 continue;
             }
-            let body = json!({"to": master.name});
+            let body = Transferee { to: Some(master.name.clone()) };
             if cluster.leader.as_ref() != Some(&master.name)
-                && let Err(error) = self.entry.json(Method::POST, "/barque/v1/cluster/leader", Some(&body)).await
+                && let Err(error) = self.entry.call(TransferLeader { body }).await
             {
                 eprintln!("warning: the next fault may miss node {}: {error}", node.name);
             }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::GetStatus;
 use barque_raft::majority;
-use reqwest::Method;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -61,9 +61,8 @@ impl Cluster {
     /// # Errors
     /// When nobody answers.
     pub async fn look(entry: &Remote) -> Result<Self, RemoteError> {
-        let answer = entry.json(Method::GET, "/barque/v1/cluster", None).await?;
-        serde_json::from_value(answer)
-            .map_err(|error| RemoteError::Answer { server: entry.server().to_owned(), problem: error.to_string() })
+        let status = entry.call(GetStatus {}).await?.json;
+        Ok(serde_json::from_value(status).map_err(|error| entry.malformed(error))?)
     }
 
     /// Why a fault now would be careless.

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use barque_admin::network::abridged;
+use barque_admin::routes::{GetCa, Route};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
 use barque_api::world::World;
@@ -57,7 +58,8 @@ pub(super) async fn round_trip(address: &str) -> Finding {
 pub(super) async fn skew(url: &str) -> Option<Finding> {
     // A wrong clock makes verification fail. Nothing secret is sent, and the result is only advice.
     let client = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_danger_accept_invalid_certs(true);
-    let request = client.redirect(reqwest::redirect::Policy::none()).build().ok()?.head(format!("{url}/barque/v1/ca"));
+    let request =
+        client.redirect(reqwest::redirect::Policy::none()).build().ok()?.head(format!("{url}{}", GetCa::SPEC.path));
     let sent = World::system().now();
     let response = request.send().await.ok()?;
     let theirs =

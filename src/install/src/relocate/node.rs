@@ -56,7 +56,9 @@ impl<'a> Update<'a> {
                 let (name, names) = (&self.old.node_name, std::slice::from_ref(&identity.address));
                 match crate::node::request_certificate(name, names, invitation, approval_timeout).await {
                     Ok(issued) => self.credentials.insert(issued).1.masters.clone(),
-                    Err(Error::Request(error @ RequestError::Http { .. })) => return keep_masters(&error),
+                    Err(
+                        error @ (Error::Request(RequestError::Http { .. }) | Error::Remote(RemoteError::Http { .. })),
+                    ) => return keep_masters(&error),
                     Err(error) => return Err(error),
                 }
             }

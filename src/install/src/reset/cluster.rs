@@ -1,13 +1,14 @@
 //! The cluster's side of a reset: finds a master with quorum, and removes member and Node.
 
 use std::path::Path;
-use std::time::Duration;
 
-use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::call::{CallError, Options};
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::RemoveMember;
 use barque_admin::status::ClusterStatus;
 use barque_admin::token::{authority_hash, key_hash};
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::machine::Machine;
 use crate::api;
@@ -15,8 +16,7 @@ use crate::error::Error;
 use crate::installed::Installed;
 
 /// A change of leader may interrupt a deletion.
-const ATTEMPTS: u32 = 5;
-const PAUSE: Duration = Duration::from_secs(1);
+const REPEATABLE: Options<'static> = Options::DEFAULT.repeatable();
 
 /// A cluster with quorum, reached through another machine if there is one.
 pub struct Cluster {
@@ -81,35 +81,31 @@ impl Cluster {
     }
 
     /// The leader refuses this if the remaining voters would have no quorum.
-    pub async fn remove_member(&self, id: u64) -> Result<(), RemoteError> {
-        self.request(Method::DELETE, &format!("/barque/v1/cluster/members/{id}"), None).await?;
-        Ok(())
+    pub async fn remove_member(&self, id: u64) -> Result<(), CallError> {
+        let request = RemoveMember { member: id.to_string(), force: false };
+        found(self.remote.call_with(request, REPEATABLE).await).map(drop)
     }
 
     /// This also revokes the node's certificates. Returns false, and deletes nothing, for another machine's Node.
-    pub async fn delete_node(&self, name: &str, machine: &Machine) -> Result<bool, RemoteError> {
+    pub async fn delete_node(&self, name: &str, machine: &Machine) -> Result<bool, CallError> {
         let path = format!("/api/v1/nodes/{name}");
-        let Some(node) = self.request(Method::GET, &path, None).await? else { return Ok(true) };
+        let Some(node) = found(self.remote.json_with(Method::GET, &path, None, REPEATABLE).await)? else {
+            return Ok(true);
+        };
         if !machine.owns(&node) {
             return Ok(false);
         }
         let options =
             json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": node["metadata"]["uid"]}});
-        self.request(Method::DELETE, &path, Some(&options)).await?;
+        found(self.remote.json_with(Method::DELETE, &path, Some(&options), REPEATABLE).await)?;
         Ok(true)
     }
+}
 
-    /// `None` if there is no such object.
-    async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Option<Value>, RemoteError> {
-        let mut attempt = 1;
-        loop {
-            match self.remote.json(method.clone(), path, body).await {
-                Ok(response) => return Ok(Some(response)),
-                Err(RemoteError::Refused { code: 404, .. }) => return Ok(None),
-                Err(RemoteError::Refused { code: 500.., .. }) if attempt < ATTEMPTS => attempt += 1,
-                Err(error) => return Err(error),
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+/// `None` if there is no such object.
+fn found<T>(result: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match result {
+        Err(CallError::Refused { code: 404, .. }) => Ok(None),
+        other => other.map(Some),
     }
 }

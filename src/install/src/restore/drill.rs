@@ -7,6 +7,7 @@ use std::io::Write;
 use std::path::Path;
 
 use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::StreamBackup;
 use barque_api::world::World;
 use barque_config::ServerConfig;
 use barque_server::replica;
@@ -86,7 +87,7 @@ pub async fn rehearse(
 }
 
 async fn download(remote: &Remote, path: &Path) -> Result<(), Error> {
-    let mut response = remote.download("/barque/v1/backup?format=2").await?;
+    let mut response = remote.stream(StreamBackup { rate: 0, format: 2 }).await?;
     let mut file = File::create(path).map_err(Error::file("create", path))?;
     while let Some(piece) = response.chunk().await.map_err(|error| remote.broken(error))? {
         file.write_all(&piece).map_err(Error::file("write", path))?;

@@ -3,7 +3,8 @@
 //! Each cluster undoes its own failure. Undoing the clusters before it is this command's work, so
 //! whatever it cannot finish, it prints as a command.
 
-use barque_admin::remote::RemoteError;
+use barque_admin::call::CallError;
+use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_process::errors::chain;
 use barque_process::out;
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use super::error::ApplyError;
 use super::request::{Request, Watch};
 use super::sources::{Manifests, Sources};
 use crate::cmd::output::Output;
-use crate::cmd::release::api::{self, Applied, RevisionId};
+use crate::cmd::release::api;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::wait::until_healthy;
@@ -56,7 +57,7 @@ impl State {
             ApplyError::Release(ReleaseError::Failed { .. } | ReleaseError::Unsupported)
             | ApplyError::Rejected { .. }
             | ApplyError::Unsupported
-            | ApplyError::Remote(RemoteError::Http { .. } | RemoteError::Refused { code: 400..500 | 503 | 507, .. }) => {
+            | ApplyError::Call(CallError::Http { .. } | CallError::Refused { code: 400..500 | 503 | 507, .. }) => {
                 Self::NotApplied
             }
             _ => Self::Unknown,
@@ -193,14 +194,14 @@ mod tests {
 
     #[test]
     fn only_a_certain_refusal_counts_as_not_applied() {
-        let refused = |code| ApplyError::Remote(RemoteError::Refused { code, message: String::new() });
+        let refused = |code| CallError::Refused { code, message: String::new(), status: Value::Null };
         let failed = || ApplyError::Release(ReleaseError::Failed { revision: 2, message: String::new() });
         for (error, changed, state) in [
-            (refused(403), false, State::NotApplied),
-            (refused(500), false, State::Unknown),
+            (refused(403).into(), false, State::NotApplied),
+            (refused(500).into(), false, State::Unknown),
             (ApplyError::UnknownOutcome { key: String::new() }, false, State::Unknown),
             (ApplyError::Release(ReleaseError::GaveUp { revision: 2 }), true, State::Unknown),
-            (ApplyError::Release(ReleaseError::Remote(api::refusal(401, &Value::Null))), true, State::Unknown),
+            (ApplyError::Release(refused(401).into()), true, State::Unknown),
             (failed(), true, State::NotRolledBack),
             (failed(), false, State::NotApplied),
         ] {

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use barque_admin::remote::RemoteArgs;
+use barque_admin::routes::releases::Item;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
 use barque_process::out;
@@ -13,7 +14,6 @@ use similar::TextDiff;
 
 use super::request::{Request, RequestArgs, Watch};
 use super::sources::{SourceArgs, Sources};
-use crate::cmd::release::api::Item;
 use crate::cmd::release::cluster::Cluster;
 
 /// The server's own members of `metadata`.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
@@ -31,6 +32,8 @@ pub enum ApplyError {
     Contexts(#[from] ContextsError),
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error(transparent)]
     Release(#[from] ReleaseError),
     #[error("{rejected} of {total} objects rejected; nothing was changed")]

@@ -11,6 +11,7 @@ mod request;
 mod sources;
 
 use barque_admin::remote::RemoteArgs;
+use barque_admin::routes::releases::RevisionId;
 use barque_api::cron::go_duration;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
@@ -18,7 +19,6 @@ use barque_process::{out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
-use crate::cmd::release::api::RevisionId;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::wait;
 use error::ApplyError;
@@ -116,11 +116,11 @@ async fn apply(
     format: Format,
 ) -> Result<(), ApplyError> {
     let mut response = request.send(cluster, manifests).await?;
-    if format == Format::Json {
-        diff::mask_previous(&mut response.body);
-        outln!("{:#}", response.body);
+    if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
+        diff::mask_previous(json);
+        outln!("{json:#}");
     }
-    let applied = response.read(cluster, manifests)?;
+    let applied = request::read(response, cluster, manifests)?;
     match format {
         Format::Text => out!("{}", applied.lines("")),
         Format::Yaml => out!("{}", yaml(manifests)),

@@ -1,14 +1,13 @@
 //! One request to `/barque/v1/apply`.
 
-use barque_admin::remote::Attempt;
-use barque_api::manifest::APPLY_PATH;
+use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::routes::releases::{Applied, Apply};
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
 use super::sources::Manifests;
-use crate::cmd::release::api::{Applied, UNWATCHED, dns_label, refusal};
+use crate::cmd::release::api::{UNWATCHED, dns_label};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 
@@ -52,10 +51,8 @@ pub struct Request<'a> {
     pub key: &'a str,
 }
 
-pub struct Response {
-    code: u16,
-    pub body: Value,
-}
+/// A refusal is a response too: `-o json` prints it.
+pub type Response = Result<Reply<Applied>, CallError>;
 
 impl Request<'_> {
     pub fn release<'a>(&'a self, manifests: &'a Manifests) -> &'a str {
@@ -86,9 +83,9 @@ impl Request<'_> {
     /// Sends it. A cluster that has no releases gets a plain apply, unless the user relies on them.
     pub async fn send(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
         let response = self.post(cluster, manifests, &self.release_parameters(manifests)?).await?;
-        let message = text(&response.body["message"]);
-        let is_old = response.code == 400 && message.starts_with("unknown query parameter");
-        let is_unwatched = response.code == 409 && message.starts_with(UNWATCHED);
+        let is_old = matches!(response, Err(CallError::TooOld { code: 400, .. }));
+        let is_unwatched =
+            matches!(&response, Err(CallError::Refused { code: 409, message, .. }) if message.starts_with(UNWATCHED));
         let is_required = self.args.release.is_some() || self.args.prune || self.watch.rollback || self.watch.wait;
         if is_old && is_required {
             return Err(ReleaseError::Unsupported.into());
@@ -105,7 +102,7 @@ impl Request<'_> {
 
     /// Sends it, and reads the response.
     pub async fn apply(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Applied, ApplyError> {
-        self.send(cluster, manifests).await?.read(cluster, manifests)
+        read(self.send(cluster, manifests).await?, cluster, manifests)
     }
 
     async fn post(
@@ -115,67 +112,75 @@ impl Request<'_> {
         release: &[(&str, String)],
     ) -> Result<Response, ApplyError> {
         let remote = &cluster.remote;
-        let query = url::form_urlencoded::Serializer::new(String::new())
-            .append_pair("fieldManager", &self.args.field_manager)
-            .append_pair("fieldValidation", "Strict")
-            .append_pair("namespace", manifests.namespace.as_deref().unwrap_or(remote.namespace()))
-            .extend_pairs(self.dry_run.then_some(("dryRun", "All")))
-            .extend_pairs(self.args.force_conflicts.then_some(("force", "true")))
-            .extend_pairs(release)
-            .finish();
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": manifests.objects});
-        match remote.post_idempotent(&format!("{APPLY_PATH}?{query}"), &list, self.key).await? {
-            Attempt::Answered(code, body) => Ok(Response { code, body }),
-            Attempt::Unsent | Attempt::Unanswered if self.dry_run => Err(remote.silent().into()),
-            Attempt::Unsent | Attempt::Unanswered => Err(ApplyError::UnknownOutcome { key: self.key.to_owned() }),
+        let namespace = manifests.namespace.as_deref().unwrap_or(remote.namespace());
+        let mut options = vec![
+            ("fieldManager", self.args.field_manager.as_str()),
+            ("fieldValidation", "Strict"),
+            ("namespace", namespace),
+        ];
+        options.extend(self.dry_run.then_some(("dryRun", "All")));
+        options.extend(self.args.force_conflicts.then_some(("force", "true")));
+        options.extend(release.iter().map(|(name, value)| (*name, value.as_str())));
+        let options = options.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let body = json!({"apiVersion": "v1", "kind": "List", "items": manifests.objects});
+        match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(self.key)).await {
+            Err(error) if error.is_outcome_unknown() && !self.dry_run => {
+                Err(ApplyError::UnknownOutcome { key: self.key.to_owned() })
+            }
+            response => Ok(response),
         }
     }
 }
 
-impl Response {
-    /// Prints the warnings, or each rejected object with its file.
-    pub fn read(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Applied, ApplyError> {
-        if self.code != 200 || !self.body["items"].is_array() {
-            return Err(self.report_failure(cluster, &manifests.origins));
-        }
-        let applied = Applied::deserialize(&self.body).map_err(ReleaseError::Response)?;
-        for note in applied.notes() {
-            cluster.note(note);
-        }
-        Ok(applied)
+/// What the server sent.
+pub fn json_of(response: &mut Response) -> Option<&mut Value> {
+    match response {
+        Ok(reply) => Some(&mut reply.json),
+        Err(CallError::Refused { status, .. } | CallError::TooOld { status, .. }) => Some(status),
+        Err(_) => None,
     }
+}
 
-    fn report_failure(&self, cluster: &Cluster, origins: &[String]) -> ApplyError {
-        let origin = |field: &str| origins.get(field.strip_prefix("items[")?.strip_suffix(']')?.parse::<usize>().ok()?);
-        let (mut rejected, mut to_prune) = (0, 0);
-        for cause in self.body["details"]["causes"].as_array().into_iter().flatten() {
-            let (field, message) = (text(&cause["field"]), text(&cause["message"]));
-            if !field.starts_with("items[") {
-                continue;
-            }
-            rejected += 1;
-            // The server appends the objects to prune to those of the request.
-            let Some(file) = origin(field) else {
-                to_prune += 1;
-                cluster.note(format!("--prune: {message}"));
-                continue;
-            };
-            if let Some((object, Some(first))) =
-                message.split_once(": duplicate of ").map(|(object, first)| (object, origin(first)))
-            {
-                cluster.note(format!("{file}: {object}: already defined in {first}"));
-            } else if message.contains("Apply failed with") {
-                cluster.note(format!("{file}: {message} (--force-conflicts takes over such fields)"));
-            } else {
-                cluster.note(format!("{file}: {message}"));
-            }
+/// Prints the warnings, or each rejected object with its file.
+pub fn read(response: Response, cluster: &Cluster, manifests: &Manifests) -> Result<Applied, ApplyError> {
+    let applied = response.map_err(|error| report_failure(error, cluster, &manifests.origins))?.body;
+    for note in applied.notes() {
+        cluster.note(note);
+    }
+    Ok(applied)
+}
+
+fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> ApplyError {
+    let status = match &error {
+        CallError::Refused { status, .. } => status,
+        CallError::TooOld { .. } => return ApplyError::Unsupported,
+        _ => return error.into(),
+    };
+    let origin = |field: &str| origins.get(field.strip_prefix("items[")?.strip_suffix(']')?.parse::<usize>().ok()?);
+    let (mut rejected, mut to_prune) = (0, 0);
+    for cause in status["details"]["causes"].as_array().into_iter().flatten() {
+        let (field, message) = (text(&cause["field"]), text(&cause["message"]));
+        if !field.starts_with("items[") {
+            continue;
         }
-        match (rejected, self.code) {
-            (1.., _) => ApplyError::Rejected { rejected, total: origins.len() + to_prune },
-            (_, 404) => ApplyError::Unsupported,
-            _ => refusal(self.code, &self.body).into(),
+        rejected += 1;
+        // The server appends the objects to prune to those of the request.
+        let Some(file) = origin(field) else {
+            to_prune += 1;
+            cluster.note(format!("--prune: {message}"));
+            continue;
+        };
+        if let Some((object, Some(first))) =
+            message.split_once(": duplicate of ").map(|(object, first)| (object, origin(first)))
+        {
+            cluster.note(format!("{file}: {object}: already defined in {first}"));
+        } else if message.contains("Apply failed with") {
+            cluster.note(format!("{file}: {message} (--force-conflicts takes over such fields)"));
+        } else {
+            cluster.note(format!("{file}: {message}"));
         }
     }
+    if rejected > 0 { ApplyError::Rejected { rejected, total: origins.len() + to_prune } } else { error.into() }
 }
 
 fn text(value: &Value) -> &str {

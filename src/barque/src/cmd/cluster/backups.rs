@@ -1,62 +1,44 @@
 //! `barque cluster backup list`, `backup now` and `recovery-key`: the backups that masters keep.
 
-use barque_admin::backups::{BackupFile, BackupList, Taken};
-use barque_admin::remote::{Remote, RemoteError};
-use reqwest::Method;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use barque_admin::backups::{BackupFile, BackupList};
+use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::remote::Remote;
+use barque_admin::routes::{ExportRecoveryKey, ListBackups, TakeBackup};
 
 use crate::cmd::cluster::members::{bytes, table};
 use crate::cmd::output::Output;
-
-const BACKUPS: &str = "/barque/v1/backups";
 
 /// Why a command fails.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Remote(RemoteError),
-    #[error("the master runs a version without this command: upgrade it")]
-    OldMaster,
+    Call(#[from] CallError),
     #[error("the backup was written, but not uploaded: {0}")]
     Upload(String),
     #[error("cannot list {location}: {why}")]
     Bucket { location: String, why: String },
 }
 
-impl From<RemoteError> for Error {
-    fn from(error: RemoteError) -> Self {
-        if matches!(error, RemoteError::Refused { code: 404, .. }) { Self::OldMaster } else { Self::Remote(error) }
-    }
-}
-
-fn decode<T: DeserializeOwned>(remote: &Remote, answer: &Value) -> Result<T, RemoteError> {
-    T::deserialize(answer)
-        .map_err(|error| RemoteError::Answer { server: remote.server().to_owned(), problem: error.to_string() })
-}
-
 /// `barque cluster recovery-key`. Standard output has only the key, for a file or a pipe.
 pub async fn recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
-    let answer = remote.json(Method::POST, "/barque/v1/recovery-key", None).await?;
-    output.print(&answer, decode::<String>(remote, &answer["key"])?);
+    let reply = remote.call(ExportRecoveryKey {}).await?;
+    output.print(&reply.json, &reply.body.key);
     eprintln!(
         "This key (id {}) and a backup restore the cluster, and give full access to it. \
          Keep it off the masters, and apart from the backups.",
-        decode::<String>(remote, &answer["id"])?
+        reply.body.id
     );
     Ok(())
 }
 
 /// `barque cluster backup now`.
 pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
-    let response = remote.post_streaming(BACKUPS, &json!({})).await?;
-    let answer: Value = response.json().await.map_err(|source| remote.broken(source))?;
-    let taken: Taken = decode(remote, &answer)?;
+    let Reply { body: taken, json, .. } = remote.call_with(TakeBackup { upload: None }, Options::LONG).await?;
     let mut text = format!("{} wrote and verified {} ({})", taken.master, taken.file, bytes(taken.bytes));
     if let Some(url) = &taken.uploaded {
         text.push_str(&format!("\nuploaded and verified {url}"));
     }
-    output.print(&answer, text);
+    output.print(&json, text);
     if !taken.sealed {
         eprintln!("{}", what_to_keep(None));
     }
@@ -65,9 +47,8 @@ pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
 
 /// `barque cluster backup list`.
 pub async fn list(remote: &Remote, output: Output) -> Result<(), Error> {
-    let answer = remote.json(Method::GET, &format!("{BACKUPS}?bucket=true"), None).await?;
-    let list: BackupList = decode(remote, &answer)?;
-    output.print(&answer, listed(&list).trim_end());
+    let Reply { body: list, json, .. } = remote.call(ListBackups { bucket: true }).await?;
+    output.print(&json, listed(&list).trim_end());
     let Some(bucket) = list.bucket else { return Ok(()) };
     let location = bucket.location;
     bucket.error.map_or(Ok(()), |why| Err(Error::Bucket { location, why }))
@@ -121,6 +102,8 @@ fn files(backups: &[BackupFile]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

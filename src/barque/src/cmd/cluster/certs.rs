@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use barque_admin::clients::{ClientError, ClusterClient};
+use barque_admin::clients::ClusterClient;
 use barque_admin::expiry::NOTICE_DAYS;
 use barque_admin::remote::RemoteArgs;
+use barque_admin::routes::{GetCertificates, GetStatus};
 use barque_process::{out, outln};
 use clap::Args;
 use futures::future::join_all;
@@ -27,29 +28,29 @@ pub struct CertsReportArgs {
 ///
 /// # Errors
 /// When there is no usable kubeconfig, or no master answers.
-pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> Result<(), ClientError> {
+pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> Result<(), Box<dyn std::error::Error>> {
     let client = ClusterClient::open(&remote)?;
     let servers = client.masters(&args.masters).await;
-    let answers = join_all(servers.iter().map(|server| client.get(server, "/barque/v1/certificates"))).await;
+    let answers = join_all(servers.iter().map(|server| client.call(server, GetCertificates {}))).await;
     let mut masters = BTreeMap::new();
     let (mut answered, mut failure) = (None, None);
     for (server, answer) in servers.iter().zip(answers) {
         match answer {
-            Ok(document) => {
-                masters.insert(document["answeredBy"].as_str().unwrap_or("?").to_owned(), document);
+            Ok(reply) => {
+                masters.insert(reply.body.answered_by, reply.json);
                 answered = Some(server);
             }
             Err(error) => failure = failure.or(Some(error)),
         }
     }
     if let Some(error) = failure.filter(|_| masters.is_empty()) {
-        return Err(error);
+        return Err(error.into());
     }
     // Who may not ask for the members still sees what there is.
     if let Some(server) = answered.filter(|_| args.masters.is_empty())
-        && let Ok(status) = client.get(server, "/barque/v1/cluster").await
+        && let Ok(status) = client.call(server, GetStatus {}).await
     {
-        for name in silent(&status, &masters) {
+        for name in silent(&status.json, &masters) {
             eprintln!("{name} does not respond; its certificates are not shown");
         }
     }
@@ -68,7 +69,7 @@ fn silent<'a>(status: &'a Value, masters: &BTreeMap<String, Value>) -> Vec<&'a s
 }
 
 fn table(masters: &BTreeMap<String, Value>) -> String {
-    let mut rows: Vec<[String; 6]> = vec![["WHERE", "WHAT", "SUBJECT", "EXPIRES", "DAYS", ""].map(ToOwned::to_owned)];
+    let mut rows = vec![["WHERE", "WHAT", "SUBJECT", "EXPIRES", "DAYS", ""].map(str::to_owned).to_vec()];
     let mut keys = Vec::new();
     // Who has asked for a new certificate has asked one master: its word is the last.
     let age = |told: &Value| told["secondsAgo"].as_u64().unwrap_or_default();
@@ -92,7 +93,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
                     _ if certificate["due"] == true && !text("role").ends_with("authority") => "is due for renewal",
                     _ => "",
                 };
-                let row = [
+                let row = vec![
                     place.to_owned(),
                     text("role").replace("authority", "ca"),
                     text("subject"),
@@ -115,14 +116,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
             keys.push(format!("{name}: does not have the CA key and cannot renew certificates"));
         }
     }
-    let widths: Vec<usize> =
-        (0..6).map(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0)).collect();
-    let mut text = String::new();
-    for row in &rows {
-        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        text.push_str(cells.join("  ").trim_end());
-        text.push('\n');
-    }
+    let mut text = super::members::table(&rows);
     text.push('\n');
     for key in keys {
         text.push_str(&key);

@@ -3,15 +3,15 @@
 //! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
 
 use barque_admin::backups::{BackupFile, BackupList};
+use barque_admin::messages::Survival;
 use barque_admin::remote::Remote;
+use barque_admin::routes::ListBackups;
 use barque_admin::status::ClusterStatus;
 use barque_admin::survival::Safeguards;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_install::doctor::{Finding, Report};
 use barque_process::errors::chain;
-use reqwest::Method;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::{expiring, network};
@@ -35,18 +35,17 @@ struct Facts {
 }
 
 /// Checks a cluster, given its responses to `/cluster` and `/cluster/survive`.
-pub async fn check(remote: &Remote, mut status: Value, survival: &Value, is_single_endpoint: bool) -> Report {
+pub async fn check(remote: &Remote, mut status: Value, survival: &Survival, is_single_endpoint: bool) -> Report {
     network::add_to(&mut status, remote).await;
     let expiring = expiring::find(&status, remote).await;
-    let backups = remote.json(Method::GET, "/barque/v1/backups?bucket=true", None).await;
-    let backups = backups.map_err(|error| chain(&error));
+    let backups = remote.call(ListBackups { bucket: true }).await;
     judge(&Facts {
         status: serde_json::from_value(status).map_err(|error| error.to_string()),
-        survives: survival["survives"] == true,
+        survives: survival.report.survives,
         is_single_endpoint,
         expiring,
-        backups: backups.and_then(|list| serde_json::from_value(list).map_err(|error| error.to_string())),
-        safeguards: Safeguards::deserialize(&survival["safeguards"]).ok(),
+        backups: backups.map(|reply| reply.body).map_err(|error| chain(&error)),
+        safeguards: survival.safeguards,
         now: World::system().now(),
     })
 }

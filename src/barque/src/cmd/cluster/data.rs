@@ -1,13 +1,15 @@
 //! `barque cluster backup`, `history` and `undelete`: the operator's side.
 
-use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use barque_admin::call::{CallError, Reply};
+use barque_admin::messages::ObjectRevision;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::{GetHistory, GetPastObject, StreamBackup, Undelete};
 use barque_backup::{Backup, FormatError, KeyError, RecoveryKey};
 use barque_process::files::{self, FileError};
 use barque_process::{out, outln};
@@ -16,7 +18,6 @@ use barque_raft::{KeyRing, KeyRingError, Vault};
 use bytes::{Buf, Bytes};
 use clap::{Args, Subcommand};
 use futures::StreamExt;
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cmd::cluster::backups;
@@ -24,8 +25,6 @@ use crate::cmd::output::Output;
 
 /// Pieces that wait to be written.
 const PIECES_AHEAD: usize = 4;
-/// Space between columns.
-const GAP: usize = 2;
 
 /// Commands about what the cluster stores.
 #[derive(Debug, Subcommand)]
@@ -142,6 +141,9 @@ pub enum CommandError {
     /// The cluster cannot be asked, or refuses.
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    /// A request failed.
+    #[error(transparent)]
+    Call(#[from] CallError),
     /// A file cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
@@ -291,7 +293,7 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
     let vault = vault(args.encryption_keys.as_deref())?;
     // Only format 1 can be encrypted here. Older masters ignore the parameter.
     let (rate, format) = (args.rate.unwrap_or(0), if vault.encrypts() { 1 } else { 2 });
-    let response = remote.download(&format!("/barque/v1/backup?rate={rate}&format={format}")).await?;
+    let response = remote.stream(StreamBackup { rate, format }).await?;
     let (pieces, queue) = sync_channel(PIECES_AHEAD);
     let name = to.clone();
     let taking = tokio::task::spawn_blocking(move || take(Pieces { queue, rest: Bytes::new() }, &name, &vault));
@@ -417,81 +419,49 @@ fn copy(input: impl Read, output: &mut dyn Write, vault: &Vault) -> Result<(Head
     Ok((header, None))
 }
 
-/// A path about an object.
-fn path(what: &str, object: &ObjectArgs, remote: &Remote, revision: Option<u64>) -> String {
-    let namespace = match &object.namespace {
-        _ if object.cluster_scoped => "",
-        Some(namespace) => namespace,
-        None => remote.namespace(),
-    };
-    let [kind, name, namespace] = [object.kind.as_str(), &object.name, namespace].map(encoded);
-    let revision = revision.map(|revision| format!("&revision={revision}")).unwrap_or_default();
-    format!("/barque/v1/{what}?kind={kind}&name={name}&namespace={namespace}{revision}")
-}
-
-/// A text as a value in a query.
-fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    text.bytes().fold(String::new(), |mut out, byte| {
-        if plain(byte) {
-            out.push(char::from(byte));
-        } else {
-            // Writing to memory cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-        out
-    })
+impl ObjectArgs {
+    /// The kind, namespace and name.
+    fn address(&self, remote: &Remote) -> [String; 3] {
+        let namespace = if self.cluster_scoped { "" } else { self.namespace.as_deref().unwrap_or(remote.namespace()) };
+        [self.kind.clone(), namespace.to_owned(), self.name.clone()]
+    }
 }
 
 async fn history(remote: &Remote, args: &HistoryArgs, output: Output) -> Result<(), CommandError> {
-    let answer = remote.json(Method::GET, &path("history", &args.object, remote, args.revision), None).await?;
-    let text = if args.json || output == Output::Json {
-        format!("{answer:#}\n")
-    } else if args.revision.is_some() {
-        serde_yaml::to_string(&answer).unwrap_or_else(|_| format!("{answer:#}\n"))
+    let [kind, namespace, name] = args.object.address(remote);
+    let (json, text) = if let Some(revision) = args.revision {
+        let object = remote.call(GetPastObject { kind, namespace, name, revision }).await?.body;
+        let text = serde_yaml::to_string(&object).unwrap_or_else(|_| format!("{object:#}\n"));
+        (object, text)
     } else {
-        table(&answer)
+        let reply = remote.call(GetHistory { kind, namespace, name }).await?;
+        (reply.json, table(reply.body.items))
     };
-    out!("{text}");
+    out!("{}", if args.json || output == Output::Json { format!("{json:#}\n") } else { text });
     Ok(())
 }
 
 /// The versions, one a line, oldest first.
-fn table(history: &Value) -> String {
-    let mut rows = vec![["REVISION", "CHANGE", "TIME", "BY"].map(ToOwned::to_owned)];
-    for item in history["items"].as_array().into_iter().flatten() {
-        let text = |field: &str| item[field].as_str().unwrap_or("<unknown>").to_owned();
-        let by: Vec<&str> = item["by"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let by = if by.is_empty() { "<unknown>".to_owned() } else { by.join(", ") };
-        rows.push([text("revision"), text("change"), text("time"), by]);
+fn table(items: Vec<ObjectRevision>) -> String {
+    let mut rows = vec![["REVISION", "CHANGE", "TIME", "BY"].map(str::to_owned).to_vec()];
+    for item in items {
+        let by = if item.by.is_empty() { "<unknown>".to_owned() } else { item.by.join(", ") };
+        rows.push(vec![item.revision, item.change, item.time.unwrap_or_else(|| "<unknown>".to_owned()), by]);
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0) + GAP;
-    let widths = [width(0), width(1), width(2)];
-    let lines = rows.iter().map(|[a, b, c, d]| format!("{a:<0$}{b:<1$}{c:<2$}{d}\n", widths[0], widths[1], widths[2]));
-    lines.collect()
+    super::members::table(&rows)
 }
 
 async fn undelete(remote: &Remote, args: &UndeleteArgs, output: Output) -> Result<(), CommandError> {
-    let mut path = path("undelete", &args.object, remote, args.revision);
-    if args.dry_run {
-        path.push_str("&dryRun=true");
-    }
-    let answer = remote.json(Method::POST, &path, None).await?;
-    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    let [kind, namespace, name] = args.object.address(remote);
+    let request = Undelete { kind, namespace, name, revision: args.revision, dry_run: args.dry_run };
+    let Reply { body, json, .. } = remote.call(request).await?;
+    for warning in &body.warnings {
         eprintln!("warning: {warning}");
     }
-    let metadata = &answer["object"]["metadata"];
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let line = format!(
-        "{} {} restored from revision {}: uid {}, revision {}{}",
-        text(&answer["resource"]),
-        text(&metadata["name"]),
-        text(&answer["revision"]),
-        text(&metadata["uid"]),
-        text(&metadata["resourceVersion"]),
-        if args.dry_run { " (dry run)" } else { "" },
-    );
-    output.print(&answer, line);
+    let text = |field: &str| body.object["metadata"][field].as_str().unwrap_or_default().to_owned();
+    let [name, uid, now] = ["name", "uid", "resourceVersion"].map(text);
+    let (resource, then, mode) = (&body.resource, &body.revision, if args.dry_run { " (dry run)" } else { "" });
+    output.print(&json, format!("{resource} {name} restored from revision {then}: uid {uid}, revision {now}{mode}"));
     Ok(())
 }
 
@@ -557,23 +527,17 @@ mod tests {
     }
 
     #[test]
-    fn names_are_encoded_for_the_query() {
-        assert_eq!(encoded("a-b.c"), "a-b.c");
-        assert_eq!(encoded("x&y=z/\u{e4}"), "x%26y%3Dz%2F%C3%A4");
-    }
-
-    #[test]
     fn versions_stand_in_columns() {
-        let history = json!({"items": [
-            {"revision": "7", "change": "Earlier", "time": null, "by": []},
-            {"revision": "1200", "change": "Updated", "time": "2026-11-26T10:00:00Z", "by": ["kubectl (Apply)", "x (Update)"]},
-        ]});
+        let history = json!([
+            {"revision": "7", "change": "Earlier", "time": null, "by": [], "uid": "u"},
+            {"revision": "1200", "change": "Updated", "time": "2026-11-26T10:00:00Z", "by": ["kubectl (Apply)", "x (Update)"], "uid": "u"},
+        ]);
         let expected = "\
 REVISION  CHANGE   TIME                  BY
 7         Earlier  <unknown>             <unknown>
 1200      Updated  2026-11-26T10:00:00Z  kubectl (Apply), x (Update)
 ";
-        assert_eq!(table(&history), expected);
+        assert_eq!(table(serde_json::from_value(history).unwrap()), expected);
     }
 
     #[test]

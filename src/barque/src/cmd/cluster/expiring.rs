@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use barque_admin::call::Options;
 use barque_admin::expiry::notice;
 use barque_admin::masters::url_of;
-use barque_admin::remote::{Attempt, Remote};
+use barque_admin::remote::Remote;
+use barque_admin::routes::GetCertificates;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use futures::future::join_all;
-use reqwest::Method;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,10 +40,7 @@ pub async fn find(status: &Value, remote: &Remote) -> Option<Vec<String>> {
 }
 
 async fn fetch(master: &Remote) -> Option<Value> {
-    match master.attempt(Method::GET, "/barque/v1/certificates", None, TIMEOUT).await {
-        Attempt::Answered(200, report) => Some(report),
-        _ => None,
-    }
+    master.call_with(GetCertificates {}, Options::once(TIMEOUT)).await.ok().map(|reply| reply.json)
 }
 
 fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {

@@ -6,16 +6,20 @@ use std::fmt::Write as _;
 use std::io::{IsTerminal, stderr, stdout};
 use std::time::Duration;
 
-use barque_admin::masters::url_of;
-use barque_admin::remote::{Attempt, Remote, RemoteArgs, RemoteError};
+use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::messages::{CreatedToken, Kubeconfig, NewMember, Rotation, Status, TokenRequest, Transferee};
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::{
+    AddMember, CreateToken, DeleteToken, GetStatus, GetSurvival, ListTokens, PromoteMember, RemoveMember, RotateCa,
+    RotateKeys, Route, TransferLeader,
+};
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
-use barque_process::{out, outln};
+use barque_process::outln;
 use clap::Subcommand;
 use futures::future::join_all;
-use reqwest::Method;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::Deserialize as _;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::checklist;
@@ -30,8 +34,6 @@ const MAX_SHOWN: usize = 50;
 const STEP_PAUSE: Duration = Duration::from_secs(1);
 /// A step that takes longer needs somebody.
 const STEP_PATIENCE: Duration = Duration::from_mins(30);
-/// How the cluster is.
-const STATUS: &str = "/barque/v1/cluster";
 /// For masters that the first one does not reach.
 const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -135,175 +137,138 @@ pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Resu
     let remote = &Remote::open(&args)?;
     match action {
         MemberAction::Status => {
-            let mut answer = status(remote).await?;
+            let Reply { body: Status { mut cluster, storage, .. }, mut json, .. } = status(remote).await?;
             // Of the majority, which a second question might not reach.
-            remote.remember(&answer);
-            let below = network::add_to(&mut answer, remote).await.as_ref().map(network::text).unwrap_or_default();
-            super::expiring::add_to(&mut answer, remote).await;
-            let storage = serde_json::from_value(answer["storage"].clone()).map(storage_text).unwrap_or_default();
-            let below = storage + below.as_str();
-            return Ok(show(remote, output, answer, |status: &ClusterStatus| status_text(status) + below.as_str())?);
+            remote.remember(&json);
+            let below = network::add_to(&mut json, remote).await.as_ref().map(network::text).unwrap_or_default();
+            super::expiring::add_to(&mut json, remote).await;
+            cluster.problems = Vec::deserialize(&json["problems"])?;
+            let storage = storage.map(storage_text).unwrap_or_default();
+            output.print(&json, format!("{}{storage}{below}", status_text(&cluster)).trim_end());
+            return Ok(());
         }
-        MemberAction::TransferLeader { to } => transfer(remote, output, to).await,
-        MemberAction::StepDown => transfer(remote, output, None).await,
+        MemberAction::TransferLeader { to } => transfer(remote, output, to).await?,
+        MemberAction::StepDown => transfer(remote, output, None).await?,
         MemberAction::Add { name, address, zone, role } => {
-            let body = json!({"name": name, "address": address, "zone": zone, "role": role});
-            let answer = remote.json(Method::POST, "/barque/v1/cluster/members", Some(&body)).await?;
             let vote = if role == "learner" { "" } else { "; it is promoted when it has caught up" };
-            output.print(&answer, format!("{name} is a member with the id {}{vote}", answer["id"]));
-            output.note(format!("its certificate: barque certs master --dir DIR --id {} --address HOST", answer["id"]));
-            Ok(())
+            let body = NewMember { name, address, zone, role: serde_json::from_value(json!(role))? };
+            let Reply { body: added, json, .. } = remote.call(AddMember { body }).await?;
+            output.print(&json, format!("{} is a member with the id {}{vote}", added.name, added.id));
+            output.note(format!("its certificate: barque certs master --dir DIR --id {} --address HOST", added.id));
         }
         MemberAction::Remove { member, force } => {
-            let path = format!("/barque/v1/cluster/members/{}?force={force}", encoded(&member));
-            let answer = remote.json(Method::DELETE, &path, None).await?;
-            output.print(
-                &answer,
-                format!("{} (id {}) is removed; its data may be deleted", text(&answer["name"]), answer["id"]),
-            );
-            Ok(())
+            let Reply { body, json, .. } = remote.call(RemoveMember { member, force }).await?;
+            output.print(&json, format!("{} (id {}) is removed; its data may be deleted", body.name, body.id));
         }
         MemberAction::Promote { member } => {
-            let path = format!("/barque/v1/cluster/members/{}/promote", encoded(&member));
-            let answer = remote.json(Method::POST, &path, None).await?;
-            output.print(&answer, format!("{} votes", text(&answer["name"])));
-            Ok(())
+            let reply = remote.call(PromoteMember { member }).await?;
+            output.print(&reply.json, format!("{} votes", reply.body.name));
         }
-        MemberAction::Token(action) => token(remote, output, action).await,
+        MemberAction::Token(action) => token(remote, output, action).await?,
         MemberAction::RotateKeys { without } => {
-            let without = encoded(&without.join(","));
-            let path = |begins: bool| format!("/barque/v1/cluster/keys?begin={begins}&without={without}");
-            steps(remote, output, path, None).await
+            steps(remote, output, |begin| RotateKeys { begin, without: without.join(",") }).await?;
         }
         MemberAction::RotateCa => {
-            let path = |begins: bool| format!("/barque/v1/cluster/authority?begin={begins}");
-            steps(remote, output, path, Some(remote.certificates())).await
+            let body = Kubeconfig::deserialize(remote.certificates())?;
+            steps(remote, output, |begin| RotateCa { begin, body: body.clone() }).await?;
         }
         MemberAction::Survive { production } => return survive(remote, output, production).await,
-    }?;
+    }
     remote.learn().await;
     Ok(())
 }
 
 async fn survive(remote: &Remote, output: Output, production: bool) -> Result<(), Box<dyn Error>> {
-    let mut answer = remote.json(Method::GET, "/barque/v1/cluster/survive", None).await?;
-    let cluster = status(remote).await?;
+    let Reply { body: mut survival, mut json, .. } = remote.call(GetSurvival {}).await?;
+    let cluster = status(remote).await?.json;
     let single = single_endpoint(remote.server(), &cluster).await;
     let (mut below, mut failures) = (String::new(), None);
     if production {
-        let report = checklist::check(remote, cluster, &answer, single.is_some()).await;
+        let report = checklist::check(remote, cluster, &survival, single.is_some()).await;
         below = format!("\nProduction checklist:\n{report}");
         failures = report.failures();
-        if let Some(fields) = answer.as_object_mut() {
-            fields.insert("checklist".to_owned(), json!(report));
-        }
+        json["checklist"] = json!(report);
     }
-    if let Some(warnings) = answer.get_mut("warnings").and_then(Value::as_array_mut) {
-        warnings.extend(single.map(Value::from));
+    if let Some(warnings) = json.get_mut("warnings") {
+        survival.report.warnings.extend(single);
+        *warnings = json!(survival.report.warnings);
     }
-    show(remote, output, answer, |report: &SurvivalReport| survival_text(report) + below.as_str())?;
+    output.print(&json, format!("{}{below}", survival_text(&survival.report)).trim_end());
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }
 
 /// How the cluster is, as somebody sees it who reaches a majority. A master that is
 /// cut off answers, too, and only knows that the others are silent.
-async fn status(remote: &Remote) -> Result<Value, RemoteError> {
-    let first = remote.json(Method::GET, STATUS, None).await?;
+async fn status(remote: &Remote) -> Result<Reply<Status>, CallError> {
+    let decides = |status: &Reply<Status>| status.body.cluster.reachable >= status.body.cluster.needed;
+    let first = remote.call(GetStatus {}).await?;
     if decides(&first) {
         return Ok(first);
     }
-    let silent = first["members"].as_array().into_iter().flatten().filter(|member| member["reachable"] == false);
-    let urls = silent.filter_map(url_of);
-    let asked = urls.filter_map(|url| remote.at(url)).map(|other| async move {
-        match other.attempt(Method::GET, STATUS, None, OTHERS_PATIENCE).await {
-            Attempt::Answered(200, status) => Some(status),
-            _ => None,
-        }
-    });
-    let told = join_all(asked).await;
+    let silent = first.body.cluster.members.iter().filter(|member| !member.reachable && !member.url.is_empty());
+    let others: Vec<Remote> = silent.filter_map(|member| remote.at(&member.url)).collect();
+    let told = join_all(others.iter().map(|other| other.call_with(GetStatus {}, Options::once(OTHERS_PATIENCE)))).await;
     let Some(mut status) = told.into_iter().flatten().find(decides) else { return Ok(first) };
-    if let Some(problems) = status["problems"].as_array_mut() {
-        let name = text(&first["answeredBy"]);
+    if let Some(problems) = status.json["problems"].as_array_mut() {
+        let name = &first.body.cluster.answered_by;
         problems.push(json!(format!("{name} serves clients but is partitioned from the other masters")));
     }
     Ok(status)
 }
 
-/// Whether a majority answers the master that says this.
-fn decides(status: &Value) -> bool {
-    let count = |what: &str| status[what].as_u64();
-    count("reachable").is_some() && count("reachable") >= count("needed")
-}
-
-async fn transfer(remote: &Remote, output: Output, to: Option<String>) -> Result<(), RemoteError> {
-    let answer = remote.json(Method::POST, "/barque/v1/cluster/leader", Some(&json!({"to": to}))).await?;
-    output.print(&answer, format!("{} leads", text(&answer["leader"])));
+async fn transfer(remote: &Remote, output: Output, to: Option<String>) -> Result<(), CallError> {
+    let reply = remote.call(TransferLeader { body: Transferee { to } }).await?;
+    output.print(&reply.json, format!("{} leads", reply.body.leader.as_deref().unwrap_or("-")));
     Ok(())
 }
 
-async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(), RemoteError> {
-    const PATH: &str = "/barque/v1/cluster/tokens";
+async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(), Box<dyn Error>> {
     match action {
         TokenAction::Create { role, approval, ttl, minutes, replace, yes } => {
-            let minutes = ttl.unwrap_or(minutes);
-            let body = match &replace {
-                Some(old) => json!({"replace": old, "poweredOff": yes, "minutes": minutes}),
-                None => json!({"role": role, "approval": approval, "minutes": minutes}),
-            };
-            let answer = match remote.json(Method::POST, PATH, Some(&body)).await {
-                Err(RemoteError::Refused { code: 400, message }) if message.contains("unknown field") => {
-                    let message = "this master is too old to replace a machine: upgrade it, or pass another --server";
-                    return Err(RemoteError::Refused { code: 400, message: message.to_owned() });
-                }
-                other => other?,
-            };
-            output.print(&answer, text(&answer["token"]));
-            if let Some(consequences) = answer["consequences"].as_str() {
-                eprintln!("{consequences}");
+            let role = if replace.is_some() { None } else { Some(serde_json::from_value(json!(role))?) };
+            let body = TokenRequest { role, approval, replace, powered_off: yes, minutes: ttl.unwrap_or(minutes) };
+            let Reply { body: created, json, .. } = remote.call(CreateToken { body }).await?;
+            output.print(&json, &created.token);
+            if let Some(old) = &created.replaced {
+                eprintln!("{}", old.consequences);
             }
-            let role = answer["role"].as_str().unwrap_or(&role);
-            eprintln!("A {role} may join with it until {}:", text(&answer["expires"]));
+            eprintln!("A {} may join with it until {}:", created.view.role, created.view.expires);
             // Scripts capture the token from stdout, and their stderr goes to logs.
             let is_on_screen = stdout().is_terminal() && stderr().is_terminal();
-            let token = if is_on_screen { text(&answer["token"]) } else { "TOKEN" };
-            let [install, join] = join_commands(remote.responder(), token, role, &answer);
+            let token = if is_on_screen { created.token.as_str() } else { "TOKEN" };
+            let [install, join] = join_commands(remote.responder(), token, &created);
             eprintln!("  {install}\nor, without systemd:\n  {join}");
         }
         TokenAction::List => {
-            let answer = remote.json(Method::GET, PATH, None).await?;
+            let reply = remote.call(ListTokens {}).await?;
             let mut lines = vec![format!("{:<8} {:<8} EXPIRES", "ID", "ROLE")];
-            for token in answer["tokens"].as_array().into_iter().flatten() {
-                let replaces = token["replaces"].as_str().map(|old| format!("  replaces {old}")).unwrap_or_default();
-                lines.push(format!(
-                    "{:<8} {:<8} {}{replaces}",
-                    text(&token["id"]),
-                    text(&token["role"]),
-                    text(&token["expires"])
-                ));
+            for token in reply.body.tokens {
+                let replaces = token.replaces.map(|old| format!("  replaces {old}")).unwrap_or_default();
+                lines.push(format!("{:<8} {:<8} {}{replaces}", token.id, token.role, token.expires));
             }
-            output.print(&answer, lines.join("\n"));
+            output.print(&reply.json, lines.join("\n"));
         }
         TokenAction::Delete { id } => {
-            remote.json(Method::DELETE, &format!("{PATH}/{}", encoded(&id)), None).await?;
+            let id = remote.call(DeleteToken { id }).await?.body.id;
             output.print(&json!({"id": id, "deleted": true}), format!("token {id} is deleted"));
         }
     }
     Ok(())
 }
 
-/// The commands that use a new token, with and without systemd. `created` is the response that has the token.
-fn join_commands(server: &str, token: &str, role: &str, created: &Value) -> [String; 2] {
-    let mut flags = String::new();
-    for (flag, field) in [("--zone", "zone"), ("--replace", "replaces")] {
-        let value = created[field].as_str().filter(|value| !value.is_empty());
+/// The commands that use a new token, with and without systemd.
+fn join_commands(server: &str, token: &str, created: &CreatedToken) -> [String; 2] {
+    let (role, old, mut flags) = (created.view.role.as_str(), created.replaced.as_ref(), String::new());
+    for (flag, value) in [("--zone", old.map(|old| &old.zone)), ("--replace", created.view.replaces.as_ref())] {
+        let value = value.filter(|value| !value.is_empty());
         if let Some(value) = value.and_then(|value| shlex::try_quote(value).ok()) {
             let _ = write!(flags, " {flag} {value}");
         }
     }
     let (command, role_flag) = match role {
         "node" => ("join-node", " --role node"),
-        _ if role == "witness" || created["hasNode"] == false => ("join", " --role master"),
+        _ if role == "witness" || old.is_some_and(|old| !old.has_node) => ("join", " --role master"),
         _ => ("join", ""),
     };
     [
@@ -313,77 +278,41 @@ fn join_commands(server: &str, token: &str, role: &str, created: &Value) -> [Str
 }
 
 /// Asks for one step after another until there is none left.
-async fn steps(
+async fn steps<R: Route<Response = Rotation>>(
     remote: &Remote,
     output: Output,
-    path: impl Fn(bool) -> String,
-    body: Option<&Value>,
-) -> Result<(), RemoteError> {
+    step: impl Fn(bool) -> R,
+) -> Result<(), Box<dyn Error>> {
     let (mut last, mut since) = (String::new(), Instant::now());
     loop {
         let begins = last.is_empty();
-        let answer = match remote.json(Method::POST, &path(begins), body).await {
-            Ok(answer) => answer,
-            Err(error) if begins || matches!(error, RemoteError::Refused { code: ..500, .. }) => return Err(error),
+        match remote.call(step(begins)).await {
+            Ok(Reply { body: Rotation { done, progress, left }, json, .. }) => {
+                if progress != last {
+                    output.note(&progress);
+                    (last, since) = (progress, Instant::now());
+                }
+                if done {
+                    if output == Output::Json {
+                        outln!("{json:#}");
+                    }
+                    for left in left.into_iter().flatten() {
+                        output.note(format!("next step: {left}"));
+                    }
+                    return Ok(());
+                }
+            }
             // A master that restarts, or a change of leader.
-            Err(_) => Value::Null,
-        };
-        if let Some(progress) = answer["progress"].as_str().filter(|progress| *progress != last) {
-            output.note(progress);
-            progress.clone_into(&mut last);
-            since = Instant::now();
-        }
-        if answer["done"] == true {
-            if output == Output::Json {
-                outln!("{answer:#}");
-            }
-            for left in answer["left"].as_array().into_iter().flatten() {
-                output.note(format!("next step: {}", text(left)));
-            }
-            return Ok(());
+            Err(CallError::Http { .. } | CallError::Refused { code: 500.., .. }) if !begins => {}
+            Err(error) => return Err(error.into()),
         }
         if since.elapsed() > STEP_PATIENCE {
-            let message = format!("{last}: timed out; check `barque cluster status`, then run this again to resume");
-            return Err(RemoteError::Refused { code: 504, message });
+            return Err(
+                format!("{last}: timed out; check `barque cluster status`, then run this again to resume").into()
+            );
         }
         sleep(STEP_PAUSE).await;
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("-")
-}
-
-/// A name as one segment of a path.
-pub fn encoded(name: &str) -> String {
-    let plain = |c: &u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_');
-    name.bytes().fold(String::new(), |mut out, byte| {
-        if plain(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-        out
-    })
-}
-
-fn show<T: DeserializeOwned>(
-    remote: &Remote,
-    output: Output,
-    answer: Value,
-    as_text: impl Fn(&T) -> String,
-) -> Result<(), RemoteError> {
-    match output {
-        Output::Json => outln!("{answer:#}"),
-        Output::Text => {
-            let document = serde_json::from_value(answer).map_err(|error| RemoteError::Answer {
-                server: remote.server().to_owned(),
-                problem: error.to_string(),
-            })?;
-            out!("{}", as_text(&document));
-        }
-    }
-    Ok(())
 }
 
 /// Rows in columns as wide as they need.
@@ -540,22 +469,29 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
 mod tests {
     use std::collections::BTreeMap;
 
-    use barque_admin::status::ClusterStatus;
+    use serde_json::Value;
 
     use super::*;
     use crate::cmd::cluster::mock::{master, way_to};
 
-    #[test]
-    fn names_are_one_segment_of_a_path() {
-        assert_eq!(encoded("m-1"), "m-1");
-        assert_eq!(encoded("a/b?c"), "a%2Fb%3Fc");
+    /// Keeps out a command that prints `-` and succeeds.
+    #[tokio::test]
+    async fn a_malformed_response_is_an_error() {
+        let remote = way_to(&master(200, &json!({})).await);
+        let role = "node".to_owned();
+        let create = TokenAction::Create { role, approval: false, ttl: None, minutes: 1, replace: None, yes: false };
+        let mut errors = vec![transfer(&remote, Output::Json, None).await.unwrap_err().to_string()];
+        for action in [create, TokenAction::List, TokenAction::Delete { id: "a".to_owned() }] {
+            errors.push(token(&remote, Output::Json, action).await.unwrap_err().to_string());
+        }
+        assert!(errors.iter().all(|error| error.contains("invalid response: missing field")), "{errors:?}");
     }
 
     /// Keeps out: a printed command that is refused for its missing zone, or that adds a Node to a dedicated master.
     #[test]
     fn the_printed_commands_repeat_the_old_machines_zone_and_roles() {
-        let old = |zone: &str, has_node: bool| json!({"replaces": "h3", "zone": zone, "hasNode": has_node});
-        for (role, created, role_flag, command, flags) in [
+        let old = |zone: &str, has_node: bool| json!({"replaces": "h3", "consequences": "", "zone": zone, "hasNode": has_node});
+        for (role, replaced, role_flag, command, flags) in [
             ("voter", json!({}), "", "join", ""),
             ("witness", json!({}), " --role master", "join", ""),
             ("voter", old("", true), "", "join", " --replace h3"),
@@ -564,7 +500,9 @@ mod tests {
             ("witness", old("c", false), " --role master", "join", " --zone c --replace h3"),
             ("node", old("c", true), " --role node", "join-node", " --zone c --replace h3"),
         ] {
-            let [install, join] = join_commands("URL", "T", role, &created);
+            let mut created = json!({"token": "T", "id": "i", "role": role, "approval": false, "expires": ""});
+            created.as_object_mut().unwrap().extend(replaced.as_object().unwrap().clone());
+            let [install, join] = join_commands("URL", "T", &serde_json::from_value(created).unwrap());
             assert_eq!(install, format!("sudo barque install --server URL T{role_flag}{flags}"));
             assert_eq!(join, format!("barque {command} T --server URL --name NAME --address HOST{flags}"));
         }
@@ -617,21 +555,20 @@ mod tests {
     #[tokio::test]
     async fn the_status_is_that_of_the_majority() {
         let view = |by: &str, reachable: u64, members: Value| {
-            let mut view = json!({"answeredBy": by, "reachable": reachable, "needed": 2, "problems": []});
-            view["members"] = members;
-            view
+            json!({"clusterId": "c", "answeredBy": by, "term": 1, "featureLevel": 1, "voters": 3, "needed": 2,
+                   "reachable": reachable, "tolerates": 0, "members": members, "problems": []})
         };
         let alone = master(200, &view("m3", 1, json!([]))).await;
         let whole = master(200, &view("m2", 2, json!([]))).await;
-        let member = |url: &str| json!({"url": url, "reachable": false});
+        let member = |url: &str| MemberView { url: url.to_owned(), ..MemberView::default() };
         let others = json!([member(""), member("http://127.0.0.1:1"), member(&alone), member(&whole)]);
         let cut_off = master(200, &view("m1", 1, others)).await;
-        let told = status(&way_to(&cut_off)).await.unwrap();
+        let told = status(&way_to(&cut_off)).await.unwrap().json;
         let problems = json!(["m1 serves clients but is partitioned from the other masters"]);
         assert_eq!((&told["answeredBy"], &told["problems"]), (&json!("m2"), &problems));
         // Who names a master wants to hear that one.
         let named = way_to(&whole).at(&cut_off).unwrap();
-        assert_eq!(status(&named).await.unwrap()["answeredBy"], "m1");
+        assert_eq!(status(&named).await.unwrap().json["answeredBy"], "m1");
     }
 
     #[test]

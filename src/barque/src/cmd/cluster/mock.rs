@@ -18,6 +18,8 @@ pub async fn master(code: u16, answer: &Value) -> String {
             drop(head);
             // Whoever asked may be gone.
             let _ = stream.write_all(text.as_bytes()).await;
+            // Closing with an unread body would reset the connection.
+            let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
         }
     });
     address

@@ -82,8 +82,8 @@ pub enum SeeAction {
 /// Runs a subcommand.
 pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<(), Box<dyn Error>> {
     match action {
-        ClusterAction::See(SeeAction::Top(args)) => Ok(top::run(args, remote, output).await?),
-        ClusterAction::See(SeeAction::Certs(args)) => Ok(certs::run(args, remote, output).await?),
+        ClusterAction::See(SeeAction::Top(args)) => top::run(args, remote, output).await,
+        ClusterAction::See(SeeAction::Certs(args)) => certs::run(args, remote, output).await,
         ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
         ClusterAction::Access(action) => access::run(remote, action, output).await,

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use barque_admin::call::{CallError, Options};
 use barque_admin::masters::url_of;
 use barque_admin::network::{NetworkStatus, abridged};
-use barque_admin::remote::{Attempt, Remote};
+use barque_admin::remote::Remote;
+use barque_admin::routes::GetNetwork;
 use barque_config::PodNetworkBackend;
-use reqwest::Method;
 use serde_json::{Value, json};
 
-const PATH: &str = "/barque/v1/cluster/network";
-const TIMEOUT: Duration = Duration::from_secs(5);
+const ONCE: Options<'static> = Options::once(Duration::from_secs(5));
 
 /// Adds `network` and its problems to a status document. A failure is only a
 /// warning: the status of the masters is needed most when things are broken.
@@ -22,22 +22,17 @@ pub async fn add_to(status: &mut Value, remote: &Remote) -> Option<NetworkStatus
     Some(network)
 }
 
-async fn fetch(status: &Value, remote: &Remote) -> Result<NetworkStatus, String> {
-    let mut attempt = remote.attempt(Method::GET, PATH, None, TIMEOUT).await;
-    if !matches!(attempt, Attempt::Answered(200, _)) {
+async fn fetch(status: &Value, remote: &Remote) -> Result<NetworkStatus, CallError> {
+    let mut attempt = remote.call_with(GetNetwork {}, ONCE).await;
+    if attempt.is_err() {
         // The kubeconfig's master may be down, and another one may have sent the status.
         let mut members = status["members"].as_array().into_iter().flatten();
         let url = members.find(|member| member["name"] == status["answeredBy"]).and_then(url_of);
         if let Some(other) = url.filter(|url| *url != remote.server()).and_then(|url| remote.at(url)) {
-            attempt = other.attempt(Method::GET, PATH, None, TIMEOUT).await;
+            attempt = other.call_with(GetNetwork {}, ONCE).await;
         }
     }
-    match attempt {
-        Attempt::Answered(200, body) => serde_json::from_value(body).map_err(|error| error.to_string()),
-        Attempt::Answered(404, _) => Err("the master runs an older version".to_owned()),
-        Attempt::Answered(code, body) => Err(format!("HTTP {code}: {}", body["message"].as_str().unwrap_or_default())),
-        Attempt::Unsent | Attempt::Unanswered => Err("the master did not respond".to_owned()),
-    }
+    attempt.map(|reply| reply.body)
 }
 
 /// The lines below the table of members; none without a backend.

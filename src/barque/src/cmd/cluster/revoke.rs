@@ -3,13 +3,12 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::revocation::{Outcome, PATH, READMIT_PATH, Readmit, Revocations, Revoke};
-use barque_process::{files, out, outln};
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::revocation::{Readmit, Revocations, Revoke};
+use barque_admin::routes::{AddRevocation, ListRevocations, ReadmitNode};
+use barque_process::files;
 use barque_revocation::Credential;
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::{Value, json};
 
 use crate::cmd::output::Output;
 
@@ -64,24 +63,20 @@ enum RevokeError {
     NoCertificate(PathBuf),
     #[error("this would revoke the certificate that you are using; run the command with another kubeconfig")]
     OwnKey,
-    #[error("the master is too old to enforce revocations; upgrade all members first")]
-    OldMaster,
 }
 
 /// Runs a command.
 pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = Remote::open(&args)?;
-    let (path, body) = match action {
+    let revoke = |body| remote.call(AddRevocation { body });
+    let outcome = match action {
         RevocationAction::Revocations => {
-            let list = request(&remote, Method::GET, PATH, None).await?;
-            match output {
-                Output::Json => outln!("{list:#}"),
-                Output::Text => out!("{}", table(&serde_json::from_value(list)?)),
-            }
+            let list = remote.call(ListRevocations {}).await?;
+            output.print(&list.json, table(&list.body).trim_end());
             return Ok(());
         }
-        RevocationAction::Revoke(Target::Node { name, force }) => (PATH, json!(Revoke::Node { name, force })),
-        RevocationAction::Revoke(Target::Member { name }) => (PATH, json!(Revoke::Member { name })),
+        RevocationAction::Revoke(Target::Node { name, force }) => revoke(Revoke::Node { name, force }).await?,
+        RevocationAction::Revoke(Target::Member { name }) => revoke(Revoke::Member { name }).await?,
         RevocationAction::Revoke(Target::Certificate { file }) => {
             let certificate = read_certificate(&file)?;
             // The master recognizes the caller's certificate, but not another one with its key.
@@ -89,27 +84,17 @@ pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> 
             if remote.certificates()["certificate"].as_str().is_some_and(|own| key(own) == key(&certificate)) {
                 return Err(RevokeError::OwnKey.into());
             }
-            (PATH, json!(Revoke::Certificate { certificate }))
+            revoke(Revoke::Certificate { certificate }).await?
         }
         RevocationAction::Readmit { node, certificate, all_certificates } => {
             debug_assert_eq!(all_certificates, certificate.is_none(), "clap requires exactly one");
             let certificate = certificate.as_deref().map(read_certificate).transpose()?;
-            (READMIT_PATH, json!(Readmit { node, certificate }))
+            remote.call(ReadmitNode { body: Readmit { node, certificate } }).await?
         }
     };
-    let outcome: Outcome = serde_json::from_value(request(&remote, Method::POST, path, Some(&body)).await?)?;
-    output.print(&json!(outcome), &outcome.message);
+    output.print(&outcome.json, &outcome.body.message);
     remote.learn().await;
     Ok(())
-}
-
-async fn request(remote: &Remote, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Box<dyn Error>> {
-    match remote.json(method, path, body).await {
-        Err(RemoteError::Refused { code: 404, message }) if message.contains("could not find the requested") => {
-            Err(RevokeError::OldMaster.into())
-        }
-        other => Ok(other?),
-    }
 }
 
 fn read_certificate(path: &Path) -> Result<String, Box<dyn Error>> {

@@ -1,20 +1,18 @@
 //! Why a command about releases failed.
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error("this cluster records no releases; upgrade all of its masters")]
     Unsupported,
-    #[error("the cluster sent an invalid response")]
-    Response(#[from] serde_json::Error),
     #[error("namespace {namespace} has no release {name} that you may read; pass -n, or see `barque history`")]
     NoRelease { namespace: String, name: String },
-    /// The server's message.
-    #[error("{0}")]
-    NoRevision(String),
     #[error("no revision in the history changed anything")]
     NothingToUndo,
     #[error("the newest revision is {newest}; --to must be lower")]

@@ -1,12 +1,13 @@
 //! `barque history`.
 
 use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::releases::Revision;
 use barque_api::table::human_duration;
 use barque_api::world::World;
 use barque_process::out;
 use clap::Args;
 
-use super::api::{self, Revision, dns_label};
+use super::api::{self, dns_label};
 use super::error::ReleaseError;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::Output;
@@ -31,9 +32,9 @@ pub struct ReleaseHistoryArgs {
 pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
     let remote = Remote::open(&args.remote)?;
     let history = api::history(&remote, args.namespace.as_deref(), args.name.as_deref()).await?;
-    let revisions = api::revisions(&history)?;
+    let revisions = history.body.items;
     let output = match args.output {
-        Output::Json => format!("{history:#}\n"),
+        Output::Json => format!("{:#}\n", history.json),
         Output::Text if revisions.is_empty() => {
             format!("No releases in namespace {}.\n", args.namespace.as_deref().unwrap_or(remote.namespace()))
         }

@@ -1,10 +1,11 @@
 //! `barque rollback`.
 
 use barque_admin::remote::RemoteArgs;
+use barque_admin::routes::releases::{Revision, RevisionId};
 use barque_process::out;
 use clap::Args;
 
-use super::api::{self, Revision, RevisionId, dns_label};
+use super::api::{self, dns_label};
 use super::cluster::Cluster;
 use super::error::ReleaseError;
 use super::wait;
@@ -35,8 +36,7 @@ pub struct ReleaseRollbackArgs {
 pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     let cluster = Cluster::open(&args.remote)?;
     let history = api::history(&cluster.remote, args.namespace.as_deref(), Some(&args.name)).await?;
-    let revisions = api::revisions(&history)?;
-    let (newest, to) = choose(&revisions, args.to)?;
+    let (newest, to) = choose(&history.body.items, args.to)?;
     let applied = api::rollback(&cluster.remote, newest, to, args.dry_run).await?;
     for note in applied.notes() {
         cluster.note(note);

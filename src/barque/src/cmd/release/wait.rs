@@ -4,16 +4,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::call::{CallError, Options};
+use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
 use barque_process::errors::chain;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::api::{self, Phase, Revision, RevisionId, UNWATCHED};
+use super::api::UNWATCHED;
 use super::cluster::Cluster;
 use super::error::ReleaseError;
 
 const POLL: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const ONE_ROUND: Options<'static> = Options::new(Duration::from_secs(15), Duration::ZERO);
 /// A new leader takes a moment to begin watching, which is not worth a warning.
 const UNWATCHED_POLLS: usize = 10;
 /// Beyond the revision's own timeout. The leader retries a rollback for five minutes.
@@ -54,15 +55,11 @@ fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseErro
 
 /// Prints each line of progress when it changes, and rides out failures of masters.
 async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
-    let first = &cluster.remote;
-    let others: Vec<Remote> = first.fallbacks().iter().filter_map(|server| first.at(server)).collect();
-    let masters: Vec<&Remote> = std::iter::once(first).chain(&others).collect();
     let (started, mut limit) = (Instant::now(), GRACE);
-    let (mut failures, mut unwatched, mut shown) = (0_usize, 0_usize, Vec::<String>::new());
+    let (mut unwatched, mut shown) = (0_usize, Vec::<String>::new());
     while started.elapsed() < limit {
-        let remote = masters[failures % masters.len()];
-        let response = timeout(REQUEST_TIMEOUT, api::revision(remote, id)).await;
-        let lines = match response.unwrap_or_else(|_| Err(remote.silent().into())) {
+        let request = GetRevision { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision };
+        let lines = match cluster.remote.call_with(request, ONE_ROUND).await.map(|reply| reply.body) {
             Ok(revision) if revision.phase != Phase::Progressing => return Ok(revision),
             Ok(revision) => {
                 let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);
@@ -72,13 +69,8 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, R
                 lines.extend((unwatched >= UNWATCHED_POLLS).then(|| format!("Warning: {}", revision.message)));
                 lines
             }
-            Err(
-                error @ (ReleaseError::NoRevision(_) | ReleaseError::Remote(RemoteError::Refused { code: 401, .. })),
-            ) => return Err(error),
-            Err(error) => {
-                failures += 1;
-                vec![format!("Warning: {}; retrying", chain(&error))]
-            }
+            Err(error @ CallError::Refused { code: 401 | 404, .. }) => return Err(error.into()),
+            Err(error) => vec![format!("Warning: {}; retrying", chain(&error))],
         };
         for line in lines.iter().filter(|line| !shown.contains(*line)) {
             cluster.note(line);

@@ -1,12 +1,11 @@
 //! `barque volume list`.
 
 use barque_admin::remote::Remote;
-use barque_admin::volumes::{VolumeList, VolumeReport};
+use barque_admin::routes::ListVolumes;
+use barque_admin::volumes::VolumeReport;
 use clap::Args;
-use reqwest::Method;
 use serde_json::json;
 
-use super::api::of_route;
 use super::error::VolumeError;
 use crate::cmd::cluster::members::{bytes, table};
 use crate::cmd::output::Output;
@@ -22,8 +21,7 @@ pub struct ListArgs {
 }
 
 pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(), VolumeError> {
-    let response = remote.json(Method::GET, "/barque/v1/volumes", None).await.map_err(of_route)?;
-    let mut list: VolumeList = serde_json::from_value(response)?;
+    let mut list = remote.call(ListVolumes {}).await?.body;
     list.items.retain(|item| {
         args.namespace.as_ref().is_none_or(|namespace| *namespace == item.namespace)
             && args.node.as_ref().is_none_or(|node| *node == item.node)

@@ -1,10 +1,10 @@
 //! The requests and errors that the access commands share. Every request is safe to repeat.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
+use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteError};
-use barque_admin::revocation;
+use barque_admin::routes::ListRevocations;
 use barque_api::validation::Fields as _;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
@@ -18,15 +18,14 @@ pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 pub const RECORDS: &str = "/api/v1/namespaces/kube-system/configmaps";
 /// Marks the records and bindings of grants.
 pub const LABEL: &str = "barque.dev/access";
-/// Retries of a request while the cluster is busy or elects a leader.
-const RETRIES: usize = 5;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why an access command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error(transparent)]
     File(#[from] FileError),
     #[error(transparent)]
@@ -62,36 +61,30 @@ pub fn bindings(namespace: Option<&str>) -> String {
 }
 
 /// Sends a request, and retries temporary failures.
-pub async fn send(remote: &Remote, method: Method, path: &str, body: Option<&Value>) -> Result<Value, RemoteError> {
-    for _ in 0..RETRIES {
-        match remote.json(method.clone(), path, body).await {
-            Err(RemoteError::Refused { code: 429 | 503 | 504, .. }) => tokio::time::sleep(RETRY_PAUSE).await,
-            other => return other,
-        }
-    }
-    remote.json(method, path, body).await
+pub async fn send(remote: &Remote, method: Method, path: &str, body: Option<&Value>) -> Result<Value, CallError> {
+    remote.json_with(method, path, body, Options::DEFAULT.repeatable()).await
 }
 
 /// Turns one status code into `None`.
-pub fn tolerate(status: u16, response: Result<Value, RemoteError>) -> Result<Option<Value>, RemoteError> {
+pub fn tolerate(status: u16, response: Result<Value, CallError>) -> Result<Option<Value>, CallError> {
     match response {
-        Err(RemoteError::Refused { code, .. }) if code == status => Ok(None),
+        Err(CallError::Refused { code, .. }) if code == status => Ok(None),
         other => other.map(Some),
     }
 }
 
 /// Reads what may not exist.
-pub async fn find(remote: &Remote, path: &str) -> Result<Option<Value>, RemoteError> {
+pub async fn find(remote: &Remote, path: &str) -> Result<Option<Value>, CallError> {
     tolerate(404, send(remote, Method::GET, path, None).await)
 }
 
 /// Creates an object with a random name, so a conflict means that an earlier attempt succeeded.
-pub async fn create(remote: &Remote, collection: &str, object: &Value) -> Result<(), RemoteError> {
+pub async fn create(remote: &Remote, collection: &str, object: &Value) -> Result<(), CallError> {
     tolerate(409, send(remote, Method::POST, collection, Some(object)).await).map(drop)
 }
 
 /// Deletes an object, if it exists.
-pub async fn delete(remote: &Remote, collection: &str, name: &str) -> Result<(), RemoteError> {
+pub async fn delete(remote: &Remote, collection: &str, name: &str) -> Result<(), CallError> {
     tolerate(404, send(remote, Method::DELETE, &format!("{collection}/{name}"), None).await).map(drop)
 }
 
@@ -102,9 +95,7 @@ pub fn ca(remote: &Remote) -> &str {
 
 /// Reads all grants, bindings and revocations.
 pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
-    let revocations = find(remote, revocation::PATH).await?.ok_or(AccessError::NoRevocation)?;
-    let revocations = serde_json::from_value(revocations)
-        .map_err(|error| RemoteError::Answer { server: remote.server().to_owned(), problem: error.to_string() })?;
+    let revocations = remote.call(ListRevocations {}).await?.body;
     let mut inventory = Inventory { grants: Vec::new(), bindings: Vec::new(), revocations };
     let records = send(remote, Method::GET, &format!("{RECORDS}?labelSelector={LABEL}"), None).await?;
     for record in records.list("items") {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::escape;
 use barque_admin::user_kubeconfig::Template;
 use barque_api::k8s_openapi::ByteString;
 use barque_api::validation::Fields as _;
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 use super::api::{self, AccessError, LABEL, RBAC, RECORDS};
 use super::input::{self, RoleName};
 use super::inventory::{Grant, ID_PREFIX};
-use crate::cmd::cluster::members::encoded;
 use crate::cmd::output::Output;
 
 const CSRS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -143,7 +143,7 @@ async fn role_kind(remote: &Remote, role: &RoleName, namespace: Option<&str>) ->
     let mut found = Vec::new();
     for (kind, collection) in candidates {
         if role.kind.is_none_or(|wanted| wanted == kind)
-            && api::find(remote, &format!("{collection}/{}", encoded(&role.name))).await?.is_some()
+            && api::find(remote, &format!("{collection}/{}", escape(&role.name))).await?.is_some()
         {
             found.push(kind);
         }

@@ -16,10 +16,10 @@ mod inventory;
 use std::error::Error;
 
 use barque_admin::remote::{Remote, RemoteArgs};
-use barque_admin::revocation::{self, Revoke};
+use barque_admin::revocation::Revoke;
+use barque_admin::routes::AddRevocation;
 use barque_api::world::World;
 use clap::Subcommand;
-use reqwest::Method;
 use serde_json::json;
 
 use crate::cmd::output::Output;
@@ -72,8 +72,7 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
     }
     // Expired ones too: a connection outlives its certificate.
     for grant in &grants {
-        let body = json!(Revoke::Certificate { certificate: grant.certificate.clone() });
-        api::send(remote, Method::POST, revocation::PATH, Some(&body)).await?;
+        remote.call(AddRevocation { body: Revoke::Certificate { certificate: grant.certificate.clone() } }).await?;
     }
     for grant in &grants {
         for binding in inventory.bindings.iter().filter(|binding| binding.name == grant.id) {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 use barque_config::{ConfigError, Problem};
 use barque_process::files::FileError;
@@ -10,6 +11,8 @@ use barque_process::files::FileError;
 pub enum SettingsError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error(transparent)]
     Invalid(#[from] Problem),
     #[error(transparent)]
@@ -20,8 +23,6 @@ pub enum SettingsError {
     Rewrite(#[from] barque_install::Error),
     #[error("cannot print the settings")]
     Yaml(#[from] serde_yaml::Error),
-    #[error("this master runs an older version, without cluster settings: upgrade all masters first")]
-    TooOld,
     #[error("{0} is not set in the cluster: a master's own file or the default applies")]
     Unset(String),
     #[error("there is no change to undo")]

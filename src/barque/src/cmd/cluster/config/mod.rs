@@ -10,6 +10,7 @@ mod rollout;
 use std::path::PathBuf;
 
 use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::GetSettings;
 use barque_config::Problem;
 use barque_config::cluster_settings::ClusterSettings;
 use clap::Subcommand;
@@ -83,11 +84,11 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
         }
         ConfigAction::Edit { change } => edit::run(&api::latest(&remote).await?, &rollout(change)).await?,
         ConfigAction::History => {
-            let versions = api::overview(&remote, "?history=true").await?.versions;
+            let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
             output.print(&json!({"items": versions}), history(&versions).trim_end());
         }
         ConfigAction::Undo { to, change } => {
-            let versions = api::overview(&remote, "?history=true").await?.versions;
+            let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
             let (current, earlier) = undo_target(&versions, to)?;
             rollout(change).change(current, earlier.settings, &format!("undo to version {}", earlier.version)).await?;
         }
@@ -97,7 +98,7 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
 }
 
 async fn get(remote: &Remote, option: Option<&str>, show_secrets: bool, output: Output) -> Result<(), SettingsError> {
-    let mut overview = api::overview(remote, &format!("?secrets={show_secrets}")).await?;
+    let mut overview = api::overview(remote, GetSettings { history: false, secrets: show_secrets }).await?;
     let latest = overview.versions.pop().unwrap_or_default();
     let value = match option {
         Some(option) => latest.settings.get(option).cloned().ok_or_else(|| SettingsError::Unset(option.to_owned()))?,

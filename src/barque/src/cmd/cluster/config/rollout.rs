@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::settings::{Accepted, CONFIRM_PATH, CONFIRM_SECONDS, Change, Confirmation, PATH, Progress};
+use barque_admin::call::CallError;
+use barque_admin::remote::{Remote, RemoteArgs};
+use barque_admin::routes::{ChangeSettings, ConfirmSettings};
+use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
 use barque_config::cluster_settings::ClusterSettings;
 use barque_process::errors::chain;
 use clap::Args;
@@ -43,7 +45,10 @@ impl Rollout {
     /// Submits settings if they differ from the current ones, and prints the result.
     pub async fn change(&self, current: &Version, settings: ClusterSettings, note: &str) -> Result<(), SettingsError> {
         if settings.without_secrets() == current.settings {
-            warn_of_masters(&api::overview(&Remote::open(&self.connection)?, "").await?.masters, current.version);
+            warn_of_masters(
+                &api::overview(&Remote::open(&self.connection)?, api::LATEST).await?.masters,
+                current.version,
+            );
             self.output.print(&json!({"version": current.version, "changed": []}), "nothing to change");
             return Ok(());
         }
@@ -59,8 +64,8 @@ impl Rollout {
 
     /// Has the masters validate settings, and store them unless this is a dry run.
     pub async fn submit(&self, base: u64, settings: ClusterSettings, note: &str) -> Result<Accepted, SettingsError> {
-        let change = json!(Change { base, settings, note: note.to_owned(), dry_run: self.change.dry_run });
-        let accepted: Accepted = api::request(&Remote::open(&self.connection)?, PATH, Some(&change)).await?;
+        let body = Change { base, settings: json!(settings), note: note.to_owned(), dry_run: self.change.dry_run };
+        let accepted = Remote::open(&self.connection)?.call(ChangeSettings { body }).await?.body;
         if !accepted.changed.is_empty() {
             let verb = if self.change.dry_run { "would change" } else { "changes" };
             self.output.note(format!("version {} {verb} {}", accepted.version, accepted.changed.join(", ")));
@@ -102,10 +107,10 @@ impl Rollout {
             let news = match polled {
                 Ok(Ok(None)) => return Ok(()),
                 Ok(Ok(Some(waiting))) => waiting,
-                Ok(Err(SettingsError::Remote(RemoteError::Refused { code: 401 | 403, .. }))) => {
+                Ok(Err(SettingsError::Call(CallError::Refused { code: 401 | 403, .. }))) => {
                     "the new settings lock you out; waiting for the masters to undo them".to_owned()
                 }
-                Ok(Err(SettingsError::Remote(error))) => {
+                Ok(Err(SettingsError::Call(error))) => {
                     remote = Remote::open(&self.connection)?;
                     if Instant::now() < deadline { state.clone() } else { chain(&error) }
                 }
@@ -148,14 +153,14 @@ pub fn warn_of_masters(masters: &[Progress], version: u64) {
 
 /// What is still to come, if anything.
 async fn poll(remote: &Remote, accepted: &Accepted) -> Result<Option<String>, SettingsError> {
-    let mut overview = api::overview(remote, "").await?;
+    let mut overview = api::overview(remote, api::LATEST).await?;
     let (version, latest) = (accepted.version, overview.versions.pop().unwrap_or_default());
     if latest.version != version {
         return Err(SettingsError::Replaced { version, user: latest.user, note: latest.note });
     }
     let waiting = remaining(&overview.masters, accepted)?;
     if waiting.is_none() && latest.unconfirmed {
-        api::request::<Confirmation>(remote, CONFIRM_PATH, Some(&json!(Confirmation { version }))).await?;
+        remote.call(ConfirmSettings { body: Confirmation { version } }).await?;
     }
     Ok(waiting)
 }

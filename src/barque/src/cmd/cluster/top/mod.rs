@@ -3,11 +3,14 @@
 mod sample;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use barque_admin::clients::{ClientError, ClusterClient};
+use barque_admin::clients::ClusterClient;
+use barque_admin::messages::LeadershipReport;
 use barque_admin::remote::RemoteArgs;
+use barque_admin::routes::GetLeadership;
 use barque_process::out;
 use clap::Args;
 use futures::future::join_all;
@@ -38,7 +41,7 @@ pub struct TopArgs {
 ///
 /// # Errors
 /// When there is no usable kubeconfig, or no master answers.
-pub async fn run(args: TopArgs, remote: RemoteArgs, output: Output) -> Result<(), ClientError> {
+pub async fn run(args: TopArgs, remote: RemoteArgs, output: Output) -> Result<(), Box<dyn Error>> {
     let client = ClusterClient::open(&remote)?;
     let interval = Duration::from_secs_f64(args.interval.clamp(0.2, 3_600.0));
     let mut before = look(&client, &args.masters).await?;
@@ -69,7 +72,7 @@ struct Look {
 }
 
 /// Asks all masters. A balancer's address answers as one of them.
-async fn look(client: &ClusterClient, named: &[String]) -> Result<Look, ClientError> {
+async fn look(client: &ClusterClient, named: &[String]) -> Result<Look, Box<dyn Error>> {
     let servers = client.masters(named).await;
     let answers = join_all(servers.iter().map(|server| one(client, server))).await;
     let mut look = Look::default();
@@ -77,12 +80,11 @@ async fn look(client: &ClusterClient, named: &[String]) -> Result<Look, ClientEr
     for answer in answers {
         match answer {
             Ok((group, sample)) => {
-                let term = group["term"].as_u64().unwrap_or_default();
-                if term >= look.term {
-                    look.term = term;
+                if group.term >= look.term {
+                    look.term = group.term;
                     look.members = members(&group);
                 }
-                look.masters.insert(group["answeredBy"].as_str().unwrap_or("?").to_owned(), sample);
+                look.masters.insert(group.answered_by, sample);
             }
             Err(error) => failure = failure.or(Some(error)),
         }
@@ -95,15 +97,16 @@ async fn look(client: &ClusterClient, named: &[String]) -> Result<Look, ClientEr
 
 /// Who answers at an address, and what it measures. Two questions may reach
 /// two masters behind a balancer: they go over one connection.
-async fn one(client: &ClusterClient, server: &str) -> Result<(Value, Sample), ClientError> {
-    let group = client.get(server, "/barque/v1/leadership").await?;
+async fn one(client: &ClusterClient, server: &str) -> Result<(LeadershipReport, Sample), Box<dyn Error>> {
+    let group = client.call(server, GetLeadership {}).await?.body;
     let page = client.text(server, "/metrics").await?;
     Ok((group, Sample::parse(&page, Instant::now())))
 }
 
-fn members(group: &Value) -> Vec<(String, String)> {
-    let masters = group["masters"].as_array().into_iter().flatten();
-    masters
+fn members(group: &LeadershipReport) -> Vec<(String, String)> {
+    group
+        .masters
+        .iter()
         .map(|master| {
             let text = |key: &str| master[key].as_str().unwrap_or_default().to_owned();
             (text("name"), text("role"))
