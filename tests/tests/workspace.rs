@@ -56,6 +56,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("balancer", &["api", "network", "runtime", "settings"]),
     ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
     ("admin", &["api", "kubeconfig", "model", "pki", "process", "routes", "settings", "tls", "upgrade"]),
+    ("operations", &["admin", "api", "process", "upgrade"]),
     ("console", &["admin", "console-page", "model", "process"]),
     (
         "server",
@@ -114,6 +115,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "faults",
             "input",
             "install",
+            "operations",
             "pki",
             "process",
             "raft",
@@ -169,8 +171,19 @@ const ONLY: &[(&str, &[&str])] = &[
 
 /// Crates in which sibling modules must not import each other in a cycle.
 const LAYERED: &[&str] = &[
-    "model", "settings", "node", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install",
+    "model",
+    "settings",
+    "node",
+    "pipeline",
+    "process",
+    "config",
+    "pki",
+    "admin",
+    "server",
+    "devtools",
+    "install",
     "barque",
+    "operations",
 ];
 
 /// What may lie at the top of the repository.

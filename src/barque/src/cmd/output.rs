@@ -1,8 +1,9 @@
 //! The `--output` flag that several commands share.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
+use barque_operations::Reporter;
 use barque_process::outln;
 use serde_json::Value;
 
@@ -30,4 +31,33 @@ impl Output {
             Self::Text => outln!("{text}"),
         }
     }
+}
+
+impl Reporter for Output {
+    fn note(&self, text: &str) {
+        Output::note(*self, text);
+    }
+
+    fn warn(&self, text: &str) {
+        let _ = writeln!(io::stderr(), "warning: {text}");
+    }
+
+    /// Overwrites the terminal's current line.
+    fn copied(&self, count: Option<u64>) {
+        if io::stderr().is_terminal() {
+            eprint!("\r\x1b[K{}", count.map(|count| format!("{} copied", bytes(count))).unwrap_or_default());
+        }
+    }
+}
+
+/// A size in binary units.
+pub fn bytes(count: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = count as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }

@@ -5,8 +5,8 @@ use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ExportRecoveryKey, ListBackups, TakeBackup};
 
-use crate::cmd::cluster::members::{bytes, table};
-use crate::cmd::output::Output;
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::{Output, bytes};
 
 /// Why a command fails.
 #[derive(Debug, thiserror::Error)]

@@ -26,7 +26,7 @@ use super::checklist;
 use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use crate::cmd::cluster::network;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, bytes};
 
 /// Workloads of one fate that are shown by name.
 const MAX_SHOWN: usize = 50;
@@ -327,18 +327,6 @@ pub fn table(rows: &[Vec<String>]) -> String {
         let _ = writeln!(out, "{}", cells.join("  ").trim_end());
     }
     out
-}
-
-/// A size in binary units.
-pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = count as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
 fn status_text(status: &ClusterStatus) -> String {

@@ -5,12 +5,13 @@
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::{Object, node_volumes};
+use barque_operations::volume::VolumeError;
+use barque_operations::volume::api::{self, VOLUMES, claim_path, full_name, mounts, pod_path};
 use clap::Args;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{self, VOLUMES, claim_path, full_name, mounts, object_name, pod_path};
-use super::error::VolumeError;
+use super::object_name;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::Output;
 

@@ -3,12 +3,12 @@
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListVolumes;
 use barque_admin::volumes::VolumeReport;
+use barque_operations::volume::VolumeError;
 use clap::Args;
 use serde_json::json;
 
-use super::error::VolumeError;
-use crate::cmd::cluster::members::{bytes, table};
-use crate::cmd::output::Output;
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::{Output, bytes};
 
 #[derive(Debug, Args)]
 pub struct ListArgs {

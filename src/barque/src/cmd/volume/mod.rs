@@ -1,15 +1,14 @@
 //! `barque volume`: lists, moves and abandons node-local volumes.
 
 mod abandon;
-mod api;
-mod error;
 mod list;
-mod relocate;
 
 use barque_admin::remote::{Remote, RemoteArgs};
+use barque_api::node_volumes;
+use barque_operations::volume::{VolumeError, relocate};
 use clap::{Args, Subcommand};
+use serde_json::json;
 
-use self::error::VolumeError;
 use crate::cmd::output::Output;
 
 /// Options of `barque volume`.
@@ -29,9 +28,35 @@ enum VolumeAction {
     /// List node-local volumes with their usage, and whether their size is enforced.
     List(list::ListArgs),
     /// Move a claim's data to another node. Its Pods are stopped for the copy.
-    Move(relocate::MoveArgs),
+    Move(MoveArgs),
     /// Delete the claims of a dead node, so that StatefulSets recreate them empty elsewhere.
     Abandon(abandon::AbandonArgs),
+}
+
+#[derive(Debug, Args)]
+struct MoveArgs {
+    /// The PersistentVolumeClaim.
+    #[arg(value_parser = object_name)]
+    claim: String,
+    /// Its namespace; by default that of the kubeconfig.
+    #[arg(long, short, value_parser = object_name)]
+    namespace: Option<String>,
+    /// The node to move it to.
+    #[arg(long, value_name = "NODE", value_parser = object_name, required_unless_present = "cancel")]
+    to: Option<String>,
+    /// Undo an unfinished move, and let the Pods start on the old node.
+    #[arg(long)]
+    cancel: bool,
+}
+
+/// Accepts the name of an object, so that it is safe in a path.
+fn object_name(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
+    if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err("a name consists of lower-case letters, digits, '-' and '.'".to_owned())
+    }
 }
 
 /// Runs a subcommand.
@@ -39,7 +64,27 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
     let remote = Remote::open(&remote)?;
     match action {
         VolumeAction::List(args) => list::run(&remote, &args, output).await,
-        VolumeAction::Move(args) => relocate::run(&remote, &args, output).await,
+        VolumeAction::Move(args) => move_claim(&remote, &args, output).await,
         VolumeAction::Abandon(args) => abandon::run(&remote, &args, output).await,
+    }
+}
+
+async fn move_claim(remote: &Remote, args: &MoveArgs, output: Output) -> Result<(), VolumeError> {
+    let (namespace, claim) = (args.namespace.as_deref().unwrap_or(remote.namespace()), &args.claim);
+    let volume = relocate(remote, namespace, claim, args.to.as_deref(), args.cancel, &output).await?;
+    let node = node_volumes::node(&volume).unwrap_or_default();
+    let result = json!({"namespace": namespace, "claim": claim, "volume": volume.name(), "node": node});
+    output.print(&result, format!("Claim {namespace}/{claim} is on node {node}."));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_inside_their_path() {
+        let accepted = ["data-db-0", "a.b", "", "..", "a/b", "a?b"].map(|name| object_name(name).is_ok());
+        assert_eq!(accepted, [true, true, false, false, false, false]);
     }
 }

@@ -1,23 +1,14 @@
 //! The requests that the volume commands share. They act with the user's own rights.
+#![allow(missing_docs, reason = "the names say it")]
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::Object;
-use reqwest::Method;
+use http::Method;
 use serde_json::{Map, Value};
 
 use super::error::VolumeError;
 
 pub const VOLUMES: &str = "/api/v1/persistentvolumes";
-
-/// Accepts the name of an object, so that it is safe in a path.
-pub fn object_name(text: &str) -> Result<String, String> {
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
-    if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_allowed) {
-        Ok(text.to_owned())
-    } else {
-        Err("a name consists of lower-case letters, digits, '-' and '.'".to_owned())
-    }
-}
 
 pub fn claim_path(namespace: &str, name: &str) -> String {
     format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}")
@@ -44,14 +35,6 @@ pub async fn list(remote: &Remote, path: &str) -> Result<Vec<Object>, VolumeErro
     let items: Vec<Map<String, Value>> =
         serde_json::from_value(list.get_mut("items").map(Value::take).unwrap_or_default())?;
     Ok(items.into_iter().map(Object).collect())
-}
-
-/// For the routes below `/barque/v1/volumes`, which earlier masters lack.
-pub fn of_route(error: RemoteError) -> VolumeError {
-    match error {
-        RemoteError::Refused { code: 404, .. } => VolumeError::OldMaster,
-        other => other.into(),
-    }
 }
 
 /// Whether a Pod mounts a claim, by name or as a generic ephemeral volume.
@@ -82,11 +65,5 @@ mod tests {
             mounts(&pod, &Object::from_value(json!({"metadata": {"namespace": namespace, "name": name}})).unwrap())
         });
         assert_eq!(found, [true, true, false, false]);
-    }
-
-    #[test]
-    fn names_stay_inside_their_path() {
-        let accepted = ["data-db-0", "a.b", "", "..", "a/b", "a?b"].map(|name| object_name(name).is_ok());
-        assert_eq!(accepted, [true, true, false, false, false, false]);
     }
 }

@@ -2,14 +2,19 @@
 
 use std::path::PathBuf;
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 use barque_upgrade::Digest;
 
 /// Why an upgrade does not begin, or stops.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum UpgradeError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error("cannot read {}", .0.display())]
     Read(PathBuf, #[source] std::io::Error),
     #[error("{} is empty or larger than 2 GiB", .0.display())]
@@ -26,7 +31,7 @@ pub enum UpgradeError {
     )]
     Obstacles(Vec<String>),
     #[error("the backup failed, so the upgrade stops (--skip-backup continues without one)")]
-    Backup(#[source] RemoteError),
+    Backup(#[source] CallError),
     #[error("{member}: {reason}")]
     Member { member: String, reason: String },
     #[error(

@@ -2,22 +2,23 @@
 //!
 //! It keeps no state of its own, so it can be killed at any point and run again.
 
-use std::io::IsTerminal as _;
+pub mod api;
+mod error;
+
 use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::{CheckVolume, CleanUpVolume, CopyVolume};
 use barque_admin::volumes::{CheckMove, Progress};
 use barque_api::volume_move::{MOVE, Move, Phase};
 use barque_api::{Object, node_volumes};
-use clap::Args;
-use reqwest::Method;
+use http::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::api::{self, VOLUMES, claim_path, full_name, mounts, object_name, of_route, pod_path};
-use super::error::VolumeError;
-use crate::cmd::cluster::members::bytes;
-use crate::cmd::output::Output;
+use self::api::{VOLUMES, claim_path, full_name, mounts, pod_path};
+pub use self::error::VolumeError;
+use crate::Reporter;
 
 const POLL: Duration = Duration::from_secs(1);
 /// How long a volume may stay busy, and a Pod may outlast its grace period.
@@ -27,58 +28,41 @@ const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
 /// For a write that conflicts with a controller's.
 const WRITE_ATTEMPTS: usize = 10;
 
-#[derive(Debug, Args)]
-pub struct MoveArgs {
-    /// The PersistentVolumeClaim.
-    #[arg(value_parser = object_name)]
-    claim: String,
-    /// Its namespace; by default that of the kubeconfig.
-    #[arg(long, short, value_parser = object_name)]
-    namespace: Option<String>,
-    /// The node to move it to.
-    #[arg(long, value_name = "NODE", value_parser = object_name, required_unless_present = "cancel")]
-    to: Option<String>,
-    /// Undo an unfinished move, and let the Pods start on the old node.
-    #[arg(long)]
+/// Moves a claim's data to the node `to`, or with `cancel` undoes that. Returns the volume as it is then.
+pub async fn relocate(
+    remote: &Remote,
+    namespace: &str,
+    claim: &str,
+    to: Option<&str>,
     cancel: bool,
-}
-
-pub async fn run(remote: &Remote, args: &MoveArgs, output: Output) -> Result<(), VolumeError> {
-    let namespace = args.namespace.as_deref().unwrap_or(remote.namespace());
-    let name = format!("{namespace}/{}", args.claim);
-    let claim = api::get(remote, &claim_path(namespace, &args.claim)).await?;
-    let mover = Mover { remote, output, claim: claim.ok_or_else(|| VolumeError::NoClaim(name.clone()))? };
+    output: &dyn Reporter,
+) -> Result<Object, VolumeError> {
+    let name = format!("{namespace}/{claim}");
+    let claim = api::get(remote, &claim_path(namespace, claim)).await?;
+    let mover = Mover { remote, output, claim: claim.ok_or(VolumeError::NoClaim(name))? };
     let recorded = Move::of(&mover.volume().await?);
     if let Some(other) = &recorded
         && other.phase != Phase::Cancelled
-        && args.to.as_ref().is_some_and(|to| *to != other.to)
+        && to.is_some_and(|to| to != other.to)
     {
         return Err(VolumeError::OtherMove(other.to.clone()));
     }
-    match args.to.as_deref().filter(|_| !args.cancel) {
+    match to.filter(|_| !cancel) {
         Some(to) => mover.move_to(to, recorded).await?,
         None => mover.cancel(recorded).await?,
     }
-    let volume = mover.volume().await?;
-    let node = node_volumes::node(&volume).unwrap_or_default();
-    let result = json!({"namespace": namespace, "claim": args.claim, "volume": volume.name(), "node": node});
-    output.print(&result, format!("Claim {name} is on node {node}."));
-    Ok(())
+    mover.volume().await
 }
 
 struct Mover<'a> {
     remote: &'a Remote,
-    output: Output,
+    output: &'a dyn Reporter,
     claim: Object,
 }
 
 impl Mover<'_> {
     fn volume_name(&self) -> &str {
         self.claim.text(&["spec", "volumeName"])
-    }
-
-    fn route(&self, step: &str) -> String {
-        format!("/barque/v1/volumes/{}/{step}", self.volume_name())
     }
 
     /// The claim's volume as it is now.
@@ -138,8 +122,8 @@ impl Mover<'_> {
                 other => VolumeError::Unfinished(Box::new(other)),
             })?;
         }
-        self.output.note(format!("Deleting the old directory on node {}", moving.from));
-        let removed = self.step_when_idle("cleanup", &moving).await;
+        self.output.note(&format!("Deleting the old directory on node {}", moving.from));
+        let removed = self.step_when_idle(&moving).await;
         removed.map_err(|error| VolumeError::SourceRemains { node: moving.from.clone(), source: Box::new(error) })?;
         self.record(Some(&moving), None).await
     }
@@ -152,9 +136,8 @@ impl Mover<'_> {
         if self.claim.owner_references().iter().any(|owner| owner.kind == "Pod") {
             return Err(VolumeError::OwnedByPod(full_name(&self.claim)));
         }
-        let request = json!(CheckMove { to: to.to_owned() });
-        let checked = self.remote.json(Method::POST, &self.route("check"), Some(&request)).await.map_err(of_route)?;
-        let moving: Move = serde_json::from_value(checked)?;
+        let request = CheckVolume { name: self.volume_name().to_owned(), body: CheckMove { to: to.to_owned() } };
+        let moving = self.remote.call(request).await?.body;
         for pod in self.running_pods().await? {
             self.evict(&pod, true).await?;
         }
@@ -167,8 +150,8 @@ impl Mover<'_> {
         let moving = Move { attempt: earlier.attempt + 1, ..earlier.clone() };
         self.record(Some(&earlier), Some(&moving)).await?;
         self.stop_pods(&moving).await?;
-        self.output.note(format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
-        self.step_when_idle("copy", &moving).await?;
+        self.output.note(&format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
+        self.step_when_idle(&moving).await?;
         let switched = Move { phase: Phase::Switched, ..moving.clone() };
         self.record(Some(&moving), Some(&switched)).await?;
         Ok(switched)
@@ -182,10 +165,10 @@ impl Mover<'_> {
         let cancelled = Move { phase: Phase::Cancelled, ..recorded.clone() };
         self.record(Some(&recorded), Some(&cancelled)).await?;
         // A dead target must not prevent a move to another node.
-        if let Err(error) = self.step_when_idle("cleanup", &cancelled).await {
+        if let Err(error) = self.step_when_idle(&cancelled).await {
             let (node, path, name) = (&cancelled.to, &cancelled.to_path, self.volume_name());
             let why = barque_process::errors::chain(&error);
-            eprintln!("warning: node {node} may keep a copy in {path}, or in .{name}.partial beside it: {why}");
+            self.output.warn(&format!("node {node} may keep a copy in {path}, or in .{name}.partial beside it: {why}"));
         }
         self.record(Some(&cancelled), None).await
     }
@@ -244,7 +227,7 @@ impl Mover<'_> {
         let grace = pods.iter().filter_map(|pod| pod.integer(&["spec", "terminationGracePeriodSeconds"])).max();
         let limit = BUSY_TIMEOUT + Duration::from_secs(grace.unwrap_or(0).unsigned_abs());
         for pod in &pods {
-            self.output.note(format!("Stopping Pod {}", full_name(pod)));
+            self.output.note(&format!("Stopping Pod {}", full_name(pod)));
         }
         while let Some(first) = pods.first() {
             if begun.elapsed() > limit {
@@ -258,11 +241,11 @@ impl Mover<'_> {
     }
 
     /// Repeats a step while an agent still finds the volume in use.
-    async fn step_when_idle(&self, step: &str, moving: &Move) -> Result<(), VolumeError> {
+    async fn step_when_idle(&self, moving: &Move) -> Result<(), VolumeError> {
         let deadline = Instant::now() + BUSY_TIMEOUT;
         loop {
-            let result = self.step(step, moving).await;
-            show_progress("");
+            let result = self.step(moving).await;
+            self.output.copied(None);
             match result {
                 Err(VolumeError::Busy(_)) if Instant::now() < deadline => {
                     // A scheduler that had not seen the move yet may have bound a Pod to the source.
@@ -276,8 +259,13 @@ impl Mover<'_> {
     }
 
     /// Has a master carry out the recorded step, and follows its progress.
-    async fn step(&self, step: &str, moving: &Move) -> Result<(), VolumeError> {
-        let mut response = self.remote.post_streaming(&self.route(step), &json!(moving)).await.map_err(of_route)?;
+    async fn step(&self, moving: &Move) -> Result<(), VolumeError> {
+        let (name, body) = (self.volume_name().to_owned(), moving.clone());
+        let mut response = if moving.phase == Phase::Copying {
+            self.remote.stream(CopyVolume { name, body }).await?
+        } else {
+            self.remote.stream(CleanUpVolume { name, body }).await?
+        };
         let mut buffer: Vec<u8> = Vec::new();
         while let Ok(Ok(Some(chunk))) = timeout(SILENCE_TIMEOUT, response.chunk()).await {
             buffer.extend_from_slice(&chunk);
@@ -285,7 +273,7 @@ impl Mover<'_> {
                 let line: Vec<u8> = buffer.drain(..=end).collect();
                 match serde_json::from_slice::<Progress>(&line)? {
                     Progress::Running { bytes: 0 } => {}
-                    Progress::Running { bytes: copied } => show_progress(&format!("{} copied", bytes(copied))),
+                    Progress::Running { bytes } => self.output.copied(Some(bytes)),
                     Progress::Done => return Ok(()),
                     Progress::Busy { message } => return Err(VolumeError::Busy(message)),
                     Progress::Failed { message } => return Err(VolumeError::Step(message)),
@@ -293,12 +281,5 @@ impl Mover<'_> {
             }
         }
         Err(VolumeError::Interrupted)
-    }
-}
-
-/// Overwrites the terminal's current line.
-fn show_progress(text: &str) {
-    if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K{text}");
     }
 }

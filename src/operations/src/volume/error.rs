@@ -1,15 +1,18 @@
 //! Why a `barque volume` command fails.
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum VolumeError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error("the master sent an invalid response")]
     Response(#[from] serde_json::Error),
-    #[error("this master has no volume commands; upgrade all masters")]
-    OldMaster,
     #[error("there is no claim {0}")]
     NoClaim(String),
     #[error("claim {0} is not bound to a node-local volume")]

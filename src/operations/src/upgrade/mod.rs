@@ -11,56 +11,44 @@ mod restart;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::call::CallError;
+use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::status::ClusterStatus;
-use barque_upgrade::{Action, CHUNK_BYTES, Digest, MAX_BINARY_BYTES, Report, TIMEOUT_SECONDS};
-use clap::{ArgGroup, Args};
+use barque_upgrade::{Action, CHUNK_BYTES, Digest, MAX_BINARY_BYTES, Report};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::{Value, json};
 
 use self::api::Api;
-use self::error::UpgradeError;
+pub use self::error::UpgradeError;
 use self::plan::{Goal, Kind, Method, Service, Step};
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::Output;
+use crate::Reporter;
 
 /// Services that are inspected at once, and that get the binary at once.
 const PARALLEL_CHECKS: usize = 16;
 const PARALLEL_UPLOADS: usize = 4;
 
-/// Options of `barque cluster upgrade`.
-#[derive(Debug, Args)]
-#[command(group(ArgGroup::new("goal").required(true).args(["binary", "restart_only", "abort"])))]
-pub struct UpgradeArgs {
-    /// The new binary, which is sent to every machine.
-    #[arg(long, value_name = "FILE", requires = "sha256")]
-    binary: Option<PathBuf>,
-    /// Its SHA-256 checksum, as sha256sum prints it.
-    #[arg(long, value_name = "HEX", conflicts_with_all = ["restart_only", "abort"])]
-    sha256: Option<Digest>,
-    /// Restart the services whose binary a package has replaced.
-    #[arg(long)]
-    restart_only: bool,
-    /// Roll back an unfinished upgrade.
-    #[arg(long)]
-    abort: bool,
-    /// Skip this machine's master and agent. Repeatable.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    skip: Vec<String>,
-    /// Do not take a backup first.
-    #[arg(long)]
-    skip_backup: bool,
-    /// How long a restarted service may take to become healthy, 10 to 3600.
-    #[arg(long, value_name = "SECONDS", default_value_t = 180, value_parser = timeout_seconds)]
-    timeout: u32,
-    /// Check the cluster and print the restarts; change nothing.
-    #[arg(long)]
-    dry_run: bool,
+/// What to do. The fields are the flags of `barque cluster upgrade`.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the command's help describes them")]
+pub struct Options {
+    pub binary: Option<PathBuf>,
+    pub sha256: Option<Digest>,
+    pub abort: bool,
+    pub skip: Vec<String>,
+    pub skip_backup: bool,
+    pub timeout: u32,
+    pub dry_run: bool,
 }
 
-fn timeout_seconds(text: &str) -> Result<u32, String> {
-    let seconds = text.parse::<u32>().ok().filter(|seconds| TIMEOUT_SECONDS.contains(seconds));
-    seconds.ok_or_else(|| format!("must be {} to {} seconds", TIMEOUT_SECONDS.start(), TIMEOUT_SECONDS.end()))
+/// What a service runs in the end.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// `master` or `node`.
+    pub role: &'static str,
+    /// The machine's name.
+    pub name: String,
+    /// Its latest report.
+    pub report: Report,
 }
 
 /// Reads the binary once, so that what is sent is what was checked.
@@ -79,14 +67,14 @@ fn read_binary(path: &Path, expected: &Digest) -> Result<Vec<u8>, UpgradeError> 
 }
 
 /// Runs the command.
-pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> Result<(), UpgradeError> {
+pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter) -> Result<Vec<Outcome>, UpgradeError> {
     let (goal, binary) = match (&args.binary, &args.sha256) {
         (Some(path), Some(sha256)) => (Goal::Binary(sha256.clone()), read_binary(path, sha256)?),
         _ => (if args.abort { Goal::Previous } else { Goal::Installed }, Vec::new()),
     };
     // So that the others stand in while the kubeconfig's master restarts.
-    Remote::open(&connection)?.learn().await;
-    let mut upgrade = Upgrade { api: Api(Remote::open(&connection)?), output, args, members: Vec::new() };
+    Remote::open(connection)?.learn().await;
+    let mut upgrade = Upgrade { api: Api(Remote::open(connection)?), output, args, members: Vec::new() };
     output.note("Checking the cluster");
     let status = upgrade.api.healthy().await?;
     upgrade.inspect(&goal, &status).await?;
@@ -103,7 +91,7 @@ pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> R
     }
     if upgrade.args.dry_run {
         for (index, step) in &restarts {
-            output.note(format!("Would restart {} into {}", upgrade.members[*index].service, step.sha256.short()));
+            output.note(&format!("Would restart {} into {}", upgrade.members[*index].service, step.sha256.short()));
         }
     } else {
         upgrade.prepare(&goal, &binary, !restarts.is_empty()).await?;
@@ -112,8 +100,8 @@ pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> R
             upgrade.install(sha256).await?;
         }
     }
-    upgrade.summarize();
-    Ok(())
+    let outcome = |Member { service, report }| Outcome { role: service.kind.as_str(), name: service.name, report };
+    Ok(upgrade.members.into_iter().map(outcome).collect())
 }
 
 /// A service that takes part, and its latest report.
@@ -134,14 +122,14 @@ impl Member {
     }
 }
 
-struct Upgrade {
+struct Upgrade<'a> {
     api: Api,
-    output: Output,
-    args: UpgradeArgs,
+    output: &'a dyn Reporter,
+    args: &'a Options,
     members: Vec<Member>,
 }
 
-impl Upgrade {
+impl Upgrade<'_> {
     /// Gets every service's report, or names all that cannot take part.
     async fn inspect(&mut self, goal: &Goal, status: &ClusterStatus) -> Result<(), UpgradeError> {
         let masters = status.members.iter().map(|member| Service { kind: Kind::Master, name: member.name.clone() });
@@ -153,8 +141,7 @@ impl Upgrade {
         services.retain(|service| !self.args.skip.contains(&service.name));
         let action = if matches!(goal, Goal::Binary(_)) { Action::CheckInstall } else { Action::CheckRestart };
         let requests = services.iter().map(|service| self.api.act(service, &action));
-        let reports: Vec<Result<Report, RemoteError>> =
-            stream::iter(requests).buffered(PARALLEL_CHECKS).collect().await;
+        let reports: Vec<Result<Report, CallError>> = stream::iter(requests).buffered(PARALLEL_CHECKS).collect().await;
         let mut obstacles = Vec::new();
         for (service, report) in services.into_iter().zip(reports) {
             match report {
@@ -162,7 +149,7 @@ impl Upgrade {
                     obstacles.extend(plan::step(goal, &report).err().map(|obstacle| format!("{service}: {obstacle}")));
                     self.members.push(Member { service, report });
                 }
-                Err(error @ RemoteError::Refused { code: 401 | 403, .. }) => return Err(error.into()),
+                Err(error @ CallError::Refused { code: 401 | 403, .. }) => return Err(error.into()),
                 Err(error) => obstacles.push(format!("{service}: {}", api::explain(&error))),
             }
         }
@@ -194,7 +181,7 @@ impl Upgrade {
         stream::iter(stagings).buffer_unordered(PARALLEL_UPLOADS).try_collect::<Vec<()>>().await?;
         if has_restarts && !self.args.skip_backup {
             let place = self.api.back_up().await.map_err(UpgradeError::Backup)?;
-            self.output.note(format!("Backup: {place}"));
+            self.output.note(&format!("Backup: {place}"));
         }
         // An interrupted command may have left the restart lock with a master that is done.
         for member in &mut self.members {
@@ -214,7 +201,7 @@ impl Upgrade {
         if is_there && member.step(goal)?.is_none() {
             return Ok(());
         }
-        let failed = |error: RemoteError| api::failed(service, &error);
+        let failed = |error: CallError| api::failed(service, &error);
         if !is_there {
             for (index, chunk) in binary.chunks(CHUNK_BYTES).enumerate() {
                 let (size, offset) = (binary.len() as u64, (index * CHUNK_BYTES) as u64);
@@ -223,7 +210,7 @@ impl Upgrade {
             }
         }
         self.api.act(service, &Action::Verify(sha256.clone())).await.map_err(failed)?;
-        self.output.note(format!("{service}: verified {}", sha256.short()));
+        self.output.note(&format!("{service}: verified {}", sha256.short()));
         Ok(())
     }
 
@@ -238,9 +225,9 @@ impl Upgrade {
             member.act(&self.api, &Action::Status).await?;
             let Some(step) = member.step(goal)? else { continue };
             let doing = if step.method == Method::Confirm { "waiting for" } else { "restarting into" };
-            self.output.note(format!("{}: {doing} {}", member.service, step.sha256.short()));
+            self.output.note(&format!("{}: {doing} {}", member.service, step.sha256.short()));
             member.report = restart::take(&self.api, &member.service, &member.report, &step, self.args.timeout).await?;
-            self.output.note(format!("{}: healthy", member.service));
+            self.output.note(&format!("{}: healthy", member.service));
         }
         Ok(())
     }
@@ -271,21 +258,5 @@ impl Upgrade {
             self.output.note("Restarting the masters again, so that the feature level can rise");
         }
         self.roll(&Goal::Installed).await
-    }
-
-    fn summarize(&self) {
-        let mut rows = vec![["ROLE", "NAME", "VERSION", "SHA256"].map(str::to_owned).to_vec()];
-        let mut items: Vec<Value> = Vec::new();
-        for Member { service, report } in &self.members {
-            let (role, name) = (service.kind.as_str(), service.name.as_str());
-            rows.push([role, name, report.version.as_str(), report.running.short()].map(str::to_owned).to_vec());
-            items.push(json!({"role": role, "name": name, "version": report.version, "sha256": report.running}));
-        }
-        let mut text = table(&rows);
-        if !self.args.skip.is_empty() {
-            text.push_str(&format!("Skipped: {}", self.args.skip.join(", ")));
-        }
-        let document = json!({"items": items, "skipped": self.args.skip, "dryRun": self.args.dry_run});
-        self.output.print(&document, text.trim_end());
     }
 }

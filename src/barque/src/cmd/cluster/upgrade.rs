@@ -1,0 +1,66 @@
+//! `barque cluster upgrade`: the arguments and the summary of [`barque_operations::upgrade`].
+
+use std::path::PathBuf;
+
+use barque_admin::remote::RemoteArgs;
+use barque_operations::upgrade::{self, Options, Outcome, UpgradeError};
+use barque_upgrade::{Digest, TIMEOUT_SECONDS};
+use clap::{ArgGroup, Args};
+use serde_json::{Value, json};
+
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::Output;
+
+/// Options of `barque cluster upgrade`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("goal").required(true).args(["binary", "restart_only", "abort"])))]
+pub struct UpgradeArgs {
+    /// The new binary, which is sent to every machine.
+    #[arg(long, value_name = "FILE", requires = "sha256")]
+    binary: Option<PathBuf>,
+    /// Its SHA-256 checksum, as sha256sum prints it.
+    #[arg(long, value_name = "HEX", conflicts_with_all = ["restart_only", "abort"])]
+    sha256: Option<Digest>,
+    /// Restart the services whose binary a package has replaced.
+    #[arg(long)]
+    restart_only: bool,
+    /// Roll back an unfinished upgrade.
+    #[arg(long)]
+    abort: bool,
+    /// Skip this machine's master and agent. Repeatable.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    skip: Vec<String>,
+    /// Do not take a backup first.
+    #[arg(long)]
+    skip_backup: bool,
+    /// How long a restarted service may take to become healthy, 10 to 3600.
+    #[arg(long, value_name = "SECONDS", default_value_t = 180, value_parser = timeout_seconds)]
+    timeout: u32,
+    /// Check the cluster and print the restarts; change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn timeout_seconds(text: &str) -> Result<u32, String> {
+    let seconds = text.parse::<u32>().ok().filter(|seconds| TIMEOUT_SECONDS.contains(seconds));
+    seconds.ok_or_else(|| format!("must be {} to {} seconds", TIMEOUT_SECONDS.start(), TIMEOUT_SECONDS.end()))
+}
+
+/// Runs the command.
+pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> Result<(), UpgradeError> {
+    let UpgradeArgs { binary, sha256, abort, skip, skip_backup, timeout, dry_run, .. } = args;
+    let args = Options { binary, sha256, abort, skip, skip_backup, timeout, dry_run };
+    let mut rows = vec![["ROLE", "NAME", "VERSION", "SHA256"].map(str::to_owned).to_vec()];
+    let mut items: Vec<Value> = Vec::new();
+    for Outcome { role, name, report, .. } in upgrade::run(&args, &connection, &output).await? {
+        rows.push([role, name.as_str(), report.version.as_str(), report.running.short()].map(str::to_owned).to_vec());
+        items.push(json!({"role": role, "name": name, "version": report.version, "sha256": report.running}));
+    }
+    let mut text = table(&rows);
+    if !args.skip.is_empty() {
+        text.push_str(&format!("Skipped: {}", args.skip.join(", ")));
+    }
+    let document = json!({"items": items, "skipped": args.skip, "dryRun": args.dry_run});
+    output.print(&document, text.trim_end());
+    Ok(())
+}
