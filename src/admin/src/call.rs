@@ -105,7 +105,7 @@ impl CallError {
     /// Whether another attempt, or another master, may succeed.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
-            Self::Http { source, .. } => !matches!(source, TransportError::Request(_) | TransportError::Client(_)),
+            Self::Http { source, .. } => !matches!(source, TransportError::Request(_)),
             // One with causes is about an object, such as a disruption budget, and not about load.
             Self::Refused { code: 429, status, .. } => status["details"]["causes"].is_null(),
             Self::Refused { code, .. } => matches!(code, 408 | 502..=504),

@@ -79,7 +79,7 @@ impl Echo {
 
     async fn get(&self, paths: Vec<PathBuf>) -> Result<Value, TransportError> {
         let transport = Context::load(paths, None).unwrap().transport(TIMEOUT).unwrap();
-        Ok(transport.send(Method::GET, &self.url, None, TIMEOUT).await?.json().await?)
+        Ok(transport.send(Method::GET, &self.url, None, None, TIMEOUT).await?.json().await?)
     }
 }
 
