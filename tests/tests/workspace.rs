@@ -23,8 +23,12 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("store", &["faults", "model"]),
     ("raft", &["faults", "model", "proto", "store"]),
     ("revocation", &["model", "store"]),
+    ("routes", &["model"]),
     ("runtime", &["api", "faults", "model", "store"]),
-    ("apiserver", &["api", "cel", "console-page", "faults", "pipeline", "revocation", "runtime", "store", "tls"]),
+    (
+        "apiserver",
+        &["api", "cel", "console-page", "faults", "pipeline", "revocation", "routes", "runtime", "store", "tls"],
+    ),
     ("scheduler", &["api", "faults", "input", "model", "runtime", "store"]),
     ("controllers", &["api", "faults", "model", "runtime", "settings", "store"]),
     ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
@@ -51,7 +55,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("backup", &["model", "outbound", "process", "raft", "settings"]),
     ("balancer", &["api", "network", "runtime", "settings"]),
     ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
-    ("admin", &["kubeconfig", "model", "pki", "process", "settings", "tls"]),
+    ("admin", &["api", "kubeconfig", "model", "pki", "process", "routes", "settings", "tls", "upgrade"]),
+    ("operations", &["admin", "api", "process", "upgrade"]),
     ("console", &["admin", "console-page", "model", "process"]),
     (
         "server",
@@ -111,6 +116,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "faults",
             "input",
             "install",
+            "operations",
             "pki",
             "process",
             "raft",
@@ -170,8 +176,20 @@ const ONLY: &[(&str, &[&str])] = &[
 
 /// Crates in which sibling modules must not import each other in a cycle.
 const LAYERED: &[&str] = &[
-    "model", "settings", "node", "pipeline", "process", "config", "pki", "admin", "server", "devtools", "install",
-    "barque", "agent",
+    "model",
+    "settings",
+    "node",
+    "pipeline",
+    "process",
+    "config",
+    "pki",
+    "admin",
+    "server",
+    "devtools",
+    "install",
+    "barque",
+    "operations",
+    "agent",
 ];
 
 /// What may lie at the top of the repository.

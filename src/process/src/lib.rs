@@ -1,5 +1,5 @@
 //! What a Barque process needs from the operating system: atomic file writes, pid
-//! files, external programs and shutdown signals.
+//! files, external programs, shutdown signals and standard output.
 
 pub mod errors;
 pub mod files;
@@ -8,3 +8,4 @@ pub mod pidfile;
 pub mod program;
 pub mod run;
 pub mod shutdown;
+pub mod stdout;

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use barque_admin::remote::Remote;
-use barque_process::errors;
+use barque_admin::messages::Transferee;
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::TransferLeader;
+use barque_process::{errors, outln};
 use barque_process::run::Run;
 use futures::future::OptionFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use reqwest::Method;
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
 use tokio::time::{Instant, timeout};
@@ -176,8 +177,7 @@ impl Injector {
         let (means, began) = (fault.means(), Instant::now());
         match (means, &self.place) {
             (Means::Transfer, _) => {
-                let body = serde_json::json!({"to": null});
-                entry.json(Method::POST, "/barque/v1/cluster/leader", Some(&body)).await?;
+                entry.call(TransferLeader { body: Transferee { to: None } }).await.map_err(RemoteError::from)?;
                 return Ok(began);
             }
             (Means::Command, _) => command(self.inject.as_deref().unwrap_or_default(), &victims[0]).await?,
@@ -358,7 +358,7 @@ async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), Drill
     if fault.target() == Target::Zone {
         names.push(format!("the nodes of zone {:?}", victims[0].zone));
     }
-    println!("Now {what} {}, and press Enter at the same moment.", names.join(" and "));
+    outln!("Now {what} {}, and press Enter at the same moment.", names.join(" and "));
     let mut line = String::new();
     let read = tokio::io::BufReader::new(tokio::io::stdin()).read_line(&mut line).await;
     match read {

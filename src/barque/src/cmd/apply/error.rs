@@ -1,8 +1,8 @@
 //! Why `barque apply` or `barque diff` failed.
 
-use std::io;
 use std::path::Path;
 
+use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
@@ -33,6 +33,8 @@ pub enum ApplyError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
     #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
     Release(#[from] ReleaseError),
     #[error("{rejected} of {total} objects rejected; nothing was changed")]
     Rejected { rejected: usize, total: usize },
@@ -48,8 +50,6 @@ pub enum ApplyError {
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]
     Stopped { context: String, source: Box<ApplyError> },
-    #[error("cannot write the output")]
-    Output(#[source] io::Error),
 }
 
 pub fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {
