@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::{CHANGE_WAIT, ClusterPaths, MAX_NAMES, check_address, check_name, membership_error, token};
 use crate::access;
-use crate::cluster_settings::settings_in;
+use crate::cluster_settings::read_settings;
 use crate::master_names::{self, MasterNames};
 
 fn read(path: &Path) -> Result<String, StatusError> {
@@ -102,7 +102,7 @@ impl ClusterPaths {
         let names: Vec<String> = asked.names.into_iter().chain(networks.api_addresses()).collect();
         let mut subject = Subject::master(id.0, &names);
         if role == MemberRole::Witness {
-            subject = MasterNames::read(&self.config, &snapshot).strip(subject);
+            subject = MasterNames::read(&self.config, &snapshot)?.strip(subject);
         }
         let certificate = authority
             .sign(&asked.request, &subject, now)
@@ -146,7 +146,7 @@ impl ClusterPaths {
         let settings = match self.settings.local() {
             // Just installed or restored, and not committed yet.
             (proposed, Some(_)) => proposed,
-            _ => settings_in(&self.store.view().snapshot()),
+            _ => read_settings(&self.store.view().snapshot())?,
         };
         Ok(Admitted {
             settings: settings.map(|settings| serde_json::json!(settings)),

@@ -13,28 +13,33 @@ use std::path::Path;
 use barque_admin::authority::AuthorityStep;
 use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, Rotation};
 use barque_admin::routes::{RotateCa, RotateOwnCa};
-use barque_api::{Object, Reason, StatusError};
+use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_pki::certificates::have_one_in_common;
 use barque_pki::{PkiError, Subject, inspect};
 use barque_process::errors::chain;
 use barque_process::files;
 use barque_raft::{MASTER_PREFIX, Member, MemberRole};
-use barque_store::{Draft, Key, Op, Store};
+use barque_store::Store;
+use barque_store::tables::{Table, registry};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::ClusterPaths;
 use super::orders::{finished, progress, refused};
 
-/// Where the state is kept; no kind of the API is stored under it.
-pub(crate) const REPLACEMENTS: &str = "authorityreplacements.barque";
+const ROTATIONS: Table<Stored> = Table::new(registry::CA_ROTATIONS);
+const CURRENT: &str = "current";
 const STEPS: [AuthorityStep; 3] = [AuthorityStep::Prepare, AuthorityStep::Switch, AuthorityStep::Finish];
 /// Of those that are waited for, so many are named.
 const MAX_NAMED: usize = 3;
 
-/// How far the replacement is.
 #[derive(Serialize, Deserialize)]
+struct Stored {
+    replacement: Replacement,
+}
+
+/// How far the replacement is.
+#[derive(Clone, Serialize, Deserialize)]
 struct Replacement {
     /// Certificate of the next authority, PEM.
     next: String,
@@ -115,10 +120,7 @@ impl ClusterPaths {
     pub(super) async fn replace_authority(&self, _: &User, request: RotateCa) -> Result<Rotation, StatusError> {
         let RotateCa { begin, body: kubeconfig } = request;
         self.barrier().await?;
-        let row = Key::new(REPLACEMENTS, "", "current");
-        let snapshot = self.store.view().snapshot();
-        let known = snapshot.get(&row).and_then(|row| row.object().get(&["replacement"]).cloned());
-        let known = known.and_then(|known| serde_json::from_value::<Replacement>(known).ok());
+        let known = ROTATIONS.get(&self.store.view().snapshot(), CURRENT)?.map(|stored| stored.replacement);
         // One of which nothing is left was gone on with by hand.
         let known = known.filter(|known| !begin || have_one_in_common(&known.next, &self.certificates.authorities()));
         let mut current = match known {
@@ -137,7 +139,7 @@ impl ClusterPaths {
         };
         if begin {
             self.check_kubeconfig(&current, &kubeconfig)?;
-            self.remember(&row, &current).await?;
+            self.remember(&current).await?;
         }
 
         let members = self.store.status().members.into_iter().map(|status| status.member);
@@ -151,18 +153,16 @@ impl ClusterPaths {
             }
         }
         if current.step == AuthorityStep::Finish {
-            self.write(Vec::new(), vec![Op::Delete(row)]).await?;
+            self.write(Vec::new(), vec![ROTATIONS.delete(CURRENT)]).await?;
         } else if !current.done {
             current.done = true;
-            self.remember(&row, &current).await?;
+            self.remember(&current).await?;
         }
         Ok(end_of(current.step))
     }
 
-    async fn remember(&self, row: &Key, current: &Replacement) -> Result<(), StatusError> {
-        let object = json!({"metadata": {"name": "current", "uid": "current"}, "replacement": current});
-        let draft = Draft::encode(&Object::from_value(object).unwrap_or_default());
-        self.write(Vec::new(), vec![Op::Put(row.clone(), draft)]).await.map(drop)
+    async fn remember(&self, current: &Replacement) -> Result<(), StatusError> {
+        self.write(Vec::new(), vec![ROTATIONS.put(CURRENT, &Stored { replacement: current.clone() })]).await.map(drop)
     }
 
     /// Whoever gives the command must be able to follow it to its end.

@@ -25,7 +25,7 @@ impl ClusterPaths {
         let masters = join_all(asked).await;
         let bucket = if request.bucket { self.backups.report_bucket().await } else { None };
         let snapshot = self.store.view().snapshot();
-        let recovery_key_id = recovery_key::read(&snapshot).map(|key| key.id());
+        let recovery_key_id = recovery_key::read(&snapshot)?.map(|key| key.id());
         Ok(BackupList { recovery_key_id, masters, bucket, problems: failures::problems(&snapshot, &members) })
     }
 

@@ -14,8 +14,8 @@ use barque_store::Store;
 use serde_json::{Value, json};
 use tracing::info;
 
+use super::ClusterPaths;
 use super::orders::refused;
-use super::{ClusterPaths, store_error};
 use crate::cluster_settings::{reports, versions};
 
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
@@ -35,8 +35,11 @@ impl ClusterPaths {
     pub(super) async fn read_settings(&self, _: &User, request: GetSettings) -> Result<Overview<Value>, StatusError> {
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
-        let mut versions: Vec<versions::Version> =
-            if request.history { versions::all(&snapshot) } else { versions::latest(&snapshot).into_iter().collect() };
+        let mut versions: Vec<versions::Version> = if request.history {
+            versions::all(&snapshot)?
+        } else {
+            versions::latest(&snapshot)?.into_iter().collect()
+        };
         if !request.secrets {
             for version in &mut versions {
                 version.settings = version.settings.without_secrets();
@@ -58,7 +61,7 @@ impl ClusterPaths {
         }
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
-        let history = versions::all(&snapshot);
+        let history = versions::all(&snapshot)?;
         if history.last().map_or(0, |latest| latest.version) != base || self.settings.local().1.is_some() {
             return Err(refused(CHANGED_MEANWHILE));
         }
@@ -70,11 +73,12 @@ impl ClusterPaths {
             settings.take_secrets_from(&earlier.settings);
         }
         settings.check().map_err(|problem| StatusError::bad_request(problem.to_string()))?;
-        let mut new = versions::next(&snapshot, &self.world, &user.name, &note, settings);
+        let mut new = versions::next(&snapshot, &self.world, &user.name, &note, settings)?;
         new.unconfirmed = may_lock_out(user, &new.changed);
         let accepted = self.validate_everywhere(&new).await?;
         if !dry_run {
-            if !versions::append(&self.store, &self.world, &snapshot, &new).await.map_err(store_error)? {
+            let (preconditions, ops) = versions::append(&snapshot, &new);
+            if !self.write(preconditions, ops).await? {
                 return Err(refused(CHANGED_MEANWHILE));
             }
             info!(version = new.version, user = user.name, changed = ?new.changed, "the cluster's settings were changed");
@@ -156,13 +160,14 @@ impl ClusterPaths {
         let version = request.body.version;
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
-        let latest = versions::latest(&snapshot).filter(|latest| latest.version == version);
+        let latest = versions::latest(&snapshot)?.filter(|latest| latest.version == version);
         let latest = latest.ok_or_else(|| refused(CHANGED_MEANWHILE))?;
         if reports::of(&snapshot, self.store.id()).is_none_or(|own| own.progress.version != version) {
             let text = format!("{} does not run with version {version}", self.config.name);
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
-        if !versions::confirm(&self.store, &self.world, &snapshot, latest).await.map_err(store_error)? {
+        let (preconditions, ops) = versions::confirm(&snapshot, latest);
+        if !self.write(preconditions, ops).await? {
             return Err(refused(CHANGED_MEANWHILE));
         }
         Ok(Confirmation { version })

@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use barque_admin::messages::{KeyCommand as Order, KeyState as Held, Rotation};
 use barque_admin::routes::{RotateKeys, RotateOwnKeys};
-use barque_api::{Object, Reason, StatusError, hex};
+use barque_api::{Reason, StatusError, hex};
 use barque_apiserver::User;
 use barque_process::errors::chain;
 use barque_process::files::{self, FileError};
 use barque_process::run::{Run, RunError};
 use barque_raft::{KeyRing, Member, MemberRole, MemberStatus};
-use barque_store::{Draft, Key, Op, Store};
-use serde_json::json;
+use barque_store::Store;
+use barque_store::tables::{Table, registry};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tracing::{debug, info};
 
@@ -28,8 +29,8 @@ use super::ClusterPaths;
 use super::orders::{finished, progress, refused};
 use crate::restart_lock;
 
-/// Where the name of the new key is kept; no kind of the API is stored under it.
-pub(crate) const ROTATIONS: &str = "keyrotations.barque";
+const ROTATIONS: Table<Stored> = Table::new(registry::KEY_ROTATIONS);
+const CURRENT: &str = "current";
 /// Log entries that a master may lack when the next one restarts.
 const NEAR: u64 = 1_000;
 /// Former keys that are kept: as many as one file may have.
@@ -109,6 +110,12 @@ async fn would_start() -> Result<(), String> {
     }
 }
 
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// The name of the new key.
+    key: String,
+}
+
 impl ClusterPaths {
     /// Takes the next step; begins a rotation only if it shall. Members may be
     /// left out: then the former keys stay in the files.
@@ -170,19 +177,17 @@ impl ClusterPaths {
             self.release_restart_lock(master).await;
         }
 
-        let row = Key::new(ROTATIONS, "", "current");
-        let snapshot = self.store.view().snapshot();
-        let known = snapshot.get(&row).and_then(|row| Some(row.object().get(&["key"])?.as_str()?.to_owned()));
+        let known = ROTATIONS.get(&self.store.view().snapshot(), CURRENT)?.map(|stored| stored.key);
         let new = all.iter().flat_map(|held| &held.file).find(|key| Some(name_of(key)) == known).cloned();
         let told = match &new {
             Some(new) => next(&all, new, !left_out.is_empty()),
-            None if begin || known.is_some() => return self.make_key(row).await,
+            None if begin || known.is_some() => return self.make_key().await,
             // The answer to the last step was lost.
             None => None,
         };
         let Some((at, order)) = told else {
             if known.is_some() && left_out.is_empty() {
-                self.write(Vec::new(), vec![Op::Delete(row)]).await?;
+                self.write(Vec::new(), vec![ROTATIONS.delete(CURRENT)]).await?;
             }
             return Ok(done(&left_out, &witnesses));
         };
@@ -225,15 +230,13 @@ impl ClusterPaths {
     }
 
     /// Makes the new key. It is in this master's file before anybody hears of it.
-    async fn make_key(&self, row: Key) -> Result<Rotation, StatusError> {
+    async fn make_key(&self) -> Result<Rotation, StatusError> {
         let key = KeyRing::new_line().trim().to_owned();
         let name = name_of(&key);
         let mut keys = self.take(&Order::default()).await?.file;
         keys.push(key);
         self.take(&Order { keys, restart: false }).await?;
-        let object = json!({"metadata": {"name": "current", "uid": format!("key-{name}")}, "key": name});
-        let draft = Draft::encode(&Object::from_value(object).unwrap_or_default());
-        self.write(Vec::new(), vec![Op::Put(row, draft)]).await?;
+        self.write(Vec::new(), vec![ROTATIONS.put_as(CURRENT, &name, &Stored { key: name.clone() })]).await?;
         progress(format!("there is a new key, {name}"))
     }
 

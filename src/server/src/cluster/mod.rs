@@ -38,10 +38,7 @@ use barque_sessions::SessionServer;
 use barque_store::{MasterId, Store, StoreError};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::authority::REPLACEMENTS as CA_ROTATIONS;
-pub(crate) use self::keys::ROTATIONS as KEY_ROTATIONS;
 pub(crate) use self::orders::is_master;
-pub(crate) use self::token::TOKENS as JOIN_TOKENS;
 use crate::backup::Backups;
 use crate::cluster_settings::Active;
 use crate::nodes::NodeStreams;

@@ -9,11 +9,13 @@ use barque_apiserver::{OwnAnswer, RequestContext, User};
 use barque_config::Defaults;
 use barque_pki::Subject;
 use barque_revocation::records::{self, RevokedNode};
-use barque_store::{Draft, Key, Op, Precondition, Snapshot, Store};
+use barque_store::tables::{Table, registry};
+use barque_store::{Key, Op, Precondition, Snapshot, Store};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::StatusCode;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 use tracing::info;
 
@@ -22,8 +24,8 @@ use crate::master_names::MasterNames;
 use crate::sessions;
 
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
-/// One record for each name that has joined by token. Not served by the API.
-const JOINED: &str = "joinednodes.barque";
+/// By node name.
+const JOINED: Table<Joined> = Table::new(registry::JOINED_NODES);
 /// Names that have joined and have no Node.
 const MAX_PENDING: usize = 4096;
 /// Obsolete records that one join deletes.
@@ -33,6 +35,12 @@ const PRUNE_BATCH: usize = 32;
 const SIGNER: &str = "agents.barque/node";
 /// Digits by which requests for the same node are told apart.
 const DIGITS: usize = 10;
+
+#[derive(Serialize, Deserialize)]
+struct Joined {
+    #[serde(default)]
+    readmitted: bool,
+}
 
 fn forbidden(text: impl Into<String>) -> StatusError {
     StatusError::new(Reason::Forbidden, text)
@@ -47,26 +55,23 @@ fn name_taken(name: &str) -> StatusError {
 /// Records that certificates for a name exist, so that the next join revokes them.
 /// A name that an administrator has `readmitted` does not count as pending.
 pub(super) fn put_joined(name: &str, readmitted: bool) -> Op {
-    let record = json!({"metadata": {"name": name, "uid": format!("joined-{name}")}, "readmitted": readmitted});
-    Op::Put(Key::new(JOINED, "", name), Draft::encode(&Object::from_value(record).unwrap_or_default()))
+    JOINED.put(name, &Joined { readmitted })
 }
 
 /// Refuses a new name if `limit` are pending. Otherwise returns deletions of the records of
 /// deleted and revoked nodes, whose revocation guards the name from then on.
 fn prune_joined(snapshot: &Snapshot, joining: &str, limit: usize) -> Result<Vec<Op>, StatusError> {
     let (mut pending, mut obsolete) = (0, Vec::new());
-    for record in snapshot.list(JOINED, None) {
+    for record in JOINED.records(snapshot) {
         let name = &*record.key().object.name;
         if name == joining {
             return Ok(Vec::new());
         }
         if RevokedNode::find(snapshot, name).is_some_and(|revoked| revoked.admitted_keys.is_empty()) {
             obsolete.push(Op::Delete(record.key().clone()));
-        } else if snapshot.find("nodes", "", name).is_none()
-            && record.object().get(&["readmitted"]) != Some(&Value::Bool(true))
-        {
+        } else if snapshot.find("nodes", "", name).is_none() && !JOINED.decode(record)?.readmitted {
             pending += 1;
-            if pending >= limit && snapshot.find(JOINED, "", joining).is_none() {
+            if pending >= limit && JOINED.record(snapshot, joining).is_none() {
                 return Err(forbidden(format!(
                     "{limit} nodes joined but never registered, such as {name}: start their agents, \
                      or revoke them with `barque cluster revoke` and `--force`"
@@ -150,7 +155,7 @@ impl ClusterPaths {
                 }
             }
         }
-        let subject = MasterNames::read(&self.config, &self.store.view().snapshot()).strip(subject);
+        let subject = MasterNames::read(&self.config, &self.store.view().snapshot())?.strip(subject);
         let certificate = self
             .signing_authority()?
             .sign(&asked.request, &subject, now)
@@ -174,7 +179,7 @@ impl ClusterPaths {
             return Ok(());
         }
         let unregistered = || Precondition::Absent(Key::new("nodes", "", name));
-        let key = Key::new(JOINED, "", name);
+        let key = JOINED.key(name);
         let mut ops = prune_joined(&self.store.view().snapshot(), name, MAX_PENDING)?;
         ops.push(put_joined(name, false));
         if self.write(vec![unregistered(), Precondition::Absent(key)], ops).await? {
@@ -214,6 +219,7 @@ impl ClusterPaths {
 
 #[cfg(test)]
 mod tests {
+    use barque_store::Draft;
     use std::time::Duration;
 
     use barque_store::{MemoryStore, RequestId, Txn};

@@ -175,7 +175,7 @@ impl ClusterPaths {
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
         status.problems.extend(failures::problems(&self.store.view().snapshot(), &self.store.members()));
-        status.problems.extend(crate::publish::status::problems(&self.store.view().snapshot(), status.term));
+        status.problems.extend(barque_runtime::loops::problems(&self.store.view().snapshot(), Term(status.term)));
         status.problems.extend(crate::releases::problem(&self.store.view().snapshot(), status.term));
         let usage = self.store.storage_usage();
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });

@@ -96,7 +96,7 @@ impl Loss<'_> {
 
     fn api(&self) -> Option<ResourceReport> {
         let address = self.virtual_ips.api?;
-        let (id, _) = vip::holder(self.snapshot, address)?;
+        let id = vip::holder(self.snapshot, address).ok()??.id;
         let holder = self.members.iter().find(|it| it.member.id == id && it.member.zone == self.zone)?;
         let can_hold =
             |it: &MemberStatus| it.connected && it.member.zone != self.zone && it.member.role != MemberRole::Witness;

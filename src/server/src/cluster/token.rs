@@ -12,15 +12,16 @@ use barque_api::world::World;
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::User;
 use barque_apiserver::http::is_cluster_admin;
-use barque_store::{Draft, Key, Op, Precondition, Record, RequestId, Snapshot, Store, Txn, TxnOutcome};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Op, Precondition, Record, Snapshot, Store};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::{ClusterPaths, WAIT, store_error};
+use super::{ClusterPaths, store_error};
+use crate::records;
 
-/// Where tokens are kept; no kind of the API is stored under it.
-pub(crate) const TOKENS: &str = "jointokens.barque";
+/// By id.
+const TOKENS: Table<Row> = Table::new(registry::JOIN_TOKENS);
 /// Tokens that may exist at once.
 const MAX_TOKENS: usize = 100;
 /// Longest life, in minutes.
@@ -47,48 +48,29 @@ impl Replacement {
 }
 
 /// What is kept of a token.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Row {
+    /// The record's name.
+    #[serde(skip)]
     pub id: String,
     secret_hash: String,
     pub role: Entrant,
     /// Whether somebody must approve each machine that comes with it.
+    #[serde(default)]
     pub approval: bool,
+    #[serde(with = "barque_api::k8s_openapi::jiff::fmt::serde::timestamp::second::required")]
     pub expires: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Replacement>,
     /// Whether a cluster administrator created it.
+    #[serde(default)]
     pub by_admin: bool,
 }
 
-fn key(id: &str) -> Key {
-    Key::new(TOKENS, "", id)
-}
-
 impl Row {
-    fn draft(&self) -> Draft {
-        let mut object = json!({
-            "metadata": {"name": self.id, "uid": format!("token-{}", self.id)},
-            "secretHash": self.secret_hash, "role": self.role, "approval": self.approval,
-            "expires": self.expires.as_second(), "byAdmin": self.by_admin,
-        });
-        if let Some(old) = &self.replaces {
-            object["replaces"] = json!(old);
-        }
-        Draft::encode(&Object::from_value(object).unwrap_or_default())
-    }
-
-    fn of(object: &Object) -> Option<Self> {
-        let text = |field: &str| object.get(&[field]).and_then(Value::as_str);
-        let expires = object.get(&["expires"]).and_then(Value::as_i64)?;
-        Some(Self {
-            id: object.name().to_owned(),
-            secret_hash: text("secretHash")?.to_owned(),
-            role: serde_json::from_value(object.get(&["role"])?.clone()).ok()?,
-            approval: object.get(&["approval"]).and_then(Value::as_bool).unwrap_or(false),
-            expires: Timestamp::from_second(expires).ok()?,
-            replaces: object.get(&["replaces"]).cloned().map(serde_json::from_value).transpose().ok()?,
-            by_admin: object.get(&["byAdmin"]).and_then(Value::as_bool).unwrap_or(false),
-        })
+    fn of(record: &Record) -> Result<Self, DecodeError> {
+        Ok(Self { id: record.key().object.name.to_string(), ..TOKENS.decode(record)? })
     }
 
     fn view(&self) -> TokenView {
@@ -122,15 +104,15 @@ impl Row {
     }
 }
 
-fn rows(snapshot: &Snapshot) -> Vec<Row> {
-    snapshot.list(TOKENS, None).filter_map(|record| Row::of(record.object())).collect()
+fn rows(snapshot: &Snapshot) -> Result<Vec<Row>, DecodeError> {
+    TOKENS.records(snapshot).map(|record| Row::of(record)).collect()
 }
 
 /// What a token is good for now; which part of it is wrong is nobody's
 /// business.
 pub(super) fn check(snapshot: &Snapshot, id: &str, secret: &str, now: Timestamp) -> Result<Row, StatusError> {
     let refused = || StatusError::new(Reason::Unauthorized, "the token is not valid, or has expired");
-    let row = rows(snapshot).into_iter().find(|row| row.id == id).ok_or_else(refused)?;
+    let row = Row::of(TOKENS.record(snapshot, id).ok_or_else(refused)?)?;
     let given = hex::encode(&Sha256::digest(secret.as_bytes()));
     // Both are hashes: how they differ tells nothing about the secret.
     if given != row.secret_hash || row.expires <= now {
@@ -153,10 +135,7 @@ fn make(world: &World, role: Entrant, approval: bool, minutes: u64, authority: S
 
 impl ClusterPaths {
     pub(super) async fn write(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<bool, StatusError> {
-        let request_id = RequestId(self.world.new_request_id());
-        let txn = Txn { request_id, actor_term: None, preconditions, ops };
-        let outcome = self.store.propose(txn, WAIT).await.map_err(store_error)?;
-        Ok(matches!(outcome, TxnOutcome::Committed { .. }))
+        records::commit(&self.store, &self.world, preconditions, ops).await.map_err(store_error)
     }
 
     /// Voters and learners get the CA key, and a witness sees every Secret in the log.
@@ -207,16 +186,16 @@ impl ClusterPaths {
         let (role, replaces) = plan.as_ref().map_or((role, None), |plan| (plan.role, Some(plan.old.clone())));
         let now = self.world.now();
         let (old, good): (Vec<Row>, Vec<Row>) =
-            rows(&self.store.view().snapshot()).into_iter().partition(|row| row.expires <= now);
+            rows(&self.store.view().snapshot())?.into_iter().partition(|row| row.expires <= now);
         if good.len() >= MAX_TOKENS {
             let text = format!("there are {MAX_TOKENS} tokens already: delete some, or wait until they expire");
             return Err(StatusError::new(Reason::Conflict, text));
         }
         let (token, row) = make(&self.world, role, body.approval, body.minutes, authority);
         let row = Row { replaces, by_admin, ..row };
-        let mut ops: Vec<Op> = old.iter().map(|row| Op::Delete(key(&row.id))).collect();
-        ops.push(Op::Put(key(&row.id), row.draft()));
-        if !self.write(vec![Precondition::Absent(key(&row.id))], ops).await? {
+        let mut ops: Vec<Op> = old.iter().map(|row| TOKENS.delete(&row.id)).collect();
+        ops.push(TOKENS.put(&row.id, &row));
+        if !self.write(vec![Precondition::Absent(TOKENS.key(&row.id))], ops).await? {
             return Err(StatusError::new(Reason::Conflict, "another token has the same id: try again"));
         }
         let replaced = plan.map(|plan| ReplacedMachine {
@@ -230,13 +209,13 @@ impl ClusterPaths {
     pub(super) async fn list_tokens(&self, _: &User, _: ListTokens) -> Result<TokenList, StatusError> {
         self.barrier().await?;
         let now = self.world.now();
-        let rows = rows(&self.store.view().snapshot());
+        let rows = rows(&self.store.view().snapshot())?;
         Ok(TokenList { tokens: rows.iter().filter(|row| row.expires > now).map(Row::view).collect() })
     }
 
     pub(super) async fn delete_token(&self, _: &User, request: DeleteToken) -> Result<DeletedToken, StatusError> {
         let id = request.id;
-        if self.write(vec![Precondition::Exists(key(&id))], vec![Op::Delete(key(&id))]).await? {
+        if self.write(vec![Precondition::Exists(TOKENS.key(&id))], vec![TOKENS.delete(&id)]).await? {
             Ok(DeletedToken { id })
         } else {
             Err(StatusError::new(Reason::NotFound, format!("there is no token {id:?}")))

@@ -2,8 +2,10 @@
 
 use barque_admin::token::key_hash;
 use barque_pki::Authority;
-use barque_store::{Limits, MemoryStore};
+use barque_store::{Draft, Key, Limits, MemoryStore, RequestId, Txn};
+use serde_json::json;
 
+use super::super::WAIT;
 use super::*;
 
 #[test]
@@ -29,8 +31,8 @@ fn only_an_administrators_token_takes_an_absent_nodes_name() {
     let absent = Arc::clone(snapshot.find("nodes", "", "n1").unwrap().object());
     for by_admin in [false, true] {
         let row = Row { by_admin, ..make(&world, Entrant::Node, false, 5, "00".repeat(32)).1 };
-        snapshot.stage(&Op::Put(key(&row.id), row.draft()));
-        let stored = Row::of(snapshot.find(TOKENS, "", &row.id).unwrap().object()).unwrap();
+        snapshot.stage(&TOKENS.put(&row.id, &row));
+        let stored = Row::of(TOKENS.record(&snapshot, &row.id).unwrap()).unwrap();
         assert_eq!(stored.may_take_absent(&absent, world.now()), by_admin);
         assert!(!stored.may_take_absent(&node, world.now()));
     }
@@ -55,15 +57,18 @@ fn only_the_authority_that_the_token_names_is_trusted() {
 async fn a_token_is_good_until_it_expires_and_only_with_its_secret() {
     let (world, store) = (World::system(), MemoryStore::new(Limits::default()));
     let (token, row) = make(&world, Entrant::Node, true, 1, "00".repeat(32));
-    let txn = Txn {
-        request_id: RequestId(1),
-        actor_term: None,
-        preconditions: vec![],
-        ops: vec![Op::Put(key(&row.id), row.draft())],
-    };
+    let txn =
+        Txn { request_id: RequestId(1), actor_term: None, preconditions: vec![], ops: vec![TOKENS.put(&row.id, &row)] };
     store.propose(txn, WAIT).await.unwrap();
     let snapshot = store.view().snapshot();
-    let stored = String::from_utf8_lossy(snapshot.find(TOKENS, "", &row.id).unwrap().bytes()).into_owned();
+    let stored = String::from_utf8_lossy(TOKENS.record(&snapshot, &row.id).unwrap().bytes()).into_owned();
+    let (id, expires, hash) = (&row.id, row.expires.as_second(), &row.secret_hash);
+    let metadata =
+        format!(r#""metadata":{{"name":"{id}","uid":"token-{id}","resourceVersion":"{}"}}"#, snapshot.revision());
+    let released = format!(
+        r#"{{"approval":true,"byAdmin":false,"expires":{expires},{metadata},"role":"node","secretHash":"{hash}"}}"#
+    );
+    assert_eq!(stored, released);
     assert!(!stored.contains(&token.secret), "the secret is stored");
     let now = world.now();
     let found = check(&snapshot, &token.id, &token.secret, now).unwrap();
