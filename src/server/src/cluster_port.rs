@@ -107,7 +107,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::threads::Threads;
+    use barque_master::threads::Threads;
 
     /// The runtime of this test has one thread, and is kept from using it.
     #[tokio::test]

@@ -8,6 +8,7 @@ use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
+use barque_certificates::signers::Signers;
 use barque_config::{ConfigError, Defaults, ServerConfig, switched_off};
 use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
 use barque_pki::certificates::Certificates;
@@ -16,7 +17,6 @@ use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, 
 use barque_sessions::{MachineMonitor, SessionOptions};
 
 use crate::outside::{AskedMetrics, AskedNamespaces, AskedOwners};
-use crate::signers::Signers;
 
 /// What a master hears from others, and no log keeps.
 pub struct Heard {
@@ -75,7 +75,7 @@ pub fn all(
     };
     duties.insert(0, scheduler(config.scheduler.options()?));
     duties.push(fencing);
-    duties.push(crate::acme::duty(config));
+    duties.push(barque_acme::duty(config));
     duties.push(Arc::new(Bootstrap {
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },
@@ -84,8 +84,8 @@ pub fn all(
     duties.push(Arc::new(CleanupFinalizer { serves, adds: serves && config.defaults >= Defaults::V3 }));
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
-    duties.push(crate::releases::duty(pipeline));
-    duties.push(crate::cluster_settings::undo::duty(store));
+    duties.push(barque_releases::duty(pipeline));
+    duties.push(barque_cluster_settings::undo::duty(store));
     Ok(duties)
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use barque_api::world::World;
 use barque_apiserver::http::SharedRegistry;
+use barque_backup_service as backup;
 use barque_config::ServerConfig;
 use barque_pki::certificates;
 use barque_process::files;
@@ -20,8 +21,6 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
-
-use crate::backup;
 
 /// Names under [`SessionMetrics::values`] that go up and down.
 const SESSION_GAUGES: &[&str] = &["sessions_open"];
@@ -42,8 +41,8 @@ pub fn register(
     store.register_metrics(&mut registry);
     barque_runtime::metrics::register(&mut registry);
     barque_scheduler::metrics::register(&mut registry);
-    crate::acme::metrics::register(&mut registry);
-    crate::publish::metrics::register(&mut registry);
+    barque_acme::metrics::register(&mut registry);
+    barque_publish::metrics::register(&mut registry);
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("barque_build", "Build information", build);
     registry.register("barque_backup_failures", "Scheduled backups that failed", backup::FAILURES.clone());
@@ -62,8 +61,8 @@ pub fn register(
     registry.register_collector(Box::new(Process { started: world.now().as_second() }));
     registry.register_collector(Box::new(Objects(store.clone())));
     registry.register_collector(Box::new(Sessions(sessions)));
-    registry.register_collector(Box::new(crate::cluster_settings::metrics::Differences(store.clone())));
-    registry.register_collector(Box::new(crate::unique_pods::Metrics(store.clone())));
+    registry.register_collector(Box::new(barque_cluster_settings::metrics::Differences(store.clone())));
+    registry.register_collector(Box::new(barque_admin_server::unique_pods::Metrics(store.clone())));
     registry.register_collector(Box::new(Expirations(config.clone())));
 }
 
@@ -210,7 +209,7 @@ struct Expirations(ServerConfig);
 impl Collector for Expirations {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let ends = Family::<CertificateLabel, Gauge>::default();
-        for shown in certificates::shown(&self.0).into_iter().chain(crate::kubeconfigs::shown()) {
+        for shown in certificates::shown(&self.0).into_iter().chain(barque_certificates::kubeconfigs::shown()) {
             let gauge = ends.get_or_create_owned(&CertificateLabel { certificate: shown.role });
             let end = shown.certificate.not_after.as_second();
             if gauge.get() == 0 || gauge.get() > end {

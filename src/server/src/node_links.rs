@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_master::member_endpoint::member_endpoint;
+use barque_master::sessions::Group;
 use barque_pki::certificates::Certificates;
 use barque_proto::v1::ProbeRequest;
 use barque_proto::v1::probes_client::ProbesClient;
@@ -21,9 +23,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Channel;
 use tracing::warn;
-
-use crate::member_endpoint::member_endpoint;
-use crate::sessions::Group;
 
 /// How often the relay learns who leads, and Raft the state of the links.
 const REPORT_PERIOD: Duration = Duration::from_millis(250);

@@ -8,12 +8,11 @@ use std::time::Duration;
 use barque_apiserver::auth::token::Issuers;
 use barque_apiserver::{Authenticator, Pipeline};
 use barque_config::ServerConfig;
+use barque_master::access::{self, AccessError};
 use barque_process::errors;
 use barque_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-
-use crate::access::{self, AccessError};
 
 /// Pause between looks at a file.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -42,7 +41,7 @@ async fn watch(path: &Path, token: &CancellationToken, mut take: impl FnMut() ->
 pub async fn tokens(config: ServerConfig, identity: Arc<Authenticator>, token: CancellationToken) {
     let Some(path) = &config.auth.token_file else { return };
     let take = || {
-        identity.set_tokens(crate::policy_files::tokens(path).map_err(|error| errors::chain(&error))?);
+        identity.set_tokens(barque_master::policy_files::tokens(path).map_err(|error| errors::chain(&error))?);
         Ok(())
     };
     watch(path, &token, take).await;

@@ -5,13 +5,32 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_acme::challenges::ChallengePaths;
+use barque_admin_server::cluster::{ClusterPaths, is_master};
+use barque_admin_server::leadership::{LeaderEvents, LeadershipPage};
+use barque_admin_server::upgrades::{self, UpgradePaths};
+use barque_admin_server::volumes::VolumePaths;
 use barque_api::world::World;
 use barque_apiserver::audit::{Audit, FileOptions, FileSink};
 use barque_apiserver::http::SharedRegistry;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, Router, ServerOptions, serve};
+use barque_backup_service::{self as backup, BackupPaths, Backups};
+use barque_certificates::kubeconfigs::Kubeconfigs;
+use barque_certificates::renewals::{CertificatesPage, Issuer, ReservedNames};
+use barque_cluster_settings::{Active, Gate, Loaded, Loader, Reconciler, standby};
 use barque_config::cluster_settings::ClusterSettings;
 use barque_config::{ServerConfig, overrides, switched_off};
+use barque_master::access;
+use barque_master::announce;
+use barque_master::error::ServerError;
+use barque_master::master_names;
+use barque_master::nodes::NodeStreams;
+use barque_master::readiness::{self, Readiness};
+use barque_master::replica::{check_certificate, form, open, replica_options_with};
+use barque_master::sessions;
+use barque_master::threads::Threads;
+use barque_master::vip::VirtualIp;
 use barque_pki::certificates::{self, Certificates};
 use barque_pki::tls;
 use barque_process::pidfile::PidFile;
@@ -26,26 +45,16 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing::{info, warn};
 
-use crate::acme::challenges::ChallengePaths;
 use crate::aggregation::Aggregation;
-use crate::backup::{self, BackupPaths, Backups};
-use crate::cluster::{ClusterPaths, is_master};
-use crate::cluster_settings::{Active, Gate, Loaded, Loader, Reconciler, standby};
-use crate::error::ServerError;
-use crate::kubeconfigs::Kubeconfigs;
-use crate::leadership::{LeaderEvents, LeadershipPage};
+use crate::cluster_port;
+use crate::duties;
+use crate::metrics;
 use crate::node_access::Reviewer;
-use crate::nodes::NodeStreams;
-use crate::readiness::{self, Readiness};
-use crate::renewals::{CertificatesPage, Issuer, ReservedNames};
-use crate::replica::{check_certificate, form, open, replica_options_with};
-use crate::threads::Threads;
+use crate::otlp;
+use crate::reload;
 use crate::tokens::PodTokenIssuer;
-use crate::upgrades::{self, UpgradePaths};
 use crate::usage::UsageMetrics;
-use crate::vip::VirtualIp;
-use crate::volumes::VolumePaths;
-use crate::{access, announce, cluster_port, duties, master_names, metrics, otlp, reload, sessions, witness};
+use crate::witness;
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
 /// admission may delay a heartbeat. A second one applies while the first talks, but
@@ -121,7 +130,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     tokio::spawn(parent::watch(token.clone()));
 
     master_names::ensure_in_certificate(&config, &World::system())?;
-    crate::policy_files::check_pem(&config)?;
+    barque_master::policy_files::check_pem(&config)?;
     let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
@@ -211,7 +220,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
-    all.push(Arc::new(crate::publish::Publisher::new(&config, store.clone(), machines.clone())));
+    all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     all.push(duties::load_balancers(&config, store.clone(), machines));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
@@ -411,7 +420,7 @@ fn api_options(config: &ServerConfig) -> ServerOptions {
 
 fn audit(config: &ServerConfig, registry: &SharedRegistry) -> Result<Option<Audit>, ServerError> {
     let Some(audit) = &config.audit else { return Ok(None) };
-    let policy = crate::policy_files::audit(&barque_config::Source::read(&audit.policy_file, &[])?)?;
+    let policy = barque_master::policy_files::audit(&barque_config::Source::read(&audit.policy_file, &[])?)?;
     let options = FileOptions {
         path: audit.log_file.clone(),
         max_bytes: audit.max_size_mib.max(1) << 20,

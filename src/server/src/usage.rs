@@ -9,6 +9,7 @@ use barque_api::quantity::Quantity;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
 use barque_apiserver::Measurements;
+use barque_master::member_endpoint::member_endpoint;
 use barque_pki::certificates::Certificates;
 use barque_pki::tls::TlsError;
 use barque_proto::v1::sessions_client::SessionsClient;
@@ -22,8 +23,6 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
-
-use crate::member_endpoint::member_endpoint;
 
 /// How long a leader's answer is used again.
 const FRESH: Duration = Duration::from_secs(3);

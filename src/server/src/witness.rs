@@ -5,7 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin_server::upgrades;
 use barque_config::ServerConfig;
+use barque_master::error::ServerError;
+use barque_master::replica;
+use barque_master::sessions;
 use barque_node::masters::Masters;
 use barque_node::options::Tls;
 use barque_node::renewal;
@@ -18,8 +22,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::error::ServerError;
-use crate::{cluster_port, replica, sessions, upgrades};
+use crate::cluster_port;
 
 /// Between two questions to masters whether the certificate is due.
 const ASK_PERIOD: Duration = Duration::from_mins(1);

@@ -1,0 +1,260 @@
+//! One attempt to get a certificate: places an order or resumes the stored one, and records the outcome.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::world::format_time;
+use barque_config::{AcmeConfig, DnsUpdateConfig};
+use barque_model::backoff::Backoff;
+use barque_pki::{inspect, request};
+use barque_process::errors::chain;
+use barque_publish::dns_update::DnsClient;
+use barque_runtime::{DutyContext, EventType, record_event};
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
+};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::account::Accounts;
+use super::challenges::CHALLENGES;
+use super::error::{Error, describe};
+use super::state::{Certificate, OpenOrder, State};
+use super::wanted::{Method, Wanted, domain};
+use super::{challenges, metrics, secrets};
+
+/// Not counting the wait for DNS propagation.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(5);
+/// Between two reads of an order.
+const POLL: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
+/// Stands in for a backoff that could not be stored.
+const UNSAVED_PAUSE: Duration = Duration::from_mins(1);
+
+/// What the attempts of one term share.
+pub struct Issuer {
+    context: DutyContext,
+    config: AcmeConfig,
+    dns: Option<DnsUpdateConfig>,
+    accounts: Accounts,
+}
+
+impl Issuer {
+    pub fn new(context: DutyContext, config: AcmeConfig, dns: Option<DnsUpdateConfig>) -> Self {
+        Self { context, config, dns, accounts: Accounts::default() }
+    }
+
+    /// A client with the current content of the key file.
+    pub fn dns(&self) -> Result<DnsClient, Error> {
+        Ok(DnsClient::new(self.dns.as_ref().ok_or(Error::NoDns)?, self.context.world.clone())?)
+    }
+
+    /// Leaves a certificate or the time of the next attempt in the state. It may be dropped at any point.
+    pub async fn attempt(self: Arc<Self>, wanted: Wanted) {
+        let limit = ATTEMPT_TIMEOUT + self.config.dns_propagation();
+        let outcome = timeout(limit, self.obtain(&wanted)).await.unwrap_or(Err(Error::Timeout));
+        metrics::count_attempt(outcome.as_ref().err().map(Error::failure));
+        if let Err(error) = outcome {
+            self.record_failure(&wanted, error).await;
+        }
+    }
+
+    async fn obtain(&self, wanted: &Wanted) -> Result<(), Error> {
+        let account = self.accounts.open(&self.context, &self.config, &wanted.server).await?;
+        let outcome = self.complete(&account, wanted).await;
+        if outcome.as_ref().is_err_and(Error::is_unknown_account) {
+            self.accounts.forget(&self.context, &wanted.server, account.id()).await?;
+        }
+        outcome
+    }
+
+    async fn complete(&self, account: &Account, wanted: &Wanted) -> Result<(), Error> {
+        let (mut order, mut open) = match State::load(&self.context, wanted).order {
+            Some(open) => (account.order(open.url.clone()).await?, open),
+            None => self.place(account, wanted).await?,
+        };
+        if order.state().status == OrderStatus::Pending {
+            self.publish_responses(&mut order, &mut open, wanted).await?;
+            start_validations(&mut order, wanted.method).await?;
+        }
+        let pem = finish(&mut order, &open.key, &wanted.hosts).await?;
+        // A CA may have given the same order to another namespace with the same hosts, which finalized it first.
+        let is_ours = inspect::is_pair(pem.as_bytes(), open.key.as_bytes());
+        let inspected = inspect::first(&pem).filter(|_| is_ours).ok_or(Error::WrongKey)?;
+        self.remove_txt_records(&open).await;
+
+        let (expires, mut state) = (inspected.not_after, State::load(&self.context, wanted));
+        state.succeed(Certificate { chain: pem, key: open.key }, inspected, self.context.world.now());
+        state.save(&self.context, wanted).await?;
+        info!(namespace = wanted.namespace, hosts = ?wanted.hosts, %expires, "got a certificate by ACME");
+        Ok(())
+    }
+
+    async fn place(&self, account: &Account, wanted: &Wanted) -> Result<(Order, OpenOrder), Error> {
+        // Counted first: a former leader, or one that cannot write, orders nothing.
+        let mut state = State::load(&self.context, wanted);
+        state.count_order(self.context.world.now());
+        state.save(&self.context, wanted).await?;
+
+        let key = request::new_key()?;
+        let identifiers: Vec<Identifier> = wanted.hosts.iter().cloned().map(Identifier::Dns).collect();
+        let order = account.new_order(&NewOrder::new(&identifiers)).await?;
+        let open = OpenOrder { url: order.url().to_owned(), key, ..OpenOrder::default() };
+        self.save_order(&open, wanted).await?;
+        Ok((order, open))
+    }
+
+    async fn save_order(&self, open: &OpenOrder, wanted: &Wanted) -> Result<(), Error> {
+        let mut state = State::load(&self.context, wanted);
+        if state.order.replace(open.clone()).is_none() {
+            state.interruptions = 0;
+        }
+        Ok(state.save(&self.context, wanted).await?)
+    }
+
+    /// Puts the response to each open challenge where the CA will look for it.
+    async fn publish_responses(&self, order: &mut Order, open: &mut OpenOrder, wanted: &Wanted) -> Result<(), Error> {
+        let (mut ops, mut txt_records) = (Vec::new(), Vec::new());
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status != AuthorizationStatus::Pending {
+                continue;
+            }
+            let host = authorization.identifier().to_string();
+            // The CA does not get to choose which names are written.
+            let is_ordered = wanted.hosts.iter().any(|ordered| domain(ordered) == domain(&host));
+            let Some(challenge) = authorization.challenge(challenge_type(wanted.method)) else {
+                return Err(Error::NoChallenge(host));
+            };
+            let response = challenge.key_authorization();
+            match wanted.method {
+                Method::Http01 if challenges::is_token(&challenge.token) => {
+                    open.tokens.insert(challenge.token.clone());
+                    ops.push(CHALLENGES.put(&challenge.token, &response.as_str().to_owned()));
+                }
+                Method::Dns01 if is_ordered => {
+                    txt_records.push((format!("_acme-challenge.{}", domain(&host)), response.dns_value()));
+                }
+                Method::Http01 | Method::Dns01 => return Err(Error::NoChallenge(host)),
+            }
+        }
+        // Listed in the state first, so that whoever leads later can remove them.
+        open.txt_records.extend(txt_records.iter().cloned());
+        self.save_order(open, wanted).await?;
+        if !self.context.commit(Vec::new(), ops).await? {
+            return Err(Error::NotLeader);
+        }
+        if !txt_records.is_empty() {
+            let dns = self.dns()?;
+            for (name, value) in &txt_records {
+                dns.add_txt(name, value).await?;
+            }
+            sleep(self.config.dns_propagation()).await;
+        }
+        Ok(())
+    }
+
+    /// A failure is only logged: a leftover record disturbs no later validation.
+    pub async fn remove_txt_records(&self, open: &OpenOrder) {
+        for (name, value) in &open.txt_records {
+            let removed = match self.dns() {
+                Ok(dns) => dns.remove_txt(name, value).await.map_err(Error::from),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = removed {
+                warn!(record = %name, error = chain(&error), "cannot remove the TXT records of an ACME order");
+                return;
+            }
+        }
+    }
+
+    async fn record_failure(&self, wanted: &Wanted, error: Error) {
+        let (now, mut state) = (self.context.world.now(), State::load(&self.context, wanted));
+        let open = state.order.clone();
+        let retry_at = format_time(state.fail(error.failure(), error.retry_after(now), now));
+        let cause = chain(&error);
+        warn!(namespace = wanted.namespace, hosts = ?wanted.hosts, error = cause, retry_at, "an ACME order failed");
+        if let Some(ended) = open.filter(|_| state.order.is_none()) {
+            self.remove_txt_records(&ended).await;
+        }
+        let message = format!(
+            "{}: {cause}. The next attempt is at {retry_at}, or when Secret {}/{} is deleted",
+            wanted.title(),
+            secrets::SYSTEM,
+            wanted.state
+        );
+        // The controller repeats the Event from the state, because the wait can outlast it.
+        state.last_failure = Some(message.clone());
+        if let Err(error) = state.save(&self.context, wanted).await {
+            warn!(secret = wanted.state, %error, "cannot store the backoff of an ACME order");
+            for note in wanted.events(EventType::Warning, "CertificateFailed", &message) {
+                record_event(&self.context, secrets::NAME, note).await;
+            }
+            sleep(UNSAVED_PAUSE).await;
+        }
+    }
+}
+
+fn challenge_type(method: Method) -> ChallengeType {
+    match method {
+        Method::Http01 => ChallengeType::Http01,
+        Method::Dns01 => ChallengeType::Dns01,
+    }
+}
+
+async fn start_validations(order: &mut Order, method: Method) -> Result<(), Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status != AuthorizationStatus::Pending {
+            continue;
+        }
+        let Some(mut challenge) = authorization.challenge(challenge_type(method)) else { continue };
+        if challenge.status == ChallengeStatus::Pending {
+            // Some CAs refuse this once a former leader has started it. So it does not end the order: the
+            // next attempt reads the order again.
+            challenge.set_ready().await.map_err(|error| match Error::from(error) {
+                Error::Refused(refusal) => Error::Start(refusal),
+                other => other,
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Follows an order from any status to its certificate chain. The caller bounds the time.
+async fn finish(order: &mut Order, key: &str, hosts: &[String]) -> Result<String, Error> {
+    let mut pause = Duration::ZERO;
+    loop {
+        let status = order.state().status;
+        match status {
+            OrderStatus::Pending | OrderStatus::Processing => {}
+            OrderStatus::Ready => {
+                let csr = request::for_names(key, hosts)?;
+                order.finalize_csr(&csr).await?;
+            }
+            OrderStatus::Valid => {
+                if let Some(pem) = order.certificate().await? {
+                    return Ok(pem);
+                }
+            }
+            OrderStatus::Invalid => return Err(why_invalid(order).await),
+        }
+        pause = POLL.next(pause);
+        sleep(pause).await;
+        order.refresh().await?;
+    }
+}
+
+/// CAs put the cause into the failed challenge, and not always into the order.
+async fn why_invalid(order: &mut Order) -> Error {
+    let fallback =
+        order.state().error.as_ref().map_or_else(|| "it has expired, or the CA gives no reason".to_owned(), describe);
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
+            return Error::Validation { host: authorization.identifier().to_string(), detail: describe(problem) };
+        }
+    }
+    Error::InvalidOrder(fallback)
+}

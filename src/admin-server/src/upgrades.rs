@@ -1,0 +1,125 @@
+//! `/barque/v1/upgrade`: passes the actions of `barque cluster upgrade` on to members and
+//! agents. The command decides the order; a master only keeps two members from restarting at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_admin::routes::UpgradeAction;
+use barque_api::world::World;
+use barque_api::{Reason, StatusError};
+use barque_apiserver::{OwnAnswer, User};
+use barque_master::member_endpoint::member_endpoint;
+use barque_master::nodes::NodeStreams;
+use barque_master::restart_lock;
+use barque_pki::certificates::Certificates;
+use barque_process::errors;
+use barque_raft::{Member, MemberRole, RaftStore};
+use barque_upgrade::rpc::{self, UpgradeService};
+use barque_upgrade::{Action, Upgrader};
+use bytes::Bytes;
+use reqwest::StatusCode;
+use serde_json::{Value, json};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(55);
+const LOCK_PURPOSE: &str = "upgrade";
+/// How long a member may take to stop and start, on top of its trial.
+const RESTART_TIME: Duration = Duration::from_mins(3);
+
+/// A member's side, for its cluster port. Witnesses have masters' certificates too, and are refused.
+pub fn service(upgrader: &Arc<Upgrader>, store: &RaftStore) -> UpgradeService {
+    let store = store.clone();
+    UpgradeService::new(Arc::clone(upgrader), move |request: &Request<()>| {
+        let chain = request.peer_certs();
+        let caller = barque_raft::master_of(chain.as_deref().map(Vec::as_slice)).ok();
+        if store.members().iter().any(|member| Some(member.id) == caller && member.role != MemberRole::Witness) {
+            Ok(())
+        } else {
+            Err(Status::permission_denied("only current masters may upgrade a member"))
+        }
+    })
+}
+
+/// See the module.
+pub struct UpgradePaths {
+    pub store: RaftStore,
+    pub nodes: Arc<NodeStreams>,
+    pub certificates: Certificates,
+    pub upgrader: Arc<Upgrader>,
+    pub world: World,
+}
+
+impl UpgradePaths {
+    /// The handler. It relays the report undecoded: the service may be of a later version.
+    pub async fn act(&self, user: &User, request: UpgradeAction) -> Result<OwnAnswer, StatusError> {
+        let UpgradeAction { kind, name, action, parameters, body } = request;
+        if kind != "masters" && kind != "nodes" {
+            return Ok(OwnAnswer::NotFound);
+        }
+        let action = Action::new(&action, &parameters).map_err(|error| StatusError::bad_request(error.to_string()))?;
+        if action.is_notable() {
+            tracing::info!(user = %user.name, %kind, name = ?name, %action, "upgrade step requested");
+        }
+        let report = if kind == "nodes" {
+            call(self.nodes.channel(&name).await?, &action, body.0).await?
+        } else {
+            self.on_member(&name, action, body.0).await?
+        };
+        Ok(OwnAnswer::Json(StatusCode::OK, report))
+    }
+
+    async fn on_member(&self, name: &str, action: Action, data: Bytes) -> Result<Value, StatusError> {
+        let member = self.store.members().into_iter().find(|member| member.name == name);
+        let member = member.ok_or_else(|| StatusError::bad_request(format!("there is no member {name:?}")))?;
+        let downtime = match &action {
+            Action::Try { seconds, .. } => Some(RESTART_TIME + Duration::from_secs(u64::from(*seconds))),
+            Action::Restart(_) => Some(RESTART_TIME),
+            _ => None,
+        };
+        if let Some(ttl) = downtime {
+            let locked = restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl).await;
+            locked.map_err(|blocked| StatusError::new(Reason::TooManyRequests, errors::chain(&blocked)))?;
+        }
+        // The command sends these to a member that is back, with whichever binary.
+        let is_back = matches!(action, Action::Confirm(_) | Action::Log | Action::Discard);
+        let result = self.send(&member, action, data).await;
+        let stays_up = downtime.is_some() && result.as_ref().is_err_and(|error| error.reason == Reason::Conflict);
+        if stays_up || (is_back && result.is_ok()) {
+            let released = restart_lock::release(&self.store, &self.world, member.id, LOCK_PURPOSE).await;
+            released.map_err(|error| StatusError::new(Reason::ServiceUnavailable, error.to_string()))?;
+        }
+        result
+    }
+
+    async fn send(&self, member: &Member, action: Action, data: Bytes) -> Result<Value, StatusError> {
+        if member.id == self.store.id() {
+            let report = Arc::clone(&self.upgrader).perform(action, data).await;
+            return report.map(|report| json!(report)).map_err(|status| refused(&status));
+        }
+        let endpoint = member_endpoint(&self.certificates, member).map_err(|error| unreachable(&error))?;
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
+        let channel = endpoint.connect().await.map_err(|error| unreachable(&error))?;
+        call(channel, &action, data).await
+    }
+}
+
+async fn call(channel: Channel, action: &Action, data: Bytes) -> Result<Value, StatusError> {
+    let result = tokio::time::timeout(CALL_TIMEOUT, rpc::call(channel, action, data)).await;
+    result.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| refused(&status))
+}
+
+fn unreachable(error: &dyn std::error::Error) -> StatusError {
+    StatusError::new(Reason::ServiceUnavailable, format!("it does not respond: {}", errors::chain(error)))
+}
+
+fn refused(status: &Status) -> StatusError {
+    let (reason, message) = match status.code() {
+        Code::Unimplemented => (Reason::NotImplemented, "it is too old or simulated"),
+        Code::FailedPrecondition | Code::InvalidArgument => (Reason::Conflict, status.message()),
+        Code::ResourceExhausted => (Reason::TooManyRequests, status.message()),
+        _ => (Reason::ServiceUnavailable, status.message()),
+    };
+    StatusError::new(reason, message)
+}
