@@ -8,163 +8,6 @@ use std::process::Command;
 use barque_tests::{process, workspace_root};
 use serde_json::Value;
 
-/// Who may depend on which other members; see `docs/ARCHITECTURE.md`.
-const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
-    ("api", &["cel", "input", "model"]),
-    ("cel", &[]),
-    ("compose", &["api", "cel", "input"]),
-    ("faults", &[]),
-    ("history", &[]),
-    ("eviction", &["api"]),
-    ("input", &[]),
-    ("mounts", &[]),
-    ("netns", &["process"]),
-    ("proto", &[]),
-    ("store", &["faults", "model"]),
-    ("raft", &["faults", "model", "proto", "store"]),
-    ("revocation", &["model", "store"]),
-    ("routes", &["model"]),
-    ("runtime", &["api", "faults", "model", "store"]),
-    (
-        "apiserver",
-        &["api", "cel", "console-page", "faults", "pipeline", "revocation", "routes", "runtime", "store", "tls"],
-    ),
-    ("scheduler", &["api", "faults", "input", "model", "runtime", "store"]),
-    ("controllers", &["api", "faults", "model", "runtime", "settings", "store"]),
-    ("sessions", &["api", "faults", "network", "proto", "revocation", "runtime", "store"]),
-    ("cgroups", &["mounts", "process"]),
-    ("dns", &["model", "process"]),
-    ("images", &["input", "process"]),
-    ("csi", &["api", "model", "mounts", "process"]),
-    ("devices", &["api", "process"]),
-    (
-        "agent",
-        &[
-            "api", "cgroups", "csi", "devices", "dns", "eviction", "faults", "images", "input", "kubelet", "model",
-            "mounts", "network", "node", "process", "proto", "settings", "tls", "upgrade", "watchdog",
-        ],
-    ),
-    ("network", &["input", "model", "process"]),
-    ("kubeconfig", &["input"]),
-    ("kubelet", &[]),
-    ("process", &["input"]),
-    ("tls", &[]),
-    ("upgrade", &["model", "process"]),
-    ("watchdog", &["process"]),
-    ("config", &["apiserver", "controllers", "input", "node", "process", "raft", "scheduler", "settings"]),
-    ("backup", &["model", "outbound", "process", "raft", "settings"]),
-    ("balancer", &["api", "network", "runtime", "settings"]),
-    ("pki", &["model", "pipeline", "process", "raft", "settings", "tls"]),
-    ("admin", &["api", "kubeconfig", "model", "pki", "process", "routes", "settings", "tls", "upgrade"]),
-    ("operations", &["admin", "api", "process", "upgrade"]),
-    ("console", &["admin", "console-page", "model", "process"]),
-    (
-        "server",
-        &[
-            "admin",
-            "api",
-            "apiserver",
-            "backup",
-            "balancer",
-            "config",
-            "controllers",
-            "kubelet",
-            "model",
-            "mounts",
-            "network",
-            "node",
-            "outbound",
-            "pki",
-            "process",
-            "proto",
-            "raft",
-            "revocation",
-            "runtime",
-            "scheduler",
-            "sessions",
-            "store",
-            "tls",
-            "upgrade",
-        ],
-    ),
-    (
-        "devtools",
-        &[
-            "admin", "agent", "api", "config", "history", "mounts", "netns", "network", "pki", "process", "proto",
-            "raft",
-        ],
-    ),
-    (
-        "install",
-        &[
-            "admin", "agent", "api", "backup", "config", "devices", "mounts", "network", "pki", "process", "raft",
-            "server", "store", "watchdog",
-        ],
-    ),
-    (
-        "barque",
-        &[
-            "admin",
-            "agent",
-            "api",
-            "backup",
-            "compose",
-            "config",
-            "console",
-            "devtools",
-            "dns",
-            "faults",
-            "input",
-            "install",
-            "operations",
-            "pki",
-            "process",
-            "raft",
-            "revocation",
-            "runtime",
-            "scheduler",
-            "server",
-            "store",
-            "upgrade",
-            "watchdog",
-        ],
-    ),
-    ("node", &["api", "eviction", "images", "input", "network", "process", "proto", "settings", "tls", "watchdog"]),
-    ("model", &[]),
-    ("console-page", &[]),
-    (
-        "pipeline",
-        &["api", "cel", "faults", "input", "kubeconfig", "model", "outbound", "revocation", "runtime", "store"],
-    ),
-    ("outbound", &["process"]),
-    ("settings", &["input", "model", "network", "process"]),
-    // Black boxes: they must not link what they test.
-    ("prerequisites", &[]),
-    ("tests", &["mounts", "netns", "prerequisites"]),
-    ("bench", &["network", "tests"]),
-    ("fuzz", &["api", "apiserver", "backup", "cel", "proto", "raft", "sessions", "store"]),
-    // Names of places and bugs only: its binary under test is another one.
-    ("jepsen", &["faults", "history", "netns", "tests"]),
-    (
-        "simulation",
-        &[
-            "agent",
-            "api",
-            "controllers",
-            "faults",
-            "history",
-            "pipeline",
-            "proto",
-            "raft",
-            "runtime",
-            "scheduler",
-            "sessions",
-            "store",
-        ],
-    ),
-    ("paths", &["api", "apiserver", "raft", "runtime", "scheduler", "store"]),
-];
-
 /// Dependencies that only certain members may name.
 const ONLY: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
@@ -190,6 +33,15 @@ const LAYERED: &[&str] = &[
     "barque",
     "operations",
     "agent",
+    "master",
+    "publish",
+    "acme",
+    "releases",
+    "cluster-settings",
+    "backup-service",
+    "restore",
+    "certificates",
+    "admin-server",
 ];
 
 /// What may lie at the top of the repository.
@@ -283,8 +135,12 @@ fn dependencies(package: &Value, dev: bool) -> BTreeSet<String> {
 #[test]
 fn dependencies_follow_the_table() {
     let metadata = metadata();
-    let table: BTreeMap<_, BTreeSet<_>> =
-        MAY_DEPEND_ON.iter().map(|(name, allowed)| (*name, allowed.iter().copied().collect())).collect();
+    let architecture = std::fs::read_to_string(workspace_root().join("docs/ARCHITECTURE.md")).unwrap();
+    let rows = architecture.lines().filter_map(|line| match line.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+        ["", _, package, _, allowed, ""] => Some((short(package), allowed.split(", ").collect())),
+        _ => None,
+    });
+    let table: BTreeMap<&str, BTreeSet<&str>> = rows.collect();
     let packages = metadata["packages"].as_array().unwrap();
     let members: BTreeSet<_> = packages.iter().map(|package| package["name"].as_str().unwrap()).collect();
     let mut problems = Vec::new();
@@ -360,6 +216,21 @@ fn sibling_modules_form_no_cycles() {
         }
     }
     assert!(edges.is_empty(), "imports in a cycle: {edges:?}");
+}
+
+/// Keeps out internal records that a restore knows nothing about.
+#[test]
+fn only_the_registry_names_internal_tables() {
+    let table = regex::Regex::new(r#""[a-z]+\.barque""#).unwrap();
+    let sources = files().into_iter().filter(|path| path.starts_with("src") && path.extension() == Some("rs".as_ref()));
+    let naming: Vec<PathBuf> = sources
+        .filter(|path| {
+            let text = std::fs::read_to_string(workspace_root().join(path)).unwrap();
+            let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+            !path.to_string_lossy().ends_with("tests.rs") && table.is_match(product)
+        })
+        .collect();
+    assert_eq!(naming, [Path::new("src/store/src/tables/registry.rs")]);
 }
 
 /// Keeps out versions given twice and members that go their own way.

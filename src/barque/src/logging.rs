@@ -6,10 +6,23 @@ use tracing_subscriber::EnvFilter;
 /// Crates whose modules had the log target `barque::MODULE` in earlier releases.
 const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config"];
 
+/// The crates that hold former modules of `barque_server`: one module each, or several.
+const SERVER_PARTS: &[(&str, Option<&str>)] = &[
+    ("barque_acme", Some("acme")),
+    ("barque_backup_service", Some("backup")),
+    ("barque_cluster_settings", Some("cluster_settings")),
+    ("barque_publish", Some("publish")),
+    ("barque_releases", Some("releases")),
+    ("barque_restore", Some("restore")),
+    ("barque_admin_server", None),
+    ("barque_certificates", None),
+    ("barque_master", None),
+];
+
 /// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
 const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
 
-/// Repeats each `barque::MODULE` and `barque_apiserver` directive for the crates that may hold that module.
+/// Repeats each directive of an earlier release for the crates that may hold that module.
 fn with_moved_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque::")) {
@@ -18,6 +31,18 @@ fn with_moved_targets(filter: &str) -> String {
     }
     for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque_apiserver")) {
         directives.push(format!("barque_pipeline{rest}"));
+    }
+    let named: Vec<String> =
+        directives.iter().map(String::as_str).chain(filter.split(',')).map(|it| it.trim().to_owned()).collect();
+    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_server")) {
+        for (name, module) in SERVER_PARTS {
+            let inner =
+                module.zip(rest.strip_prefix("::")).map_or(Some(rest), |(module, path)| path.strip_prefix(module));
+            directives.extend(inner.map(|inner| format!("{name}{inner}")));
+        }
+    }
+    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_agent::docker::")) {
+        directives.push(format!("barque_agent::{rest}"));
     }
     // Last, so that a directive with the current name wins.
     directives.push(filter.to_owned());
@@ -61,8 +86,15 @@ mod tests {
     fn filters_of_earlier_releases_select_the_same_modules() {
         let filter: Targets = with_moved_targets("warn,barque::server=info,barque::certificates=info").parse().unwrap();
         let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
-        assert!(logs("barque_server::server") && logs("barque_server::replica") && logs("barque_pki::certificates"));
-        assert!(!logs("barque_server::backup"));
+        assert!(logs("barque_server::server") && logs("barque_master::replica") && logs("barque_pki::certificates"));
+        assert!(!logs("barque_backup_service"));
+        for (filter, expected) in
+            [("barque_server=info", [true; 3]), ("barque_server::acme=info", [true, false, false])]
+        {
+            let filter: Targets = with_moved_targets(filter).parse().unwrap();
+            let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
+            assert_eq!(["barque_acme::order", "barque_publish", "barque_master::vip"].map(logs), expected);
+        }
     }
 
     #[test]
