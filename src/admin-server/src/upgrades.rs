@@ -44,10 +44,15 @@ pub fn service(upgrader: &Arc<Upgrader>, store: &RaftStore) -> UpgradeService {
 
 /// See the module.
 pub struct UpgradePaths {
+    /// This master's replica.
     pub store: RaftStore,
+    /// The way to agents.
     pub nodes: Arc<NodeStreams>,
+    /// For calls to other members.
     pub certificates: Certificates,
+    /// For actions on this master.
     pub upgrader: Arc<Upgrader>,
+    /// The clock.
     pub world: World,
 }
 

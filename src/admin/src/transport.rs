@@ -132,6 +132,7 @@ fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
 }
 
 /// Sends requests over pooled connections. `name` is the server's in TLS, if not that in the URL.
+#[expect(clippy::disallowed_methods, reason = "talks only to masters")]
 fn pools(
     tls: &ClientConfig,
     name: Option<&ServerName<'static>>,
@@ -177,7 +178,6 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Runs the user's credential plugin, if there is one. Needs a Tokio runtime.
-    #[expect(clippy::disallowed_methods, reason = "talks only to masters")]
     pub fn new(selected: &Selected, connect_timeout: Duration) -> Result<Self, BoxError> {
         let mut config = settings(selected)?;
         let auth = config.auth_layer().map_err(TransportError::from)?;

@@ -13,7 +13,9 @@ const FAILURES: Table<String> = Table::new(registry::BACKUP_FAILURES);
 /// What can fail.
 #[derive(Clone, Copy)]
 pub enum Step {
+    /// Into the directory.
     Write,
+    /// To the bucket.
     Upload,
 }
 

@@ -92,9 +92,13 @@ impl VipMove {
 
 /// The task that updates the files.
 pub struct Kubeconfigs {
+    /// Its replica.
     pub store: RaftStore,
+    /// Its certificates.
     pub certificates: Certificates,
+    /// Its configuration.
     pub config: ServerConfig,
+    /// The clock.
     pub world: World,
 }
 

@@ -17,6 +17,7 @@ use super::validation::{self, Loaded, Loader};
 /// Starts that may end in a crash or a power cut before a trial counts as failed.
 const MAX_STARTS: u32 = 3;
 
+/// The settings that this process runs with, and its copy of them on disk.
 pub struct Active {
     /// The effective configuration.
     pub config: ServerConfig,
@@ -112,6 +113,7 @@ impl Active {
         (local.good.clone(), local.proposal.clone())
     }
 
+    /// Whether the master last stopped because of its address ranges.
     pub fn had_range_conflict(&self) -> bool {
         self.local.lock().has_range_conflict
     }

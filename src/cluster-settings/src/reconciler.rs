@@ -35,6 +35,7 @@ const LOCK_TTL: Duration = Duration::from_mins(2);
 /// How long the leader lets followers restart first.
 const FOLLOWERS_FIRST: Duration = Duration::from_mins(1);
 
+/// Runs on every master. What only the leader decides is in [`undo`](crate::undo).
 pub struct Reconciler {
     active: Arc<Active>,
     store: RaftStore,
@@ -49,6 +50,7 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
+    /// Of a replica.
     pub fn new(active: Arc<Active>, store: RaftStore, readiness: Arc<dyn HealthCheck>, world: World) -> Self {
         let config = &active.config;
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };

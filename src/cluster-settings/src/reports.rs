@@ -21,12 +21,15 @@ const TABLE: Table<Report> = Table::new(registry::SETTINGS_REPORTS);
 pub const REPORTS: &str = TABLE.resource();
 const MANUAL: &str = "see docs/operate/cluster-settings.md";
 
+/// What one master publishes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
+    /// How far it is with the latest version.
     pub progress: Progress,
     /// By section; one at its default has none.
     pub digests: BTreeMap<String, String>,
+    /// Its address ranges.
     pub ranges: Ranges,
     /// Why the master does not serve.
     pub conflict: Option<String>,

@@ -11,6 +11,7 @@ pub struct AgentAddress {
     pub internal: String,
     /// The `ExternalIP`, if it differs.
     pub external: Option<String>,
+    /// The same at both addresses.
     pub port: u16,
     /// Whether the agent accepts no connections, and must not be dialled.
     pub dial_out: bool,

@@ -35,11 +35,13 @@ pub fn check_pem(config: &ServerConfig) -> Result<(), ConfigError> {
     holds::<PrivateKeyDer<'static>>("tls.key", &config.tls.key, "unencrypted private key")
 }
 
+/// Reads `auth.oidc.caFile`.
 pub fn oidc_ca(path: &Path) -> Result<String, ConfigError> {
     barque_outbound::read_ca_file(path)
         .map_err(|error| ConfigError::Option { option: "auth.oidc.caFile", problem: error.to_string() })
 }
 
+/// Reads `auth.tokenFile`.
 pub fn tokens(path: &Path) -> Result<TokenFile, ConfigError> {
     let describe = |TokenFileError::Line { line, problem }: &TokenFileError| format!("line {line}: {problem}");
     let tokens = TokenFile::parse(&files::read_text(path)?).map_err(|error| ConfigError::Option {
@@ -52,16 +54,19 @@ pub fn tokens(path: &Path) -> Result<TokenFile, ConfigError> {
     Ok(tokens)
 }
 
+/// Parses an `AuthenticationConfiguration`.
 pub fn authentication(config: &ServerConfig, source: &Source) -> Result<AuthenticationConfiguration, ConfigError> {
     let accounts = &config.auth.service_accounts;
     let own = [std::slice::from_ref(&accounts.issuer), &accounts.accepted_issuers[..]].concat();
     source.parse_with(|document| AuthenticationConfiguration::parse(&document, &own).map_err(Problem::parse))
 }
 
+/// Parses an `AuthorizationConfiguration`.
 pub fn authorization(source: &Source) -> Result<AuthorizationConfiguration, ConfigError> {
     source.parse_with(|document| AuthorizationConfiguration::parse(&document).map_err(Problem::parse))
 }
 
+/// Parses an audit policy.
 pub fn audit(source: &Source) -> Result<Policy, ConfigError> {
     source.parse_with(|document| {
         Policy::from_document(document)

@@ -106,6 +106,7 @@ pub fn check_certificate(config: &ServerConfig, certificate: &str) -> Result<(),
     }
 }
 
+/// As [`replica_options`], with certificates that were read already.
 pub fn replica_options_with(
     config: &ServerConfig,
     authority: &str,

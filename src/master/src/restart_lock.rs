@@ -22,6 +22,7 @@ const MAX_LAG: u64 = 1_000;
 
 /// Why a member may not restart now.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages explain the fields")]
 pub enum Blocked {
     /// Another restart is under way.
     #[error("{name} is restarting ({purpose})")]

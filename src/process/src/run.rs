@@ -218,6 +218,7 @@ async fn read_stderr(pipe: Option<&mut ChildStderr>, kept: &mut Vec<u8>) {
 }
 
 /// A program that the operator has named in a configuration file, with its first arguments. No shell is involved.
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Program {
     command: Vec<String>,

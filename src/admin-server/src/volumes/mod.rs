@@ -34,10 +34,12 @@ pub struct VolumePaths {
 }
 
 impl VolumePaths {
+    /// Reaches agents through `nodes`.
     pub fn new(pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>) -> Self {
         Self { pipeline, nodes }
     }
 
+    /// Adds the routes.
     pub fn register(self, router: &mut Router) {
         let paths = &Arc::new(self);
         router.route(paths, Self::list);

@@ -6,6 +6,7 @@ use barque_runtime::{Controller, run_duties};
 use barque_store::Store;
 use futures::FutureExt;
 use serde_json::json;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
