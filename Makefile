@@ -125,8 +125,8 @@ dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, PostgreSQL's image
-	@$(call need,curl python3)
+clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, the images of Traefik and PostgreSQL
+	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
 # Cluster tests wait much of the time; .config/nextest.toml limits how many of them run.

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use barque_tests::{hosts, process, skip_unless};
+use barque_tests::{hosts, process, skip_unless, tools};
 
 /// Keeps out whatever breaks a promise within seconds. The faults are always the
 /// same: whoever looks for others lets `make jepsen` draw them.
@@ -14,8 +14,9 @@ fn a_short_run_finds_nothing() {
     skip_unless!(process::on_path("ip") && process::on_path("nft"), "iproute2 and nftables");
     // The run leaves out what the machine cannot do.
     barque_prerequisites::check(std::path::Path::new("/dev/fuse").exists(), "/dev/fuse, for disk faults");
-    barque_prerequisites::check(process::on_path("faketime"), "faketime, for clock faults");
-    barque_prerequisites::check(process::installed("haproxy").is_some(), "haproxy, for load-balanced clients");
+    for tool in [tools::FAKETIME, tools::HAPROXY] {
+        let _ = tool.available();
+    }
     let store = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_barque-jepsen"))
         .env("BARQUE_BIN", process::barque())

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::kubeconfig::Access;
 use crate::ports::PortRange;
-use crate::{eventually, process};
+use crate::{eventually, process, tools};
 
 /// The driver.
 const DRIVER: &str = "chromedriver";
@@ -23,6 +23,7 @@ const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// Whether there is a browser with its driver.
 #[must_use]
 pub fn available() -> bool {
+    tools::fetch("browser");
     process::on_path(DRIVER) && process::on_path("chromium")
 }
 

@@ -1,13 +1,12 @@
 //! Docker as a witness: what really runs, by the engine's own word.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
-use crate::{kubectl, process};
+use crate::process;
 
 /// The image that test Pods run: busybox, from this machine's own binary.
 pub const IMAGE: &str = "barque-test/busybox:1";
@@ -27,11 +26,6 @@ pub async fn available() -> bool {
             false
         }
     }
-}
-
-/// Debian's `docker-registry`, where `make clients` unpacks it.
-pub fn registry_program() -> PathBuf {
-    kubectl::fetched().join("registry/usr/bin/docker-registry")
 }
 
 /// Whether this process may change the host's rules, as agents do for Services.

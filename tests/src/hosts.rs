@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 pub use barque_netns::bed::NetworkNamespace;
-use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, SYSTEMD, WATCHDOG, WATCHDOG_TIMEOUT};
+use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, WATCHDOG, WATCHDOG_TIMEOUT};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -20,14 +20,14 @@ use crate::cluster::is_ready;
 use crate::kubeconfig::Kubeconfig;
 use crate::kubectl::{self, Kubectl, Output};
 use crate::wait::{DEADLINE, eventually};
-use crate::{docker, process};
+use crate::{docker, process, tools};
 
 /// Keeps the state of this machine's disk from making an agent evict Pods or remove images.
 pub const NO_EVICTION: &str = "--set=eviction.enabled=false,imageGc.enabled=false";
 /// Lines of each log shown when a test fails.
 const LOG_LINES: usize = 40;
 
-/// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Earlier releases reject it.
+/// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Version 0.1.0 rejects it.
 pub fn fencing_config(lease: Duration) -> String {
     let (lease, timeout) = (lease.as_secs(), WATCHDOG_TIMEOUT.as_secs());
     format!("fencing: {{watchdog: {WATCHDOG}, watchdogTimeoutSeconds: {timeout}, leaseSeconds: {lease}}}")
@@ -155,7 +155,7 @@ impl Hosts {
 
     /// As [`Self::bare`], with systemd as each host's first process, for `barque install`.
     pub async fn with_systemd(plan: Plan) -> Option<Self> {
-        barque_prerequisites::check(Path::new(SYSTEMD).exists(), "systemd (make clients)").then_some(())?;
+        tools::SYSTEMD.available().then_some(())?;
         Self::boot(plan, Bed::start_with_systemd).await
     }
 
@@ -249,7 +249,7 @@ impl Hosts {
     }
 
     async fn run(&self, host: &str, program: &Path, arguments: &[&str]) -> Output {
-        let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), kubectl::fetched().display());
+        let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), tools::directory().display());
         let mut command = self.bed.host(host).unwrap().command(program);
         command.args(arguments).env("KUBECONFIG", self.kubeconfig()).env("HOME", self.disk(host)).env("PATH", path);
         command.envs((!self.plan.ingress).then_some(process::NO_INGRESS));

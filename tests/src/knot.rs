@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use crate::hosts::Hosts;
 use crate::wait::{DEADLINE, eventually_by_command};
-use crate::{kubectl, missing, process};
+use crate::{process, tools};
 
 const PORT: u16 = 5353;
 const SECRET: &str = "YmFycXVlLXRlc3Qta2V5LTAxMjM0NTY3ODlhYmNkZWY=";
@@ -23,10 +23,9 @@ pub struct Knot {
 }
 
 impl Knot {
-    /// Serves the zone with `records`, which are lines of a zone file. `None` without Knot from `make clients`.
+    /// Serves the zone with `records`, which are lines of a zone file. `None` without [`tools::KNOT`].
     pub async fn start(hosts: &Hosts, host: &str, records: &str) -> Option<Self> {
-        if !unpacked("usr/sbin/knotd").is_file() {
-            missing("Knot from `make clients`");
+        if !tools::KNOT.available() {
             return None;
         }
         let (ip, directory) = (hosts.ipv4(host), hosts.bed().shared_dir().join("knot"));
@@ -103,7 +102,7 @@ impl Drop for Knot {
 }
 
 fn unpacked(path: &str) -> PathBuf {
-    kubectl::fetched().join("knot").join(path)
+    tools::KNOT.path().join(path)
 }
 
 fn libraries() -> PathBuf {

@@ -8,27 +8,24 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::cluster::Cluster;
-use crate::process;
+use crate::{process, tools};
 
 /// How long one call may take: a guard against hanging.
 const CALL_DEADLINE: Duration = Duration::from_mins(10);
 
-/// Whether there is a `kubectl`.
+/// Whether there is a `kubectl`. It is fetched only if none is on the path.
 #[must_use]
 pub fn available() -> bool {
-    process::on_path("kubectl") || default_program().is_file()
+    if process::on_path("kubectl") {
+        return true;
+    }
+    tools::fetch("kubectl");
+    tools::KUBECTL.path().is_file()
 }
 
 /// The `kubectl` on the path, or else the one that `make clients` fetches.
 fn default_program() -> PathBuf {
-    if process::on_path("kubectl") { PathBuf::from("kubectl") } else { fetched().join("kubectl") }
-}
-
-/// Where `make clients` puts what it fetches.
-#[must_use]
-pub fn fetched() -> PathBuf {
-    let home = || PathBuf::from(std::env::var("HOME").unwrap_or_default()).join(".cache/barque/clients");
-    std::env::var("BARQUE_CLIENTS").map_or_else(|_| home(), PathBuf::from)
+    if process::on_path("kubectl") { PathBuf::from("kubectl") } else { tools::KUBECTL.path() }
 }
 
 /// What a call printed, and how it ended.

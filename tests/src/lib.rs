@@ -27,6 +27,7 @@ pub mod s3;
 pub mod script;
 pub mod server;
 pub mod suite;
+pub mod tools;
 pub mod wait;
 pub mod watch;
 pub mod webhook_pod;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::hosts::Hosts;
 use crate::wait::eventually_by_command;
-use crate::{kubectl, missing, process};
+use crate::{process, tools};
 
 /// A CA that runs until it is dropped.
 pub struct Pebble {
@@ -23,11 +23,9 @@ pub struct Pebble {
 
 impl Pebble {
     /// It resolves names only at `dns`, and issues certificates that last for `validity`.
-    /// `None` without Pebble from `make clients`.
+    /// `None` without [`tools::PEBBLE`].
     pub async fn start(hosts: &Hosts, name: &str, dns: SocketAddr, validity: Duration) -> Option<Self> {
-        let program = kubectl::fetched().join("pebble/usr/bin/pebble");
-        if !program.is_file() {
-            missing("Pebble from `make clients`");
+        if !(tools::PEBBLE.available() && tools::CURL.available()) {
             return None;
         }
         let (ip, directory) = (hosts.ipv4(name), hosts.bed().shared_dir().join("pebble"));
@@ -46,7 +44,7 @@ impl Pebble {
         std::fs::write(directory.join("tls.key"), identity.signing_key.serialize_pem()).unwrap();
         std::fs::write(directory.join("config.json"), config.to_string()).unwrap();
 
-        let mut command = Command::new(program);
+        let mut command = Command::new(tools::PEBBLE.path());
         command.arg("-config").arg(directory.join("config.json")).arg("-dnsserver").arg(dns.to_string());
         // Without these it delays, rejects and skips validations at random.
         command.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);

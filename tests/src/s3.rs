@@ -6,20 +6,15 @@ use std::path::{Path, PathBuf};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::{eventually, kubectl, missing};
+use crate::{eventually, tools};
 
 /// A credentials file that the server accepts.
 pub const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=barque-test\nAWS_SECRET_ACCESS_KEY=barque-test-secret\n";
 
-/// The program from `make clients`. Its absence is reported with [`missing`].
+/// The program. Its absence is reported with [`crate::missing`].
 #[must_use]
 pub fn rclone() -> Option<PathBuf> {
-    let program = kubectl::fetched().join("rclone/bin/rclone");
-    if !program.is_file() {
-        missing("rclone from `make clients`");
-        return None;
-    }
-    Some(program)
+    tools::RCLONE.available().then(|| tools::RCLONE.path())
 }
 
 /// A server that runs until it is dropped.

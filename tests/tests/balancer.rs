@@ -3,7 +3,7 @@
 //! clients that know only the balancer's address lose nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use barque_tests::history::{self, History};
 use barque_tests::kubectl::{self, Kubectl};
 use barque_tests::ports::PortRange;
 use barque_tests::{
-    Client, Cluster, Member, Options, Response, docker, eventually, process, skip_unless, unique, wait, workspace_root,
+    Client, Cluster, Member, Options, Response, docker, eventually, process, tools, unique, wait, workspace_root,
 };
 use http::Method;
 use nix::sys::signal::Signal;
@@ -30,13 +30,6 @@ const WRITERS: usize = 3;
 const ATTEMPT: Duration = Duration::from_secs(10);
 /// A client that has got no answer for this long gives up: a failure.
 const PATIENCE: Duration = Duration::from_mins(1);
-
-/// nginx and its stream module: the system's, or those that `make clients` unpacks.
-fn nginx() -> Option<(PathBuf, PathBuf)> {
-    let roots = [PathBuf::from("/"), kubectl::fetched().join("nginx")];
-    let parts = |root: PathBuf| (root.join("usr/sbin/nginx"), root.join("usr/lib/nginx/modules/ngx_stream_module.so"));
-    roots.into_iter().map(parts).find(|(program, module)| program.is_file() && module.is_file())
-}
 
 /// A sample configuration with this machine's addresses in it.
 fn adapted(sample: &str, cluster: &Cluster, port: u16) -> String {
@@ -56,7 +49,7 @@ fn adapted(sample: &str, cluster: &Cluster, port: u16) -> String {
         replace("listen 6443", &format!("listen 127.0.0.1:{port}"));
         replace("/run/nginx.pid", &cluster.scratch().join("nginx.pid").display().to_string());
         // Other modules that are enabled here are nobody's business.
-        let (_, module) = nginx().unwrap();
+        let module = tools::NGINX.path().join("usr/lib/nginx/modules/ngx_stream_module.so");
         replace("include /etc/nginx/modules-enabled/*.conf;", &format!("load_module {};", module.display()));
         text = format!("daemon off;\n{text}");
     }
@@ -502,14 +495,16 @@ async fn masters_come_and_go(program: &Path, sample: &str, finds_hung_masters: b
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_come_and_go_behind_haproxy() {
-    let program = process::installed("haproxy");
-    skip_unless!(program.is_some(), "haproxy");
-    masters_come_and_go(&program.unwrap(), "haproxy.cfg", true).await;
+    if !tools::HAPROXY.available() {
+        return;
+    }
+    masters_come_and_go(&tools::HAPROXY.path(), "haproxy.cfg", true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_come_and_go_behind_nginx() {
-    let nginx = nginx();
-    skip_unless!(nginx.is_some(), "nginx with its stream module");
-    masters_come_and_go(&nginx.unwrap().0, "nginx.conf", false).await;
+    if !tools::NGINX.available() {
+        return;
+    }
+    masters_come_and_go(&tools::NGINX.path().join("usr/sbin/nginx"), "nginx.conf", false).await;
 }

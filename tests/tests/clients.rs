@@ -1,15 +1,12 @@
 //! Clients that others wrote, unmodified and at their default settings:
 //! the newest `kubectl`, Helm, Kubernetes' Python client, an operator on Kopf,
 //! one on controller-runtime, Terraform's provider.
-//!
-//! `make clients` fetches them; where they are missing, their tests
-//! are listed as not run, or fail in CI.
 
 use std::path::Path;
 use std::time::Duration;
 
-use barque_tests::kubectl::{Kubectl, fetched as clients};
-use barque_tests::{Cluster, Options, Suite, process, skip_unless};
+use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::{Cluster, Options, Suite, process, skip_unless, tools};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -30,7 +27,7 @@ async fn call(cluster: &Cluster, program: &Path, arguments: &[&str]) -> Called {
         .env("KUBECONFIG", cluster.kubeconfig())
         .env("HOME", &home)
         .env("HELM_CACHE_HOME", home.join("helm"))
-        .env("PYTHONPATH", clients().join("python"))
+        .env("PYTHONPATH", tools::PYTHON.path())
         .env("PYTHONDONTWRITEBYTECODE", "1");
     let output = process::run(command, b"", CALL_DEADLINE).await.unwrap_or_else(|error| panic!("{error}"));
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -46,7 +43,9 @@ async fn ok(cluster: &Cluster, program: &Path, arguments: &[&str]) -> String {
 /// One cluster for all of them: each works in namespaces of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_clients() {
-    skip_unless!(clients().join("versions").exists(), "what `make clients` fetches");
+    if !(tools::PYTHON.available() && tools::HELM.available() && tools::KUBECTL.available()) {
+        return;
+    }
     let cluster = Cluster::start(Options::simulated(3)).await;
     cluster.await_nodes(3).await;
     let mut suite = Suite::new();
@@ -62,9 +61,10 @@ async fn foreign_clients() {
 /// expects.
 #[tokio::test(flavor = "multi_thread")]
 async fn terraforms_provider() {
-    let prefix = clients().join("tofu");
-    let program = prefix.join("bin/tofu");
-    skip_unless!(program.exists() && barque_tests::kubectl::available(), "kubectl, and OpenTofu from `make clients`");
+    skip_unless!(kubectl::available(), "kubectl");
+    if !tools::TOFU.available() {
+        return;
+    }
     let cluster = Cluster::start(Options::simulated(2)).await;
     cluster.await_nodes(2).await;
     let namespace = barque_tests::unique("yard");
@@ -78,9 +78,9 @@ async fn terraforms_provider() {
     let tofu = async |line: &str| {
         let directory = format!("-chdir={}", module.display());
         let words: Vec<&str> = [directory.as_str()].into_iter().chain(line.split(' ')).chain(["-no-color"]).collect();
-        ok(&cluster, &program, &words).await
+        ok(&cluster, &tools::TOFU.path(), &words).await
     };
-    tofu(&format!("init -plugin-dir={}", prefix.join("plugins").display())).await;
+    tofu(&format!("init -plugin-dir={}", tools::directory().join("tofu/plugins").display())).await;
     for replicas in [2, 3] {
         let variables = json!({"kubeconfig": cluster.kubeconfig(), "namespace": namespace, "replicas": replicas});
         std::fs::write(module.join("terraform.tfvars.json"), variables.to_string()).unwrap();
@@ -97,15 +97,17 @@ async fn terraforms_provider() {
 /// informers, a cached client, owner references, status and events.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_on_controller_runtime() {
-    let program = clients().join("argocd/bin/argocd");
-    skip_unless!(program.exists() && barque_tests::kubectl::available(), "kubectl, and Argo CD from `make clients`");
+    skip_unless!(kubectl::available(), "kubectl");
+    if !tools::ARGOCD.available() {
+        return;
+    }
     let cluster = Cluster::start(Options::simulated(1)).await;
     let namespace = cluster.namespace("argocd").await;
     let k = Kubectl::new(&cluster).namespace(&namespace);
     k.apply(include_str!("../clients/argocd/definitions.yaml")).await;
     k.ok("wait --for=condition=Established crd --all --timeout=60s").await;
     k.apply(include_str!("../clients/argocd/objects.yaml")).await;
-    let mut operator = Command::new(program)
+    let mut operator = Command::new(tools::ARGOCD.path())
         .args(["--namespace", &namespace, "--loglevel", "warn"])
         .args(["metrics", "probe", "webhook"].map(|port| format!("--{port}-addr=127.0.0.1:0")))
         .env("ARGOCD_BINARY_NAME", "argocd-applicationset-controller")
@@ -158,7 +160,7 @@ async fn operator(cluster: &Cluster) {
         .args(["-m", "kopf", "run", "--standalone", "--quiet", "-n", &namespace])
         .arg(&script)
         .env("KUBECONFIG", cluster.kubeconfig())
-        .env("PYTHONPATH", clients().join("python"))
+        .env("PYTHONPATH", tools::PYTHON.path())
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .kill_on_drop(true);
     let mut operator = command.spawn().unwrap();
@@ -221,7 +223,7 @@ spec:
 ";
 
 async fn helm(cluster: &Cluster) {
-    let helm = clients().join("helm");
+    let helm = tools::HELM.path();
     let namespace = cluster.namespace("helm").await;
     let chart = barque_tests::data("chart").display().to_string();
     let run = async |line: &str| {
@@ -252,7 +254,7 @@ async fn helm(cluster: &Cluster) {
 /// about one call of each command.
 async fn newest_kubectl(cluster: &Cluster) {
     let namespace = cluster.namespace("newest").await;
-    let k = Kubectl::new(cluster).program(&clients().join("kubectl")).namespace(&namespace);
+    let k = Kubectl::new(cluster).program(&tools::KUBECTL.path()).namespace(&namespace);
     for line in [
         "create deployment web --image=barque-test/none:1 --replicas=2 --port=8080",
         "expose deployment web --port=80 --target-port=8080",

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use barque_tests::kubeconfig::Access;
-use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::kubectl::Kubectl;
 use barque_tests::script::{self, Place};
-use barque_tests::{Client, Cluster, Options, Suite, eventually, skip_unless};
+use barque_tests::{Client, Cluster, Options, Suite, eventually, skip_unless, tools};
 use serde_json::Value;
 
 /// The clients on this machine: the stock one, and what `make clients` fetches.
@@ -18,9 +18,11 @@ fn programs() -> Vec<PathBuf> {
     if barque_tests::process::on_path("kubectl") {
         programs.push(PathBuf::from("kubectl"));
     }
-    let fetched = ["kubectl", "kubectl-next"].map(|name| kubectl::fetched().join(name));
-    barque_prerequisites::check(fetched.iter().all(|path| path.exists()), "the kubectl versions of `make clients`");
-    programs.extend(fetched.into_iter().filter(|path| path.exists()));
+    for tool in [tools::KUBECTL, tools::KUBECTL_NEXT] {
+        if tool.available() {
+            programs.push(tool.path());
+        }
+    }
     programs
 }
 

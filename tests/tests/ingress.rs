@@ -6,9 +6,9 @@ use std::process::Output;
 use std::time::Duration;
 
 use barque_tests::hosts::{self, Daemon, Hosts, Plan, Role};
-use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::kubectl::Kubectl;
 use barque_tests::wait::{DEADLINE, eventually_by_command};
-use barque_tests::{Cluster, Options, docker, eventually, process};
+use barque_tests::{Cluster, Options, docker, eventually, process, tools};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -16,11 +16,11 @@ use tokio::process::Command;
 
 /// Makes the image as `make ingress-image` does; `None` if a prerequisite is missing.
 pub(crate) async fn traefik_image() -> Option<&'static str> {
-    if !hosts::available().await {
+    if !(hosts::available().await && tools::CURL.available()) {
         return None;
     }
     let mut make = Command::new("sh");
-    make.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/traefik-image.sh")).arg(kubectl::fetched());
+    make.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/traefik-image.sh")).arg(tools::directory());
     let output = process::run(make, b"", Duration::from_mins(10)).await.unwrap();
     let needed = format!("Traefik's image (make ingress-image): {}", String::from_utf8_lossy(&output.stderr));
     barque_prerequisites::check(output.status.success(), &needed)

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use barque_tests::docker::{self, IMAGE};
 use barque_tests::kubectl::{self, Kubectl};
-use barque_tests::{Cluster, Options, Suite, eventually, process, skip_unless};
+use barque_tests::{Cluster, Options, Suite, eventually, process, skip_unless, tools};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -516,7 +516,9 @@ async fn deletes(k: &Kubectl, shop_k: &Kubectl) {
 
 /// Plain REST with YAML both ways, by curl with the kubeconfig's certificate.
 async fn curl(cluster: &Cluster) {
-    skip_unless!(process::on_path("curl"), "curl");
+    if !tools::CURL.available() {
+        return;
+    }
     let k = Kubectl::new(cluster);
     let raw = |path: &str| format!("config view --raw --minify -o jsonpath={{{path}}}");
     let server = k.ok(&raw(".clusters[0].cluster.server")).await;
@@ -580,6 +582,9 @@ async fn delete_namespace(k: &Kubectl) {
 async fn on_docker() {
     skip_unless!(kubectl::available(), "kubectl");
     skip_unless!(docker::available().await, "Docker and busybox-static");
+    if !tools::CURL.available() {
+        return;
+    }
     let cluster = Cluster::start(Options::docker()).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);

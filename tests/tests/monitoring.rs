@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_tests::{
-    Cluster, Member, Options, data, eventually, kubectl, process, skip_unless, wait_for, workspace_root,
-};
+use barque_tests::{Cluster, Member, Options, data, eventually, process, tools, wait_for, workspace_root};
 use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -154,10 +152,9 @@ async fn dashboard_and_alerts_name_what_masters_export() {
 /// only show an error.
 #[tokio::test]
 async fn prometheus_understands_alerts_and_dashboard() {
-    // The system's, or the one that `make clients` unpacks.
-    let unpacked = kubectl::fetched().join("promtool/usr/bin/promtool");
-    let promtool = process::installed("promtool").or_else(|| unpacked.is_file().then_some(unpacked));
-    skip_unless!(promtool.is_some(), "promtool (it comes with Prometheus)");
+    if !tools::PROMTOOL.available() {
+        return;
+    }
     let directory = workspace_root().join("cluster-configs/monitoring");
     let dashboard = std::fs::read_to_string(directory.join("grafana-dashboard.json")).unwrap();
     // Grafana puts in how far a rate looks back.
@@ -169,7 +166,7 @@ async fn prometheus_understands_alerts_and_dashboard() {
     let scratch = tempfile::tempdir().unwrap();
     let queries = scratch.path().join("dashboard.yaml");
     std::fs::write(&queries, rules.to_string()).unwrap();
-    let mut command = tokio::process::Command::new(promtool.unwrap());
+    let mut command = tokio::process::Command::new(tools::PROMTOOL.path());
     command.args(["check", "rules"]).arg(directory.join("barque-alerts.yaml")).arg(queries);
     let output = process::run(command, b"", barque_tests::wait::DEADLINE).await.unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

@@ -2,7 +2,7 @@
 
 use barque_tests::hosts::{Hosts, Plan, Role};
 use barque_tests::markdown::{Command, Page};
-use barque_tests::{data, docker, eventually, process};
+use barque_tests::{data, docker, eventually, process, tools};
 use regex::Regex;
 
 /// Commands that a reader would repeat until the cluster has settled. All others must work at once.
@@ -53,6 +53,9 @@ async fn the_readme_works_as_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_quick_start_works_as_written() {
+    if !tools::CURL.available() {
+        return;
+    }
     follow(
         "docs/start/quick-start.md",
         &["Start a cluster", "Deploy an application", "Kill the leader", "Bring it back"],

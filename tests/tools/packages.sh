@@ -7,7 +7,8 @@ set -eu
 
 apt_get() {
   set -- env DEBIAN_FRONTEND=noninteractive apt-get -q -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120 "$@"
-  if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
+  # A test that fetches its tools cannot ask for a password.
+  if [ "$(id -u)" = 0 ]; then "$@"; else sudo ${BARQUE_FETCH:+--non-interactive} "$@"; fi
 }
 
 # One unreachable repository fails the update, though the packages may come from another.

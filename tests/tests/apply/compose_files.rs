@@ -6,7 +6,7 @@ use barque_tests::hosts::Role::{MasterAndNode, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
 use barque_tests::kubectl::Output;
 use barque_tests::wait::eventually_by_command;
-use barque_tests::{data, docker, process};
+use barque_tests::{data, process, tools};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -60,7 +60,9 @@ impl Project {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_project_is_built_and_routed() {
-    barque_tests::skip_unless!(docker::registry_program().exists(), "docker-registry (make clients)");
+    if !tools::REGISTRY.available() {
+        return;
+    }
     let Some(image) = traefik_image().await else { return };
     let plan =
         Plan { ingress: true, init_arguments: vec!["--ingress-image", image], ..Plan::new(&[MasterAndNode, Outside]) };
@@ -88,7 +90,7 @@ async fn a_project_is_built_and_routed() {
     let config = json!({"version": "0.1", "storage": {"inmemory": {}}, "http": {"addr": REGISTRY}});
     std::fs::write(host.path("/run/registry.yml"), config.to_string()).unwrap();
     let log = hosts.bed().dir().join("registry.log");
-    host.spawn(Command::new(docker::registry_program()).args(["serve", "/run/registry.yml"]), &log).unwrap();
+    host.spawn(Command::new(tools::REGISTRY.path()).args(["serve", "/run/registry.yml"]), &log).unwrap();
     project.fetches("h1", &format!("http://{REGISTRY}/v2/"), "{}").await;
 
     let output = project.apply("hello", &registry).await;

@@ -30,7 +30,7 @@ fn dual_stack(roles: &[Role]) -> Plan {
 fn has_wireguard() -> bool {
     let runs = |program| std::process::Command::new(program).arg("--version").output().is_ok();
     let has_device = std::path::Path::new("/sys/module/wireguard").exists() || runs("wireguard-go");
-    barque_prerequisites::check(runs("wg") && has_device, "wg, and the wireguard module or wireguard-go (make clients)")
+    barque_prerequisites::check(runs("wg") && has_device, "wg, and the wireguard module or wireguard-go (make deps)")
 }
 
 /// An idle Pod on a node, labelled with its name.

@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
 use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
+use barque_tests::tools;
 use ipnet::IpNet;
 use serde_json::json;
 use socket2::Type;
@@ -144,7 +144,7 @@ async fn pods_in_routed_zones_reach_each_other_and_nobody_forges_a_source() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn direct_routes_connect_pods_of_the_agent_and_of_cni_plugins() {
-    if !barque_prerequisites::check(Path::new("/usr/lib/cni/ptp").exists(), "containernetworking-plugins") {
+    if !tools::CNI_PLUGINS.available() {
         return;
     }
     let plan = Plan { init_arguments: vec!["--pod-network", "direct"], ..Plan::new(&[MasterAndNode, Node]) };

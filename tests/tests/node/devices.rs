@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use barque_tests::hosts::Daemon;
-use barque_tests::{kubectl, workspace_root};
+use barque_tests::{tools, workspace_root};
 use tokio::time::Instant;
 
 use super::*;
@@ -37,8 +37,7 @@ async fn offers(node: &Node, capacity: &str, allocatable: &str) {
 
 #[tokio::test]
 async fn a_plugin_gives_pods_their_devices() {
-    let python = kubectl::fetched().join("python");
-    if !barque_prerequisites::check(python.join("grpc_tools").exists(), "gRPC for Python (make clients)") {
+    if !tools::PYTHON.available() {
         return;
     }
     let Some(node) = Node::launch("").await else { return };
@@ -51,7 +50,8 @@ async fn a_plugin_gives_pods_their_devices() {
     node.until("test -S /var/lib/kubelet/device-plugins/kubelet.sock").await;
     let mut plugin = Command::new("python3");
     plugin.arg("-B").arg(workspace_root().join("tests/clients/devices/plugin.py")).arg(&state);
-    plugin.env("PYTHONPATH", std::env::join_paths([python, workspace_root().join("src/devices/proto")]).unwrap());
+    let libraries = [tools::PYTHON.path(), workspace_root().join("src/devices/proto")];
+    plugin.env("PYTHONPATH", std::env::join_paths(libraries).unwrap());
     node.hosts.bed().host(HOST).unwrap().spawn(&plugin, &node.hosts.bed().dir().join("plugin.log")).unwrap();
     offers(&node, "2", "2").await;
 

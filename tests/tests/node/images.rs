@@ -3,7 +3,7 @@
 mod registry;
 
 use barque_tests::hosts::Daemon;
-use barque_tests::process;
+use barque_tests::{process, tools};
 
 use self::registry::{PASSWORD, Registry};
 use super::*;
@@ -54,7 +54,9 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_come_from_a_registry_or_an_archive_and_private_ones_stay_private() {
-    barque_tests::skip_unless!(docker::registry_program().exists(), "docker-registry (make clients)");
+    if !tools::REGISTRY.available() {
+        return;
+    }
     let Some(node) = Node::launch(&pull_limits(1, 3600)).await else { return };
     let site = Site { registry: Registry::start(&node, &["team/app", "of-node", "of-helper", "new"]).await, node };
     site.set_node_config(json!({})).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_tests::hosts::Daemon;
 use barque_tests::kubeconfig::Access;
 use barque_tests::ports::PortRange;
-use barque_tests::{kubectl, process, skip_unless};
+use barque_tests::{process, tools};
 use http::Method;
 use tokio::process::Command;
 
@@ -59,8 +59,13 @@ rules: [{apiGroups: [metrics.k8s.io], resources: [pods], verbs: [get, list, watc
 
 #[tokio::test]
 async fn monitoring_and_logging_stacks_work() {
-    skip_unless!(kubectl::available(), "kubectl");
-    skip_unless!(process::on_path("curl") && process::on_path("openssl"), "curl and openssl");
+    if !(tools::CURL.available()
+        && tools::OPENSSL.available()
+        && tools::PROMETHEUS.available()
+        && tools::HELM.available())
+    {
+        return;
+    }
     let Some(node) = Node::launch("").await else { return };
     let scraper = token(&node, "scraper", "nodes/metrics,nodes/proxy").await;
     tokio::join!(statistics(&node, &scraper), permissions(&node), log_files(&node), log_since(&node));
@@ -137,9 +142,6 @@ async fn statistics(node: &Node, token: &str) {
 
 /// Scrapes the node directly and through the proxy.
 async fn prometheus(node: &Node, token: &str) {
-    let unpacked = ["prometheus", "promtool"].map(|name| kubectl::fetched().join(name).join("usr/bin/prometheus"));
-    let program = unpacked.into_iter().find(|path| path.is_file()).or_else(|| process::installed("prometheus"));
-    skip_unless!(program.is_some(), "Prometheus");
     let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
     // Debian builds it without Kubernetes discovery, which would read this field.
     let object = node.hosts.get(&format!("/api/v1/nodes/{HOST}")).await.unwrap();
@@ -160,7 +162,7 @@ async fn prometheus(node: &Node, token: &str) {
     fs::write(dir.path().join("config.yaml"), config.to_string()).unwrap();
     fs::write(dir.path().join("ca.crt"), node.sh(&format!("cat {CA}")).await.ok()).unwrap();
     let address = format!("127.0.0.1:{}", ports.base());
-    let mut server = Command::new(program.unwrap())
+    let mut server = Command::new(tools::PROMETHEUS.path())
         .args([
             "--config.file=config.yaml",
             "--storage.tsdb.path=data",
@@ -254,14 +256,12 @@ async fn add_ons(node: &Node) {
     node.kubectl().with_input(&["delete", "-f", "-"], ADD_ON).await.ok();
     returns().await;
 
-    let program = kubectl::fetched().join("helm");
-    skip_unless!(program.is_file(), "Helm");
     let home = tempfile::tempdir().unwrap();
     fs::create_dir_all(home.path().join("chart/templates")).unwrap();
     fs::write(home.path().join("chart/Chart.yaml"), "{apiVersion: v2, name: metrics, version: 1.0.0}").unwrap();
     fs::write(home.path().join("chart/templates/all.yaml"), ADD_ON).unwrap();
     let helm = async |arguments: &[&str]| {
-        let mut command = Command::new(&program);
+        let mut command = Command::new(tools::HELM.path());
         command
             .args(arguments)
             .current_dir(&home)

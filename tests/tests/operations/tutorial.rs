@@ -11,7 +11,7 @@ use barque_tests::knot::Knot;
 use barque_tests::markdown::{Command, Page};
 use barque_tests::pebble::Pebble;
 use barque_tests::wait::eventually_by_command;
-use barque_tests::{docker, kubectl, process, s3, workspace_root};
+use barque_tests::{docker, process, s3, tools, workspace_root};
 use futures::future::join_all;
 use regex::Regex;
 
@@ -98,7 +98,7 @@ impl Reader<'_> {
         let (text, home) = (self.fill(&command.text), home(self.site, host));
         // A file keeps both streams in order, and outlasts a command that hangs.
         let script = format!("cd; exec >terminal 2>&1\n{definitions}{text}");
-        let path = format!("/usr/local/bin:{}:{}", kubectl::fetched().display(), std::env::var("PATH").unwrap());
+        let path = format!("/usr/local/bin:{}:{}", tools::directory().display(), std::env::var("PATH").unwrap());
         let mut shell = self.site.hosts.bed().host(host).unwrap().command("bash");
         shell.args(["-e", "-o", "pipefail", "-c", &script]);
         shell.env("HOME", &home).env("PATH", path).env_remove("KUBECONFIG");
@@ -164,7 +164,7 @@ impl Drop for Reader<'_> {
                 for pod in $(k get pods -o name); do echo "----- $pod"; k logs --tail 40 "$pod"; done
                 k -n kube-system logs --tail 20 --prefix -l app.kubernetes.io/name=traefik
                 echo ----- rclone; tail -n 20 "$1""#;
-            let (program, log) = (kubectl::fetched().join("kubectl"), self.site.hosts.bed().dir().join("rclone.log"));
+            let (program, log) = (tools::KUBECTL.path(), self.site.hosts.bed().dir().join("rclone.log"));
             let _ = host.command("timeout").args(["120", "sh", "-c", script]).arg(program).arg(log).status();
         }
     }
@@ -196,6 +196,10 @@ async fn copy_files(site: &Site) {
 async fn the_tutorial_works_as_written() {
     let Some(traefik) = traefik_image().await else { return };
     let Some(rclone) = s3::rclone() else { return };
+    if !(tools::KUBECTL.available() && tools::OPENSSL.available()) {
+        return;
+    }
+    tools::fetch("postgresql");
     let has_image = docker::docker(&["image", "inspect", POSTGRESQL]).await.is_ok();
     barque_tests::skip_unless!(has_image, "PostgreSQL's image from `make clients`");
     let Some(site) = Site::boot(&[Role::Spare, Role::Spare, Role::Spare, Role::Spare, Role::Outside]).await else {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use barque_tests::{kubectl, workspace_root};
+use barque_tests::{tools, workspace_root};
 
 use super::*;
 
@@ -16,12 +16,11 @@ pub(super) struct Storage {
 impl Storage {
     /// Two nodes without drivers. `None` where they cannot run.
     pub async fn launch() -> Option<Self> {
-        let works =
-            |program: &str, flag: &str| Command::new(program).arg(flag).output().is_ok_and(|it| it.status.success());
-        let available = works("losetup", "--find")
-            && works("mkfs.ext4", "-V")
-            && kubectl::fetched().join("python/grpc_tools").exists();
-        if !barque_prerequisites::check(available, "loop devices, mkfs.ext4 and gRPC for Python (make clients)") {
+        let has_loop = Command::new("losetup").arg("--find").output().is_ok_and(|it| it.status.success());
+        let available = barque_prerequisites::check(has_loop, "loop devices")
+            && tools::MKFS_EXT4.available()
+            && tools::PYTHON.available();
+        if !available {
             return None;
         }
         let hosts = Hosts::launch(Plan::new(&[Role::MasterAndNode, Role::Node])).await?;
@@ -35,7 +34,7 @@ impl Storage {
             std::env::var_os("BARQUE_CSI_PROTOS").map_or_else(|| workspace_root().join("src/csi/proto"), PathBuf::from);
         let mut command = Command::new("python3");
         command.arg("-B").arg(workspace_root().join("tests/clients/csi/driver.py")).arg(name).arg(&self.dir);
-        command.env("PYTHONPATH", std::env::join_paths([kubectl::fetched().join("python"), protos]).unwrap());
+        command.env("PYTHONPATH", std::env::join_paths([tools::PYTHON.path(), protos]).unwrap());
         self.node.hosts.bed().host(host).unwrap().spawn(&command, &self.dir.join("drivers.log")).unwrap();
     }
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use barque_tests::{docker, eventually};
+use barque_tests::{docker, eventually, tools};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
@@ -49,7 +49,7 @@ impl Registry {
             write(&format!("/etc/docker/certs.d/{server}/ca.crt"), &identity.cert.pem());
         }
         let log = node.hosts.bed().dir().join("registry.log");
-        host.spawn(Command::new(docker::registry_program()).args(["serve", "/run/registry/config.yml"]), &log).unwrap();
+        host.spawn(Command::new(tools::REGISTRY.path()).args(["serve", "/run/registry/config.yml"]), &log).unwrap();
         node.until(&format!(
             "echo '{PASSWORD}' | docker --config /run/registry login -u user --password-stdin {address}"
         ))
