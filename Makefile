@@ -85,9 +85,9 @@ rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || \
   $(or $(1),true) >&2 | sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
-# A release build links long after RocksDB is done, and does without the libraries of tests and benchmarks.
+# Only the final link needs RocksDB, which is normally done long before.
 define compile
-@$(call rocksdb,cargo build $(WORKSPACE) $(if $(filter release,$(PROFILE)),$(1),--lib))
+@$(call rocksdb,cargo build $(WORKSPACE) $(1))
 cargo build $(WORKSPACE) $(1)
 endef
 
