@@ -1,4 +1,4 @@
-# Two commands matter: `make dev` starts a cluster, `make test` runs the tests.
+# Two commands matter: `make dev` starts a cluster, `make test` runs the quick tests.
 # One target directory serves all clones. See docs/internals/building-and-testing.md.
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
@@ -66,7 +66,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -132,20 +132,42 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 # Cluster tests wait much of the time; .config/nextest.toml limits how many of them run.
 export NEXTEST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 1)))
 
-# Runs tests (1), with an earlier program (2) or none.
+MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address
+
+# Runs the tests that nextest's arguments (1) select, with further environment variables (2).
 define nextest
+@$(call need,python3)
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
-BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN=$(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= $(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
 endef
 
-test: clients build ## Run the tests, and list what could not run (ARGS="failover" selects by name)
-	$(if $(ARGS),,cargo test $(WORKSPACE) --doc -q)
-	$(call nextest,$(ARGS))
+test: build ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
+ifeq ($(ARGS),)
+	$(call nextest,--profile quick)
+	cargo test $(WORKSPACE) --doc -q
+	@printf '\n%s\n%s\n' 'Left to `make test-all`: all other clusters, with kubectl, Helm, operators, the web console, separate hosts,' \
+	  'upgrades and injected faults; and the simulation. `make test ARGS=NAME` runs one of them.'
+else
+	$(call nextest,$(ARGS),BARQUE_FETCH=1)
+endif
+
+test-all: clients build ## Fetch all tools, and run what test, test-clusters and test-simulation run
+	cargo test $(WORKSPACE) --doc -q
+	$(call nextest)
+
+test-clusters: clients build ## Run the tests on clusters that `make test` leaves out
+	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)')
+
+test-simulation: build ## Run the scenarios, and a few seeds of the simulator
+	$(call nextest,-E 'package(barque-simulation)')
 
 # `previous` moves its binary out of the target directory, so this one is built after it.
-test-upgrade: clients previous ## Run the tests of `barque cluster upgrade`, and those that mix this version with the last release (REV=tag or commit for another)
+test-mixed: previous ## Run the tests that mix this version with the last release (REV=tag or commit for another)
 	$(call compile,--bin barque)
-	$(call nextest,--run-ignored all upgrade::masters_and_agents operations::upgrade:: network::migration:: reach::a_bridge_address,$(PREVIOUS)/barque)
+	$(call nextest,--run-ignored all $(MIXED_TESTS),BARQUE_FETCH=1 BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
+
+test-upgrade: MIXED_TESTS += operations::upgrade::
+test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
@@ -168,12 +190,12 @@ lint: packages ## Check formatting and the links of the manual, and lint Rust, P
 	  else echo "warning: the manual is not built, because mdBook and micromamba are missing" >&2; fi
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
-check: lint ## Check formatting, lints, dependencies and docs, and run the tests, with the upgrade; changes nothing
+check: lint ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
 	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
 	cargo deny --offline check licenses bans sources 2>/dev/null || cargo deny check licenses bans sources
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
-	$(MAKE) test
-	$(MAKE) test-upgrade
+	$(MAKE) test-all
+	$(MAKE) test-mixed
 
 fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
@@ -272,7 +294,7 @@ simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000,
 	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))
 	$(OUT)/barque-simulate --seeds $(or $(SEEDS),100) $(ARGS)
 
-scenarios: packages ## Run every controller scenario under all fault modes; `make test` uses two (ARGS="--jobs 2" or "--accept")
+scenarios: packages ## Run every controller scenario under all fault modes; `make test-all` uses two (ARGS="--jobs 2" or "--accept")
 	$(call compile,--bin barque-simulate)
 	$(OUT)/barque-simulate --scenarios tests/data/scenarios $(ARGS)
 

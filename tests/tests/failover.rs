@@ -15,6 +15,7 @@ use barque_tests::{Client, Cluster, Options, eventually, process, skip_unless, w
 use http::Method;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -80,6 +81,20 @@ async fn containers(pods: &[Value]) -> BTreeMap<String, docker::Container> {
     let found = docker::inspect(ids.iter().map(String::as_str)).await;
     assert_eq!(found.len(), ids.len(), "Docker knows every container that the Pods name");
     found
+}
+
+/// Runs `barque apply` until it succeeds: there may be an election.
+async fn apply(cluster: &Cluster, namespace: &str, object: &Value) {
+    let file = cluster.scratch().join("app.json");
+    std::fs::write(&file, object.to_string()).unwrap();
+    wait::eventually_by_command("barque apply succeeds", || async {
+        let mut command = Command::new(process::barque());
+        command.args(["apply", "--namespace", namespace, "--filename"]).arg(&file);
+        command.env("KUBECONFIG", cluster.kubeconfig());
+        let output = process::run(command, b"", wait::DEADLINE).await?;
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    })
+    .await;
 }
 
 /// Starts one watcher a master, each resuming elsewhere when cut.
@@ -608,4 +623,22 @@ async fn a_rollout_survives_its_leader() {
     let sets = list(&client, &sets).await;
     let live: Vec<_> = sets.iter().filter(|set| set["spec"]["replicas"] != 0).collect();
     assert_eq!((sets.len(), live.len()), (4, 1), "each change made one ReplicaSet");
+}
+
+/// The cluster of `make test`, so it needs neither root nor kubectl.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_applied_container_outlives_the_leader() {
+    const IDLE: &str = "trap 'exit 0' TERM; while true; do sleep 1; done";
+    skip_unless!(docker::available().await, "Docker and busybox-static");
+    let cluster = Cluster::start(Options::docker()).await;
+    cluster.await_nodes(1).await;
+    let (client, namespace) = (cluster.client(), cluster.namespace("apply").await);
+    apply(&cluster, &namespace, &deployment("web", 1, IDLE)).await;
+    let before = containers(&await_pods(&client, &namespace, "web", 1).await).await;
+
+    cluster.kill(&cluster.leader().await).await;
+    apply(&cluster, &namespace, &deployment("web", 2, IDLE)).await;
+    let after = containers(&await_pods(&client, &namespace, "web", 2).await).await;
+    assert_eq!(after.values().filter(|container| container.state == "running").count(), 2, "{after:?}");
+    assert!(before.iter().all(|(id, container)| after.get(id) == Some(container)), "{before:?} became {after:?}");
 }

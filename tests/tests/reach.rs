@@ -131,7 +131,7 @@ async fn a_bridge_address_leads_to_the_right_pod_before_and_after_an_agent_upgra
     let Some(hosts) = Hosts::launch(plan).await else { return };
     match &previous {
         Some(previous) => hosts.set_program("h2", previous),
-        None => barque_prerequisites::not_run("relaying by an old agent needs the last release: make test-upgrade"),
+        None => barque_prerequisites::not_run("relaying by an old agent needs the last release: make test-mixed"),
     }
     hosts.install("h2", Daemon::Agent).await;
     hosts.start("h2", Daemon::Agent);

@@ -84,7 +84,7 @@ impl std::fmt::Display for Row {
             Verdict::Smaller => "unknown at full size",
             Verdict::NeedsKubernetes => "see `make bench-kubernetes`",
             Verdict::Shown => "–",
-            Verdict::Tested => "see `make test`",
+            Verdict::Tested => "see `make test-all`",
             Verdict::NotMeasured => "not measured",
             Verdict::Failed => "**failed**",
         };
