@@ -84,7 +84,6 @@ async fn write(clients: Vec<Client>, stop: Arc<AtomicBool>) -> (usize, Vec<Strin
 
 /// `h1` is a master and a node, which share one binary.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes several minutes of both cores: make test-upgrade"]
 async fn bad_binaries_are_refused_or_rolled_back_and_a_good_one_survives_a_power_cut() {
     let Some(site) = Site::boot(&[Role::Spare, Role::Master, Role::Master]).await else { return };
     let [a, b, c, _] = site.hosts.ipv4("h1").octets();
