@@ -129,8 +129,9 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
-# Cluster tests wait much of the time; .config/nextest.toml limits how many of them run.
-export NEXTEST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 1)))
+# One more than there are cores, because cluster tests wait much of the time. The limit leaves room in the
+# 32 address ranges of test hosts, and in the machine's inotify instances.
+export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + 1 : 9)))
 
 MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address
 
