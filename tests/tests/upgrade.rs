@@ -228,8 +228,15 @@ async fn roll(previous: Option<PathBuf>) {
         assert!(lost.is_empty(), "{} lost: {lost:?}", client.address());
         assert_eq!(present.iter().filter(|name| name.starts_with("kept-")).count(), kept, "{}", client.address());
     }
+    // Without a new level, the way back stays open after the upgrade.
+    if previous.is_some() && status["featureLevel"] == first {
+        replace(&cluster, &order[0], &old, &mut replaced).await;
+        lead(&cluster, &order[0]).await;
+        assert_eq!(running(&cluster, &namespace).await, pods, "Pods were disturbed");
+        return;
+    }
     // The first release takes records that it does not know for corruption.
-    if status["featureLevel"] == first || previous.as_deref().is_some_and(process::is_first_release) {
+    if previous.as_deref().is_some_and(process::is_first_release) {
         return;
     }
 
