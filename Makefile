@@ -66,7 +66,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -184,11 +184,16 @@ test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on v
 	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)
 
-lint: packages ## Check formatting and the links of the manual, and lint Rust, Python and shell
+lint: lint-text clippy ## Check formatting and the links of the manual, and lint Rust, Python and shell
+
+# The lints that compile nothing.
+lint-text:
 	cargo fmt --all --check
 	bash tests/tools/lint.sh $(HOME)/.cache/barque/linters
 	@if [ -n "$$CI" ] || command -v $(MDBOOK) >/dev/null || command -v micromamba >/dev/null; then $(MAKE) -s book; \
 	  else echo "warning: the manual is not built, because mdBook and micromamba are missing" >&2; fi
+
+clippy: packages
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 check: lint ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
