@@ -184,7 +184,7 @@ async fn when_nobody_has_room_somebody_leads_all_the_same() {
 /// On a real file system that is really full: `SMALL_FS` names one of some
 /// 40 MiB, a tmpfs say.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a small file system"]
+#[ignore = "needs a small file system, which .ci/run mounts"]
 async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
     let small = std::path::PathBuf::from(std::env::var("SMALL_FS").unwrap());
     let mut group = Group::prepare(1, |options| {
