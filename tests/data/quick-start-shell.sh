@@ -20,7 +20,7 @@ make_image() {
   docker commit --change 'CMD ["httpd", "-f", "-h", "/tmp"]' page nginx:1.27
 }
 
-# `make dev`, with the binary under test in place of a build. `make test` is what runs this.
+# `make dev`, with the binary under test in place of a build. `make test` is left out: this is a test.
 make() {
   [ "$*" != test ] || return 0
   [ "$*" = dev ] || return 1

@@ -2,7 +2,7 @@
 //!
 //! In CI (`CI` is set and not empty) a missing prerequisite fails the test. Elsewhere the
 //! test's name and the reason are appended to the file named by `BARQUE_NOT_RUN`, which
-//! `make test` prints at the end.
+//! make prints at the end.
 
 use std::env;
 use std::fs::OpenOptions;
