@@ -25,6 +25,9 @@ struct Expected {
     /// Lists at revisions that watches no longer reach; `None` if expired.
     #[serde(default)]
     archived: BTreeMap<String, Option<Value>>,
+    /// What routes show of internal records, such as releases and settings. They may have gained fields.
+    #[serde(default)]
+    records: BTreeMap<String, Value>,
 }
 
 /// A write with an idempotency key.
@@ -38,6 +41,17 @@ struct Retry {
 /// All but the master's identity Lease, which it replaces at every start.
 fn lasting(items: &[Value]) -> Vec<&Value> {
     items.iter().filter(|item| item["metadata"]["labels"]["apiserver.kubernetes.io/identity"].is_null()).collect()
+}
+
+/// Whether `now` has all that `then` has, with arrays of the same length.
+fn includes(now: &Value, then: &Value) -> bool {
+    match (now, then) {
+        (Value::Object(_), Value::Object(fields)) => fields.iter().all(|(name, value)| includes(&now[name], value)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
+        }
+        _ => now == then,
+    }
 }
 
 /// Those of all releases, and of feature levels that no release has yet.
@@ -108,6 +122,10 @@ impl Fixture {
             let served = self.get(path).await;
             assert_eq!(lasting(served["items"].as_array().unwrap()), lasting(items), "{path}");
         }
+        for (path, recorded) in &self.expected.records {
+            let served = self.get(path).await;
+            assert!(includes(&served, recorded), "{path}: {served}, was {recorded}");
+        }
         for retry in &self.expected.retries {
             let request = self.client.request(Method::POST, "/api/v1/namespaces/default/configmaps");
             let response = request.header("idempotency-key", &retry.key).json(&retry.body).send().await.unwrap();
@@ -159,11 +177,14 @@ async fn backups_restore_with_all_objects() {
     for archive in archives() {
         let fixture = Fixture::unpack(&archive).await;
         let home = fixture.dir.path();
-        fs::remove_dir_all(home.join("data")).unwrap();
         barque(home, "cluster backup verify backup --encryption-keys pki/encryption.keys").await.unwrap();
-        barque(home, &format!("restore --from backup {}", fixture.arguments())).await.unwrap();
-        let mut master = fixture.start("").await;
-        fixture.check_objects().await;
-        master.kill().await.unwrap();
+        let recovery_key = home.join("recovery.key").exists().then_some("--recovery-key recovery.key");
+        for key in std::iter::once("").chain(recovery_key) {
+            fs::remove_dir_all(home.join("data")).unwrap();
+            barque(home, &format!("restore --from backup {key} {}", fixture.arguments())).await.unwrap();
+            let mut master = fixture.start("").await;
+            fixture.check_objects().await;
+            master.kill().await.unwrap();
+        }
     }
 }
