@@ -315,7 +315,7 @@ impl Reminders {
 #[cfg(test)]
 mod tests {
     use barque_pki::inspect::{self, Inspected};
-    use barque_store::{Key, ObjectName};
+    use barque_store::ObjectName;
 
     use super::*;
     use crate::state::OpenOrder;
