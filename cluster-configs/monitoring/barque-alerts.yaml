@@ -213,6 +213,13 @@ groups:
         annotations:
           summary: "A duty of {{ $labels.instance }} leaves an object alone because of a bug"
           action: "Report it, with the log around `reconciling this object panicked`, which names the object."
+      - alert: BarqueLoopFailing
+        expr: barque_loop_failing{job="barque",name!="publish"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader's loop {{ $labels.name }} keeps failing"
+          action: "`barque cluster status` shows the error."
       - alert: BarquePublishPending
         expr: barque_publish_pending{job="barque"} > 0
         for: 2m
