@@ -84,7 +84,7 @@ impl UpgradePaths {
             _ => None,
         };
         if let Some(ttl) = downtime {
-            let locked = restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl).await;
+            let locked = restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl, None).await;
             locked.map_err(|blocked| StatusError::new(Reason::TooManyRequests, errors::chain(&blocked)))?;
         }
         // The command sends these to a member that is back, with whichever binary.

@@ -198,7 +198,9 @@ impl Reconciler {
         if self.is_leader() && since.elapsed() < FOLLOWERS_FIRST && self.is_another_behind() {
             return false;
         }
-        let turn = restart_lock::acquire(&self.store, &self.world, self.store.id(), LOCK_PURPOSE, LOCK_TTL).await;
+        let changed_at = self.store.view().snapshot().list(VERSIONS, None).last().map(|record| record.revision());
+        let turn =
+            restart_lock::acquire(&self.store, &self.world, self.store.id(), LOCK_PURPOSE, LOCK_TTL, changed_at).await;
         // The previous holder may have reported a failure just before it released the lock.
         if self.failed_master().is_some() {
             return false;
@@ -208,8 +210,8 @@ impl Reconciler {
                 info!(version = self.evaluated, "restarting to apply the cluster's settings");
                 None
             }
-            Err(blocked @ (Blocked::Quorum { .. } | Blocked::Held { .. })) => Some(blocked.to_string()),
             Err(Blocked::Contended | Blocked::Store(_)) => None,
+            Err(blocked) => Some(blocked.to_string()),
         };
         turn.is_ok()
     }

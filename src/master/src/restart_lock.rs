@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_raft::{RaftStore, majority};
-use barque_store::tables::{Table, registry};
-use barque_store::{MasterId, Store, StoreError};
+use barque_raft::{MemberStatus, RaftStore, majority};
+use barque_store::tables::{DecodeError, MEMBERS, Stage, Table, registry};
+use barque_store::{MasterId, Revision, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::records;
@@ -30,6 +30,15 @@ pub enum Blocked {
     /// Too few other voters are healthy.
     #[error("a restart would lose the quorum while {} is down or behind", missing.join(", "))]
     Quorum { missing: Vec<String> },
+    /// There are too few voters to spare one, and another is on its way.
+    #[error("a restart would lose the quorum until {name} votes: start that member, or remove it")]
+    Joining { name: String },
+    /// There are too few voters to spare one, which nobody knew who asked for the restart.
+    #[error(
+        "a restart would lose the quorum since {name} was removed: add a third voter, or restart each master \
+         yourself and accept a pause of the API"
+    )]
+    Shrunk { name: String },
     /// The lock changed meanwhile.
     #[error("another master took the restart lock first")]
     Contended,
@@ -63,9 +72,40 @@ fn may_restart(voters: usize, unhealthy: usize) -> bool {
     unhealthy == 0 || voters - unhealthy > majority(voters)
 }
 
-async fn check_quorum(store: &RaftStore, member: MasterId) -> Result<(), Blocked> {
+/// Why one or two voters may not pause the API for a restart. Whoever runs so few has accepted such pauses, but not
+/// for a cluster that is only passing through that size, as in a replacement.
+fn membership_obstacle(
+    members: &[MemberStatus],
+    snapshot: &Snapshot,
+    requested_at: Option<Revision>,
+) -> Result<Option<Blocked>, DecodeError> {
+    let voters = members.iter().filter(|it| it.voter).count();
+    if voters > majority(voters) {
+        return Ok(None);
+    }
+    if let Some(joining) = members.iter().find(|it| !it.voter && it.member.role.votes()) {
+        return Ok(Some(Blocked::Joining { name: joining.member.name.clone() }));
+    }
+    let Some(requested_at) = requested_at else { return Ok(None) };
+    for record in MEMBERS.records(snapshot) {
+        let former = MEMBERS.decode(record)?;
+        let has_left = match former.stage {
+            Stage::Removed => record.revision() > requested_at,
+            // The register follows the membership with a delay.
+            Stage::Member => members.iter().all(|it| it.member.id.to_string() != *record.key().object.name),
+            Stage::Named => false,
+        };
+        if has_left {
+            return Ok(Some(Blocked::Shrunk { name: former.name }));
+        }
+    }
+    Ok(None)
+}
+
+async fn check_quorum(store: &RaftStore, member: MasterId, requested_at: Option<Revision>) -> Result<(), Blocked> {
     let described = store.describe_all().await;
-    let mut voters = store.status().members;
+    let members = store.status().members;
+    let mut voters = members.clone();
     voters.retain(|it| it.voter);
     if voters.iter().all(|it| it.member.id != member) {
         return Ok(());
@@ -77,18 +117,23 @@ async fn check_quorum(store: &RaftStore, member: MasterId) -> Result<(), Blocked
     };
     let unhealthy = voters.iter().filter(|it| it.member.id != member && !is_healthy(it.member.id));
     let missing: Vec<String> = unhealthy.map(|it| it.member.name.clone()).collect();
-    if may_restart(voters.len(), missing.len()) { Ok(()) } else { Err(Blocked::Quorum { missing }) }
+    if !may_restart(voters.len(), missing.len()) {
+        return Err(Blocked::Quorum { missing });
+    }
+    membership_obstacle(&members, &store.view().snapshot(), requested_at).map_err(StoreError::from)?.map_or(Ok(()), Err)
 }
 
-/// Takes or renews the lock for a member's restart.
+/// Takes or renews the lock for a member's restart. `requested_at` is the revision of the record that asks for
+/// the restart, unless somebody is asking now.
 pub async fn acquire(
     store: &RaftStore,
     world: &World,
     member: MasterId,
     purpose: &str,
     ttl: Duration,
+    requested_at: Option<Revision>,
 ) -> Result<(), Blocked> {
-    take(store, world, member, purpose, ttl, true).await
+    take(store, world, member, purpose, ttl, check_quorum(store, member, requested_at)).await
 }
 
 /// As [`acquire`], for a caller with its own rule about members that are down.
@@ -99,7 +144,7 @@ pub async fn acquire_without_quorum_check(
     purpose: &str,
     ttl: Duration,
 ) -> Result<(), Blocked> {
-    take(store, world, member, purpose, ttl, false).await
+    take(store, world, member, purpose, ttl, async { Ok(()) }).await
 }
 
 async fn take(
@@ -108,7 +153,7 @@ async fn take(
     member: MasterId,
     purpose: &str,
     ttl: Duration,
-    keeps_quorum: bool,
+    check: impl Future<Output = Result<(), Blocked>>,
 ) -> Result<(), Blocked> {
     store.read_barrier(BARRIER_TIMEOUT).await?;
     let (snapshot, now) = (store.view().snapshot(), world.now().as_second());
@@ -119,9 +164,7 @@ async fn take(
     {
         return Err(Blocked::Held { name: holder.name, purpose: lock.purpose });
     }
-    if keeps_quorum {
-        check_quorum(store, member).await?;
-    }
+    check.await?;
     let unchanged = LOCKS.unchanged(&snapshot, NAME);
     let lock = Lock { member: member.0, purpose: purpose.to_owned(), expires: now + ttl.min(MAX_TTL).as_secs() as i64 };
     let ops = vec![LOCKS.put(NAME, &lock)];
@@ -148,6 +191,33 @@ mod tests {
         {
             assert_eq!(may_restart(voters, unhealthy), expected, "{unhealthy} of {voters}");
         }
+    }
+
+    #[test]
+    fn two_voters_do_not_restart_in_the_middle_of_a_replacement() {
+        let member = |id: u64, voter| {
+            let member = barque_raft::Member { id: MasterId(id), name: format!("m{id}"), ..Default::default() };
+            MemberStatus { member, voter, connected: true, matched_index: None, lag: None }
+        };
+        let obstacle = |members: &[MemberStatus], stage, requested_at: u64| {
+            let mut replica = barque_store::Replica::new(barque_store::Limits::default());
+            let ops = vec![MEMBERS.put("3", &barque_store::tables::Member::new("m3", stage))];
+            let request_id = barque_store::RequestId(1);
+            replica.apply(
+                barque_store::Term(1),
+                &[barque_store::Txn { request_id, actor_term: None, preconditions: vec![], ops }],
+            );
+            let requested_at = Revision(replica.state().revision().0 - 1 + requested_at);
+            membership_obstacle(members, replica.state(), Some(requested_at)).unwrap()
+        };
+        let (before, after) = (0, 2);
+        let two = [member(1, true), member(2, true)];
+        assert!(matches!(obstacle(&two, Stage::Member, before), Some(Blocked::Shrunk { .. })));
+        assert!(matches!(obstacle(&two, Stage::Removed, before), Some(Blocked::Shrunk { .. })));
+        assert!(obstacle(&two, Stage::Removed, after).is_none());
+        let with_fourth = |votes| [member(1, true), member(2, true), member(4, votes)];
+        assert!(matches!(obstacle(&with_fourth(false), Stage::Removed, after), Some(Blocked::Joining { .. })));
+        assert!(obstacle(&with_fourth(true), Stage::Removed, before).is_none());
     }
 
     #[test]
