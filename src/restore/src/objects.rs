@@ -1,4 +1,4 @@
-//! A backup's objects in memory, and their way into a cluster of one new member.
+//! A backup's objects in memory, and their way into a cluster of one new member or onto the same masters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -9,7 +9,7 @@ use barque_apiserver::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
 use barque_raft::backup::{Header, Item, Reader, Writer};
 use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
 use barque_raft::{Epoch, FEATURE_LEVEL, Member, Options, TooNew, Vault, feature_level};
-use barque_store::tables::{self, MEMBERS, OnRestore, Stage, registry};
+use barque_store::tables::{self, COUNTERS, Counter, MEMBERS, NEXT_MEMBER, OnRestore, Stage, registry};
 use barque_store::{Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 
 /// Member ids that are skipped: masters that joined after the backup have certificates for some.
@@ -78,9 +78,42 @@ impl Objects {
         ops
     }
 
-    /// A backup of the objects after the changes.
-    fn rewrite(self, survivors: &BTreeSet<String>, now: Timestamp) -> Vec<u8> {
-        let ops = self.changes(survivors, now);
+    /// Retires the ids that were given out after the backup. `lately` are the members as they were last seen.
+    fn changes_in_place(&self, plan: &Plan, lately: &[Member]) -> Vec<Op> {
+        let known = self.old_members.keys().copied().chain(plan.members.iter().chain(lately).map(|it| it.id.0));
+        let mut ops = vec![COUNTERS.put(NEXT_MEMBER, &Counter::new(known.max().unwrap_or(0).saturating_add(ID_GAP)))];
+        for member in self.left_out(plan, lately) {
+            ops.push(MEMBERS.put(&member.id.to_string(), &tables::Member::new(member.name.as_str(), Stage::Removed)));
+        }
+        ops
+    }
+
+    /// Those of `lately` that are no members after a restore onto the same masters.
+    pub fn left_out<'a>(&self, plan: &Plan, lately: &'a [Member]) -> Vec<&'a Member> {
+        let members = if plan.members.is_empty() { &self.header.members } else { &plan.members };
+        lately.iter().filter(|member| members.iter().all(|it| it.id != member.id)).collect()
+    }
+
+    /// Replaces a master's data, and gives none of its cluster's member ids out again. The result describes the backup itself.
+    pub fn restore_in_place(
+        self,
+        options: &Options,
+        plan: &Plan,
+        lately: &[Member],
+        set_aside: bool,
+    ) -> Result<Restored, RecoveryError> {
+        let (header, objects) = (self.header.clone(), self.snapshot.usage().objects as usize);
+        let ops = self.changes_in_place(plan, lately);
+        let backup = self.rewrite(ops, plan.now);
+        Ok(Restored {
+            header,
+            objects,
+            ..recovery::restore(backup.as_slice(), &Vault::default(), options, plan, set_aside)?
+        })
+    }
+
+    /// A backup of the objects after these changes.
+    fn rewrite(self, ops: Vec<Op>, now: Timestamp) -> Vec<u8> {
         // Just below the new epoch's first revision, and so above those of the writes that are lost.
         let clock = u64::try_from(now.as_microsecond()).unwrap_or(0);
         let mut revision = self.header.revision.max(clock.saturating_sub(ops.len() as u64 + 1));
@@ -118,7 +151,8 @@ impl Objects {
         now: Timestamp,
     ) -> Result<Restored, RecoveryError> {
         let plan = Plan { members: vec![own], known: Epoch::default(), now };
-        recovery::restore(self.rewrite(survivors, now).as_slice(), &Vault::default(), options, &plan, true)
+        let ops = self.changes(survivors, now);
+        recovery::restore(self.rewrite(ops, now).as_slice(), &Vault::default(), options, &plan, true)
     }
 }
 
@@ -155,6 +189,16 @@ mod tests {
     }
 
     #[test]
+    fn going_back_in_time_retires_the_ids_of_later_members() {
+        let (old, now) = (backup(&[]), Timestamp::from_second(1_800_000_000).unwrap());
+        let lately = [1, 2].map(|id| Member { id: MasterId(id), name: format!("m{id}"), ..Member::default() });
+        let ops = old.changes_in_place(&Plan { members: Vec::new(), known: Epoch::default(), now }, &lately);
+        let new = Objects::read(old.rewrite(ops, now).as_slice(), &Vault::default()).unwrap();
+        assert_eq!([1, 2].map(|id| is_removed(new.snapshot(), MasterId(id))), [false, true]);
+        assert_eq!(COUNTERS.get(new.snapshot(), NEXT_MEMBER).unwrap().unwrap().next, 102);
+    }
+
+    #[test]
     fn old_members_are_removed_stale_records_go_and_the_rest_is_untouched() {
         let old = backup(&[
             (MEMBERS.resource(), "7", json!({"member": "joining", "stage": "named"})),
@@ -167,7 +211,8 @@ mod tests {
         assert_eq!(old.new_member_id(), MasterId(107));
 
         let now = Timestamp::from_second(1_800_000_000).unwrap();
-        let new = Objects::read(old.rewrite(&BTreeSet::new(), now).as_slice(), &Vault::default()).unwrap();
+        let ops = old.changes(&BTreeSet::new(), now);
+        let new = Objects::read(old.rewrite(ops, now).as_slice(), &Vault::default()).unwrap();
 
         let snapshot = new.snapshot();
         assert!(is_removed(snapshot, MasterId(1)) && is_removed(snapshot, MasterId(7)));

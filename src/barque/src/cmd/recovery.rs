@@ -2,16 +2,16 @@
 //! directory of a master that does not run.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::PathBuf;
 
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
+use barque_process::errors::chain;
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{out, outln};
-use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
 use barque_raft::{Epoch, Member, Superseded};
+use barque_server::restore::Objects;
 use barque_server::{ServerError, replica};
 use barque_store::{EventKind, Revision};
 use clap::Args;
@@ -23,8 +23,6 @@ use crate::cmd::server::{self, ServerArgs};
 
 /// Entries that are printed at most.
 const MAX_PRINTED: usize = 100;
-/// More than the longest header of a backup.
-const HEAD_BYTES: u64 = 128 << 10;
 
 /// Options of `barque restore`. The configuration says which master this is,
 /// who the others are, where the data go and how they are encrypted.
@@ -132,6 +130,20 @@ fn plan(config: &ServerConfig, known: Epoch) -> Plan {
     Plan { members: replica::members(config), known, now: World::system().now() }
 }
 
+/// The members according to the data that a restore replaces.
+fn last_members(options: &barque_raft::Options) -> Vec<Member> {
+    if options.witness || !recovery::exchange::is_occupied(&options.data_dir) {
+        return Vec::new();
+    }
+    match recovery::inspect(options) {
+        Ok(found) => found.members.into_iter().map(|(member, _)| member).collect(),
+        Err(error) => {
+            eprintln!("warning: the present members are not known: {}", chain(&error));
+            Vec::new()
+        }
+    }
+}
+
 /// `barque restore`.
 ///
 /// # Errors
@@ -146,17 +158,21 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     };
     let known = others(&options, args.force).await?;
     let plan = plan(&config, known);
-    let (mut backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
-    let mut head = Vec::new();
-    if !args.force && config.members.is_empty() {
-        let unreadable = |error| RecoveryError::Backup(BackupError::Io(error));
-        backup.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(unreadable)?;
-        let reader = Reader::open(head.as_slice()).map_err(RecoveryError::from)?;
-        if let Some(address) = former_address(&config, &reader.header().members) {
-            return Err(CommandFailure::Moved(address));
-        }
+    let (backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
+    let backup = Objects::read(backup, &key)?;
+    if !args.force
+        && let Some(address) = former_address(&config, &backup.header().members)
+    {
+        return Err(CommandFailure::Moved(address));
     }
-    let restored = recovery::restore(head.as_slice().chain(backup), &key, &options, &plan, args.set_aside)?;
+    let lately = if args.set_aside { last_members(&options) } else { Vec::new() };
+    for member in backup.left_out(&plan, &lately) {
+        eprintln!(
+            "{} joined after the backup, and is removed: run `barque reset` on it, and join it again",
+            member.name
+        );
+    }
+    let restored = backup.restore_in_place(&options, &plan, &lately, args.set_aside)?;
     if args.output == Output::Json {
         let document = json!({
             "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,

@@ -126,6 +126,12 @@ impl Plan {
                 Ok(cluster) => cluster,
                 Err(reason) => return self.refuse(reason),
             };
+        if let Some(master) = &self.installed.master
+            && let Some(other) = cluster.status.members.iter().find(|it| it.id == master.id && it.name != master.name)
+        {
+            let (id, name) = (other.id, &other.name);
+            return self.refuse(format!("this master is no member: since a restore, its id {id} is that of {name}"));
+        }
         if let Some(master) = self.installed.master.as_ref().filter(|it| pidfile::running(&it.data_dir).is_none())
             && cluster.responds(&client, master.id).await
         {

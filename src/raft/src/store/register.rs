@@ -7,27 +7,19 @@ use std::time::Duration;
 
 pub(crate) use barque_store::tables::Stage;
 pub use barque_store::tables::is_removed;
-use barque_store::tables::{self, DecodeError, Member, Table, registry};
+use barque_store::tables::{self, COUNTERS, Counter, DecodeError, Member, NEXT_MEMBER};
 use barque_store::{Key, MasterId, Op, Precondition, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome};
-use serde::{Deserialize, Serialize};
 
 use crate::store::Core;
 
 /// Resource of the records; no kind of the API is stored under it.
 pub const MEMBERS: &str = tables::MEMBERS.resource();
-const COUNTERS: Table<Counter> = Table::new(registry::COUNTERS);
-const NEXT_MEMBER: &str = "next-member";
 /// Part of the message by which a peer tells a former member.
 pub(crate) const REMOVED: &str = "was removed from the cluster";
 /// Attempts to get an id while others get theirs.
 const ATTEMPTS: usize = 32;
 /// Between them, while the members are not known.
 const PAUSE: Duration = Duration::from_millis(20);
-
-#[derive(Serialize, Deserialize)]
-struct Counter {
-    next: u64,
-}
 
 /// A record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +56,7 @@ fn next(snapshot: &Snapshot, known: u64, name: &str) -> Result<(MasterId, Txn), 
     let used = rows(snapshot)?.into_iter().map(|row| row.id.0).max().unwrap_or(0);
     let id = MasterId(value.max(used + 1).max(known + 1));
     let row = Row { id, name: name.to_owned(), stage: Stage::Named };
-    let ops = vec![COUNTERS.put(NEXT_MEMBER, &Counter { next: id.0 + 1 }), put(&row)];
+    let ops = vec![COUNTERS.put(NEXT_MEMBER, &Counter::new(id.0 + 1)), put(&row)];
     Ok((id, txn(None, vec![COUNTERS.unchanged(snapshot, NEXT_MEMBER), Precondition::Absent(key(id))], ops)))
 }
 

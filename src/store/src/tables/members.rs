@@ -10,6 +10,26 @@ use crate::snapshot::Snapshot;
 /// By member id. A record outlives its member, so that an id is used once.
 pub const MEMBERS: Table<Member> = Table::new(registry::MEMBERS);
 
+/// Holds [`NEXT_MEMBER`].
+pub const COUNTERS: Table<Counter> = Table::new(registry::COUNTERS);
+/// The least id that a new member may get.
+pub const NEXT_MEMBER: &str = "next-member";
+
+/// A record of [`COUNTERS`].
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Counter {
+    /// Its value.
+    pub next: u64,
+}
+
+impl Counter {
+    /// From its value.
+    pub fn new(next: u64) -> Self {
+        Self { next }
+    }
+}
+
 /// What has become of a member id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -11,6 +11,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use members::{MEMBERS, Member, Stage, is_removed};
+pub use members::{COUNTERS, Counter, MEMBERS, Member, NEXT_MEMBER, Stage, is_removed};
 pub use schema::{ChargedTo, OnRestore, Schema};
 pub use table::{DecodeError, Table};
