@@ -7,4 +7,4 @@ mod survivors;
 
 pub use isolated::IsolatedApi;
 pub use objects::Objects;
-pub use survivors::{dial_out_nodes, responding_nodes};
+pub use survivors::{dial_out_nodes, foreign_member, responding_nodes};

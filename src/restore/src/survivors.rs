@@ -1,18 +1,20 @@
-//! Finds the nodes of a backup that still run.
+//! Finds the machines of a backup that still run.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_master::agent_address::AgentAddress;
 use barque_master::nodes::agent_verifier;
+use barque_raft::Member;
 use barque_store::Snapshot;
 use futures::StreamExt;
+use futures::future::join_all;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, rustls};
 
 /// Allows for two lost SYNs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -20,16 +22,18 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Probes at once; well below the usual limit of open files.
 const CONCURRENCY: usize = 256;
 
-/// The Nodes whose agents respond at one of their last addresses. `ca` is the cluster's CA bundle: a new
-/// machine at an old address does not count.
+/// The Nodes whose agents respond at one of their last addresses. `ca` is the cluster's CA bundle: another
+/// node at an old address does not count. A certificate of an unknown CA does, because the backup may predate a rotation.
 pub async fn responding_nodes(snapshot: &Snapshot, ca: &str) -> BTreeSet<String> {
     let mut targets: Vec<(String, String, u16)> = Vec::new();
     for (node, address) in agents(snapshot).into_iter().filter(|(_, address)| !address.dial_out) {
         let AgentAddress { internal, external, port, .. } = address;
         targets.extend(external.into_iter().chain([internal]).map(|host| (node.clone(), host, port)));
     }
-    let probes = futures::stream::iter(targets)
-        .map(|(node, host, port)| async move { handshake(&node, &host, port, ca).await.map(|()| node.clone()) });
+    let probes = futures::stream::iter(targets).map(|(node, host, port)| async move {
+        let outcome = handshake((host.as_str(), port), &node, ca).await?;
+        (outcome.is_ok() || outcome.is_err_and(|error| is_foreign(&error))).then_some(node)
+    });
     probes.buffer_unordered(CONCURRENCY).filter_map(std::future::ready).collect().await
 }
 
@@ -43,13 +47,25 @@ fn agents(snapshot: &Snapshot) -> Vec<(String, AgentAddress)> {
     nodes.filter_map(|node| Some((node.key().object.name.to_string(), AgentAddress::of(node)?))).collect()
 }
 
-/// Without a client certificate: an agent does not know the new master yet.
-async fn handshake(node: &str, host: &str, port: u16, ca: &str) -> Option<()> {
-    let address: IpAddr = host.parse().ok()?;
+/// The first of these members at whose address a server shows a certificate that `ca` does not verify.
+pub async fn foreign_member<'a>(members: &'a [Member], ca: &str) -> Option<&'a Member> {
+    // The chain is verified before the subject, so it does not matter that these are no nodes.
+    let outcomes = join_all(members.iter().map(|member| handshake(member.address.as_str(), "", ca))).await;
+    let mut all = members.iter().zip(outcomes);
+    all.find(|(_, outcome)| matches!(outcome, Some(Err(error)) if is_foreign(error))).map(|(member, _)| member)
+}
+
+fn is_foreign(error: &io::Error) -> bool {
+    matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
+}
+
+/// `None` without a response. There is no client certificate: an agent does not know the new master yet.
+async fn handshake(address: impl ToSocketAddrs, node: &str, ca: &str) -> Option<io::Result<()>> {
     let config = agent_verifier(ca, node).ok()?.client().ok()?.with_no_client_auth();
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await.ok()?.ok()?;
-    let connecting = TlsConnector::from(Arc::new(config)).connect(ServerName::from(address), stream);
-    timeout(HANDSHAKE_TIMEOUT, connecting).await.ok()?.ok().map(drop)
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
+    let name = ServerName::from(stream.peer_addr().ok()?.ip());
+    let connecting = TlsConnector::from(Arc::new(config)).connect(name, stream);
+    Some(timeout(HANDSHAKE_TIMEOUT, connecting).await.ok()?.map(drop))
 }
 
 #[cfg(test)]
@@ -60,6 +76,36 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_machine_with_a_certificate_of_another_ca_is_alive() {
+        barque_pki::tls::install_provider();
+        let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["m1".to_owned()]).unwrap());
+        let key = rustls_pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+        let config =
+            rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let _ = acceptor.accept(stream).await;
+            }
+        });
+        let status = json!({
+            "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": address.port()}},
+        });
+        let node =
+            json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "uid": "n1"}, "status": status});
+        let mut snapshot = Snapshot::default();
+        snapshot.stage(&Op::Put(Key::new("nodes", "", "n1"), Draft::encode(&Object::from_value(node).unwrap())));
+        let members = [Member { address: address.to_string(), ..Member::default() }];
+        for (ca, is_alive) in [(other.cert.pem(), true), (own.cert.pem(), false)] {
+            assert_eq!(responding_nodes(&snapshot, &ca).await.contains("n1"), is_alive);
+            assert_eq!(foreign_member(&members, &ca).await.is_some(), is_alive);
+        }
+    }
 
     #[test]
     fn dial_out_nodes_are_told_from_the_others() {

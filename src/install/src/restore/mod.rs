@@ -17,7 +17,7 @@ use barque_config::{PoolConfig, ServerConfig};
 use barque_process::{files, outln};
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
-use barque_server::restore::{dial_out_nodes, responding_nodes};
+use barque_server::restore::{dial_out_nodes, foreign_member, responding_nodes};
 use barque_store::Snapshot;
 
 pub use self::drill::{Rehearsal, rehearse};
@@ -89,10 +89,10 @@ pub async fn write(
     let backup = source::open(&restore.source, &restore.credentials).await?;
     let header = backup.objects.header();
     outln!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
+    let survivors = check(restore, &backup, identity, place).await?;
     if node_ca.is_some_and(|ca| !barque_pki::certificates::have_one_in_common(ca, &backup.bundle.ca)) {
         return Err(Error::OtherCluster("backup: run `barque reset` first"));
     }
-    let survivors = check(restore, &backup, identity, place).await?;
     let unprobed = dial_out_nodes(backup.objects.snapshot());
     let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
 
@@ -143,11 +143,12 @@ async fn check(
 
     // A witness has no objects, so a restore is right even if one runs.
     options.peers = header.members.iter().filter(|it| it.role != MemberRole::Witness).cloned().collect();
-    let (running, mut survivors) =
-        tokio::join!(recovery::consult(&options), responding_nodes(snapshot, &backup.bundle.ca));
-    if let Some(running) = running {
-        let Member { name, address, .. } =
-            options.peers.iter().find(|it| it.id == running.by).cloned().unwrap_or_default();
+    let ca = &backup.bundle.ca;
+    let (running, foreign, mut survivors) =
+        tokio::join!(recovery::consult(&options), foreign_member(&options.peers, ca), responding_nodes(snapshot, ca));
+    // After a CA rotation, the old masters no longer accept the backup's certificates.
+    if let Some(id) = running.map(|it| it.by).or(foreign.map(|it| it.id)) {
+        let Member { name, address, .. } = options.peers.iter().find(|it| it.id == id).cloned().unwrap_or_default();
         return Err(Error::OldMasterRuns { name, address });
     }
     survivors.extend(declared);
