@@ -408,12 +408,22 @@ fn error(subject: &str, source: rcgen::Error) -> PkiError {
 /// # Errors
 /// When a later step was taken already, or files cannot be read or written.
 pub fn prepare_next(directory: &Path, now: Timestamp) -> Result<String, PkiError> {
+    let trusted = files::read_text(&directory.join("ca.crt"))?;
+    if next_authority(directory).is_none() && inspect::certificates(&trusted).len() > 1 {
+        return Err(PkiError::Step("a CA rotation is already in progress: continue with `switch` or `finish`"));
+    }
+    prepare_anew(directory, now)
+}
+
+/// As [`prepare_next`], also over a rotation that cannot go on, such as one that a restore has cut short.
+/// Its CAs stay trusted until this rotation finishes.
+///
+/// # Errors
+/// When files cannot be read or written.
+pub fn prepare_anew(directory: &Path, now: Timestamp) -> Result<String, PkiError> {
     let old = files::read_text(&directory.join("ca.crt"))?;
     let (certificate, key) = match next_authority(directory) {
         Some(begun) => begun,
-        None if inspect::certificates(&old).len() > 1 => {
-            return Err(PkiError::Step("a CA rotation is already in progress: continue with `switch` or `finish`"));
-        }
         None => {
             let name = format!("barque-ca-{}", now.strftime("%Y%m%d%H%M%S"));
             let of = format!("{OF_CLUSTER}{}", cluster_id(&old));
@@ -591,6 +601,20 @@ mod tests {
         // A key that does not fit signs nothing.
         std::fs::write(path.join("ca.key"), KeyPair::generate().unwrap().serialize_pem()).unwrap();
         assert!(matches!(open(), Err(PkiError::OtherKey { .. })));
+    }
+
+    #[test]
+    fn a_rotation_whose_key_is_lost_begins_again() {
+        let (directory, now) = (tempfile::tempdir().unwrap(), World::system().now());
+        let path = directory.path();
+        let trusted = || inspect::all(&std::fs::read_to_string(path.join("ca.crt")).unwrap()).len();
+        Authority::open_or_create(path, now).unwrap();
+        prepare_next(path, now).unwrap();
+        std::fs::remove_file(path.join("ca-next.key")).unwrap();
+        let next = prepare_anew(path, now + std::time::Duration::from_secs(1)).unwrap();
+        assert_eq!(trusted(), 3);
+        switch_to_next(path).and_then(|()| forget_former(path)).unwrap();
+        assert!(super::signs(path, &next) && trusted() == 1);
     }
 
     #[test]

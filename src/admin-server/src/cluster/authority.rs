@@ -130,7 +130,7 @@ impl ClusterPaths {
             }
             Some(known) => known,
             None if begin => {
-                let next = barque_pki::prepare_next(self.authority_directory()?, self.world.now());
+                let next = barque_pki::prepare_anew(self.authority_directory()?, self.world.now());
                 let next = next.map_err(|error| refused(chain(&error)))?;
                 Replacement { next, step: AuthorityStep::Prepare, done: false }
             }
