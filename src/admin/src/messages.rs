@@ -60,6 +60,8 @@ pub struct Status {
     pub storage: Option<StorageView>,
     #[serde(default)]
     pub broken_links: Vec<BrokenLink>,
+    #[serde(default)]
+    pub wireguard: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

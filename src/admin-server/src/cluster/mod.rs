@@ -20,6 +20,7 @@ mod survive;
 mod survive_failover;
 mod survive_resources;
 mod token;
+mod unfinished;
 
 use std::sync::Arc;
 use std::time::Duration;

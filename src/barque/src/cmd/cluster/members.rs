@@ -41,7 +41,11 @@ const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, Subcommand)]
 pub enum MemberAction {
     /// Show the leader, quorum and member health.
-    Status,
+    Status {
+        /// Exit with 1 if there is a problem.
+        #[arg(long)]
+        check: bool,
+    },
     /// Transfer leadership to another master.
     TransferLeader {
         /// Member name or ID; by default the most up-to-date voter.
@@ -136,16 +140,21 @@ pub enum TokenAction {
 pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = &Remote::open(&args)?;
     match action {
-        MemberAction::Status => {
-            let Reply { body: Status { mut cluster, storage, .. }, mut json, .. } = status(remote).await?;
+        MemberAction::Status { check } => {
+            let Reply { body: Status { mut cluster, storage, wireguard, .. }, mut json, .. } = status(remote).await?;
             // Of the majority, which a second question might not reach.
             remote.remember(&json);
-            let below = network::add_to(&mut json, remote).await.as_ref().map(network::text).unwrap_or_default();
+            let network = network::add_to(&mut json, remote).await;
+            let below = network.as_ref().map(|network| network::text(network, wireguard)).unwrap_or_default();
             super::expiring::add_to(&mut json, remote).await;
             cluster.problems = Vec::deserialize(&json["problems"])?;
             let storage = storage.map(storage_text).unwrap_or_default();
             output.print(&json, format!("{}{storage}{below}", status_text(&cluster)).trim_end());
-            return Ok(());
+            return match (check, cluster.problems.is_empty(), network) {
+                (true, false, _) => Err("the cluster needs attention".into()),
+                (true, true, None) => Err("the cluster could not be checked completely".into()),
+                _ => Ok(()),
+            };
         }
         MemberAction::TransferLeader { to } => transfer(remote, output, to).await?,
         MemberAction::StepDown => transfer(remote, output, None).await?,

@@ -36,13 +36,16 @@ async fn fetch(status: &Value, remote: &Remote) -> Result<NetworkStatus, CallErr
 }
 
 /// The lines below the table of members; none without a backend.
-pub fn text(network: &NetworkStatus) -> String {
+pub fn text(network: &NetworkStatus, wireguard: bool) -> String {
     let backend = match network.backend {
         PodNetworkBackend::None => return String::new(),
         PodNetworkBackend::Vxlan => "vxlan",
         PodNetworkBackend::Direct => "direct",
     };
     let mut text = format!("\nPod network: {backend}, {}.\n", network.cluster_cidrs.join(", "));
+    if wireguard {
+        text.push_str("Encryption is on: traffic between nodes goes through WireGuard instead.\n");
+    }
     if !network.unmigrated_pods.is_empty() {
         let nodes = abridged(network.unmigrated_pods.iter().map(|(node, pods)| format!("{node} ({pods})")));
         text.push_str(&format!("Nodes that still have Pods outside their podCIDR: {nodes}.\n"));
@@ -64,6 +67,7 @@ mod tests {
         });
         let network = add_to(&mut status, &way_to(&master(200, &report).await)).await.unwrap();
         assert_eq!(status, json!({"problems": ["first", "second"], "network": report}));
-        assert!(text(&network).ends_with("outside their podCIDR: n1 (2).\n"));
+        assert_eq!([false, true].map(|on| text(&network, on).contains("WireGuard")), [false, true]);
+        assert!(text(&network, false).ends_with("outside their podCIDR: n1 (2).\n"));
     }
 }
