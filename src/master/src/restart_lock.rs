@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_raft::{MemberStatus, RaftStore, majority};
+use barque_raft::{MemberRole, MemberStatus, RaftStore, majority};
 use barque_store::tables::{DecodeError, MEMBERS, Stage, Table, registry};
 use barque_store::{MasterId, Revision, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ fn membership_obstacle(
     if voters > majority(voters) {
         return Ok(None);
     }
-    if let Some(joining) = members.iter().find(|it| !it.voter && it.member.role.votes()) {
+    if let Some(joining) = members.iter().find(|it| !it.voter && it.member.role != MemberRole::Learner) {
         return Ok(Some(Blocked::Joining { name: joining.member.name.clone() }));
     }
     let Some(requested_at) = requested_at else { return Ok(None) };
@@ -197,7 +197,7 @@ mod tests {
     fn two_voters_do_not_restart_in_the_middle_of_a_replacement() {
         let member = |id: u64, voter| {
             let member = barque_raft::Member { id: MasterId(id), name: format!("m{id}"), ..Default::default() };
-            MemberStatus { member, voter, connected: true, matched_index: None, lag: None }
+            MemberStatus { member, voter, connected: true, lag: None }
         };
         let obstacle = |members: &[MemberStatus], stage, requested_at: u64| {
             let mut replica = barque_store::Replica::new(barque_store::Limits::default());
