@@ -76,13 +76,15 @@ async fn commands_print_json() {
     let failed: Vec<&str> = unready.split_once("failed checks: ").expect(&unready).1.trim().split(", ").collect();
     let checks = ["quorum", "off-site", "audit", "versions", "at-rest", "security"];
     assert_eq!(checks.map(|it| failed.contains(&it)), [true, true, true, false, false, false], "{unready}");
-    for arguments in ["cluster token list", "cluster top", "generate markdown"] {
+    for arguments in ["cluster token create", "cluster token list", "cluster top", "generate markdown"] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
+        let stderr = writer.try_clone().unwrap();
         let mut command = Command::new(process::barque());
         command.args(arguments.split(' ')).env("KUBECONFIG", dir.join("kubeconfig")).stdout(writer).kill_on_drop(true);
+        command.stderr(stderr);
         let status = tokio::time::timeout(DEADLINE, command.status()).await.unwrap().unwrap();
-        assert!(status.success(), "{arguments} with a closed stdout: {status}");
+        assert!(status.success(), "{arguments} with closed outputs: {status}");
     }
     assert!(barque(&dir, "cluster -o json status").await.unwrap().starts_with('{'));
     assert!(barque(&dir, "cluster backup --to - -o json").await.unwrap_err().contains("standard output"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
-use barque_process::files;
+use barque_process::{errln, files};
 use barque_settings::Source;
 
 use crate::document::masters_of;
@@ -94,7 +94,7 @@ impl Context {
             return Err(invalid(&paths, "its user has a certificate without a key"));
         }
         if selected.cluster.proxy_url.as_ref().is_some_and(|url| !url.is_empty()) {
-            eprintln!("barque: warning: the kubeconfig's proxy-url is not supported; connecting directly");
+            errln!("barque: warning: the kubeconfig's proxy-url is not supported; connecting directly");
         }
         Ok(Self { paths, merged, selected })
     }

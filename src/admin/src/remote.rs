@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_model::backoff::Backoff;
 use barque_model::world::World;
+use barque_process::errln;
 use barque_routes::{Body as _, Payload, Retry};
 use clap::Args;
 use futures::TryFutureExt as _;
@@ -55,7 +56,7 @@ impl RemoteArgs {
         static WARNED: Once = Once::new();
         WARNED.call_once(|| {
             for warning in expiry::warnings(&context.selected, World::system().now()) {
-                eprintln!("barque: warning: {warning}");
+                errln!("barque: warning: {warning}");
             }
         });
         Ok(context)
@@ -374,6 +375,11 @@ impl Remote {
             };
             let error = match attempt.await {
                 Err(error) if error.is_temporary() && (is_repeatable || !error.is_outcome_unknown()) => error,
+                Err(CallError::Http { server, source }) if source.is_interruption() => {
+                    let text =
+                        format!("the request may have been executed: {}", barque_process::errors::chain(&source));
+                    return Err(CallError::Http { server, source: TransportError::Client(text.into()) });
+                }
                 result => return result,
             };
             let error = kept.take().filter(|earlier| earlier.rank() > error.rank()).unwrap_or(error);

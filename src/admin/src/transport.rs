@@ -70,6 +70,11 @@ impl From<kube::Error> for TransportError {
 }
 
 impl TransportError {
+    /// Whether the request was sent, at least in part.
+    pub(crate) fn is_interruption(&self) -> bool {
+        matches!(self, Self::Connection(_) | Self::Body(_) | Self::Timeout) && !self.is_connect()
+    }
+
     /// `kube` would print a failed plugin's arguments, environment and output, which may be secret.
     fn redacted(error: BoxError) -> Self {
         let Some(AuthError::AuthExecRun { out, .. }) = error.downcast_ref::<AuthError>() else {

@@ -1,5 +1,5 @@
 //! The one binary: `main` composes and nothing else.
-#![deny(clippy::print_stdout, reason = "use barque_process::outln!, which never panics")]
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 mod cli;
 mod cmd;
@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use barque_devtools::dev;
 use barque_pki::tls;
-use barque_process::{errors, outln, stdout};
+use barque_process::{errln, errors, outln, stdout};
 use clap::{CommandFactory, Parser};
 
 use crate::cli::{Cli, Command};
@@ -26,11 +26,15 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     // As with diff(1), 1 means that there are differences.
     let failure = if matches!(cli.command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
-    match run(cli).and_then(|()| check_stdout()) {
+    let outcome = match run(cli) {
+        Err(error) if !error.is::<apply::diff::Differs>() => Err(error),
+        outcome => check_stdout().and(outcome),
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<apply::diff::Differs>() => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("barque: {}", errors::chain(&*error));
+            errln!("barque: {}", errors::chain(&*error));
             failure
         }
     }

@@ -1,7 +1,7 @@
 //! `barque console`: a loopback proxy that serves the web console and adds the
 //! kubeconfig's credentials to its API requests. The browser never sees them, and
 //! needs neither the cluster's CA nor the address of a live master.
-#![deny(clippy::print_stdout, reason = "use barque_process::outln!, which never panics")]
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 mod browser;
 mod guard;
@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_process::outln;
+use barque_process::{errln, outln};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -55,10 +55,10 @@ pub async fn run(remote: &RemoteArgs, port: u16, open_browser: bool) -> Result<(
 
     let guard = Guard::generate();
     let link = guard.link(address, upstream.namespace());
-    eprintln!("Logged in as {user}. This link has your rights until you press Ctrl-C:");
+    errln!("Logged in as {user}. This link has your rights until you press Ctrl-C:");
     outln!("{link}");
     let _redirect = open_browser.then(|| {
-        browser::open(&link).inspect_err(|error| eprintln!("barque: cannot start a browser ({error}); open the link"))
+        browser::open(&link).inspect_err(|error| errln!("barque: cannot start a browser ({error}); open the link"))
     });
     let proxy = Arc::new(Proxy { guard, upstream });
     tokio::select! {

@@ -8,6 +8,7 @@ use barque_admin::masters::url_of;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::{GetStatus, Route};
 use barque_admin::transport::TransportError;
+use barque_process::errln;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::header::{
@@ -151,7 +152,7 @@ impl Upstream {
             }
         }
         if best.1 != current.url {
-            eprintln!("{} is unavailable; switched to {}", current.url, best.1);
+            errln!("{} is unavailable; switched to {}", current.url, best.1);
             *self.current.lock() = Master { url: best.1, replaced: CancellationToken::new() };
             current.replaced.cancel();
         }

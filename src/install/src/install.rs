@@ -11,7 +11,7 @@ use barque_admin::remote::Remote;
 use barque_admin::routes::{CreateToken, DeleteToken};
 use barque_config::ServerConfig;
 use barque_process::errors::chain;
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use barque_raft::MemberRole;
 
 use crate::addresses::Reach;
@@ -131,7 +131,7 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
         && !new_master
         && (admin.is_some() || !new_node)
     {
-        eprintln!("note: this machine has already joined, so this run does not remove {old}");
+        errln!("note: this machine has already joined, so this run does not remove {old}");
     }
     if roles.node && !(request.roles.is_none() && is_witness(&installed)) {
         let options = set_up_node(request, identity, installed.node.take(), admin.as_ref()).await?;
@@ -338,7 +338,7 @@ async fn print_invitations(admin: &Remote, used: Option<&Invitation>) {
         };
         match invitation {
             Ok(it) => outln!("\nTo add a {machine}, run there{when}:\n\n  {}{flag}", it.command()),
-            Err(error) => eprintln!("warning: no token for another {machine}: {}", chain(&error)),
+            Err(error) => errln!("warning: no token for another {machine}: {}", chain(&error)),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! [`install`] adds the checks of [`doctor`], systemd units and waiting; [`reset`] undoes it.
 //! The configuration file marks a role as installed: it is written last and removed last,
 //! so an interrupted command can be repeated.
-#![deny(clippy::print_stdout, reason = "use barque_process::outln!, which never panics")]
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 pub mod addresses;
 mod api;

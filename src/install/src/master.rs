@@ -13,7 +13,7 @@ use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ApiConfig, ClusterConfig, Defaults, FrontProxyConfig, ServerConfig, TlsConfig};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
-use barque_process::files;
+use barque_process::{errln, files};
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
 use barque_store::MasterId;
@@ -232,7 +232,7 @@ pub async fn join(
     let on_segment = barque_config::check_vip_segment(networks.vip).await;
     let usable = networks.check_virtual_ips(&advertise, place.api_listen).inspect_err(|_| networks.vip = None);
     if let Err(error) = usable.and(on_segment) {
-        eprintln!("warning: this master will not hold the API's virtual IP: {error}");
+        errln!("warning: this master will not hold the API's virtual IP: {error}");
     }
     let master = Newcomer {
         id: admitted.id,
@@ -260,7 +260,7 @@ pub async fn join(
     files::remove(&directory.join(JOINING))?;
     // The machine is a member by now, so it must be able to start.
     if let Err(error) = config.pod_networks.check_this_machine().await {
-        eprintln!("warning: {error}");
+        errln!("warning: {error}");
     }
     Ok(config)
 }

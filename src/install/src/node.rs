@@ -12,7 +12,7 @@ use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
 use barque_config::{AgentConfig, Defaults, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
-use barque_process::{files, outln};
+use barque_process::{errln, files, outln};
 use tokio::time::{Instant, sleep};
 
 use crate::addresses::{Reach, add_name};
@@ -60,7 +60,7 @@ impl Joined {
     /// Reports withheld names on standard error.
     pub fn print_notes(&self) {
         for name in &self.withheld {
-            eprintln!("note: {name} is reserved for masters and was left out of the node's certificate");
+            errln!("note: {name} is reserved for masters and was left out of the node's certificate");
         }
     }
 }
@@ -82,7 +82,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     if let Some(external) = split.external {
         add_name(&mut identity, external);
         if spec.reach.external.is_none() {
-            eprintln!(
+            errln!(
                 "note: {external} is this machine's external address, at which LoadBalancer Services and Ingresses \
                  will respond; to prevent that, remove externalAddress from {NODE_CONFIG}"
             );

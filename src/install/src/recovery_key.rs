@@ -3,7 +3,7 @@
 use barque_admin::remote::Remote;
 use barque_admin::routes::ExportRecoveryKey;
 use barque_process::errors::chain;
-use barque_process::outln;
+use barque_process::{errln, outln};
 
 /// The machine is installed by now, so a failure is only a warning.
 pub async fn print(admin: &Remote) {
@@ -14,10 +14,7 @@ pub async fn print(admin: &Remote) {
             answer.body.key
         ),
         Err(error) => {
-            eprintln!(
-                "warning: run `barque cluster recovery-key`, and keep the key; it failed here: {}",
-                chain(&error)
-            );
+            errln!("warning: run `barque cluster recovery-key`, and keep the key; it failed here: {}", chain(&error));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Standard output for commands. `println!` panics once the reader has gone, as `head` does, and
+//! Standard output and error for commands. `println!` panics once the reader has gone, as `head` does, and
 //! would abandon an operation half-way. These macros drop the text, and remember the failure.
 
 use std::fmt;
@@ -30,4 +30,21 @@ macro_rules! out {
 #[macro_export]
 macro_rules! outln {
     ($($argument:tt)+) => { $crate::stdout::write(format_args!("{}\n", format_args!($($argument)+))) };
+}
+
+/// For [`err!`](crate::err). A failure has nowhere to be reported.
+pub fn write_error(text: fmt::Arguments<'_>) {
+    let _ = io::stderr().write_fmt(text);
+}
+
+/// As `eprint!`, but never panics.
+#[macro_export]
+macro_rules! err {
+    ($($argument:tt)+) => { $crate::stdout::write_error(format_args!($($argument)+)) };
+}
+
+/// As `eprintln!`, but never panics.
+#[macro_export]
+macro_rules! errln {
+    ($($argument:tt)+) => { $crate::err!("{}\n", format_args!($($argument)+)) };
 }

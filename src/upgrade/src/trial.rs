@@ -6,7 +6,7 @@ use std::process::Command;
 
 use barque_process::files::{self, FileError};
 use barque_process::pidfile::PidFile;
-use barque_process::{errors, program};
+use barque_process::{errln, errors, program};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::alarm;
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ enum Start {
 pub fn launch(data_dir: &Path) {
     // Logging is not set up yet. systemd puts this into the journal.
     if let Err(error) = try_launch(data_dir) {
-        eprintln!("barque: warning: running the installed binary: {}", errors::chain(&error));
+        errln!("barque: warning: running the installed binary: {}", errors::chain(&error));
     }
 }
 
@@ -127,7 +127,7 @@ fn try_launch(data_dir: &Path) -> Result<(), FileError> {
         Start::RollBack(reason) => reason,
         Start::Staged => execute(&staging, &mut trial),
     };
-    eprintln!("barque: warning: rolling back the upgrade to {}: {reason}", trial.to.short());
+    errln!("barque: warning: rolling back the upgrade to {}: {reason}", trial.to.short());
     trial.state = TrialState::RolledBack(reason);
     trial.save(&staging)
 }

@@ -7,6 +7,7 @@ use barque_admin::kubeconfig::{self, Endpoint};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_pki::{Authority, CertificatePaths, PkiError, Subject};
+use barque_process::errln;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -149,7 +150,7 @@ fn write(command: CertsCommand) -> Result<PathBuf, PkiError> {
             kubeconfig::write(&output, &[endpoint], &authority.certificate_pem, &paths)?;
             kubeconfig::set_masters(&output, &masters)?;
             if let Err(error) = kubeconfig::register(&dir, &output) {
-                eprintln!("warning: this kubeconfig will not be renewed: {}", barque_process::errors::chain(&error));
+                errln!("warning: this kubeconfig will not be renewed: {}", barque_process::errors::chain(&error));
             }
             Ok(output)
         }

@@ -7,7 +7,7 @@ use barque_install::doctor::{self, NodeTarget, Roles, Target, WatchdogTest};
 use barque_install::installed::Installed;
 use barque_install::master::{self, Identity, Place};
 use barque_install::{Error, node};
-use barque_process::{out, outln};
+use barque_process::{err, out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
@@ -126,7 +126,7 @@ async fn test_watchdog(installed: &Installed, is_confirmed: bool) -> Result<(), 
     let test = WatchdogTest::plan(installed).await?;
     out!("{test}");
     if !is_confirmed {
-        eprint!("Continue? [y/N] ");
+        err!("Continue? [y/N] ");
         let mut reply = String::new();
         std::io::stdin().read_line(&mut reply)?;
         if !["y", "yes"].contains(&reply.trim().to_lowercase().as_str()) {

@@ -5,7 +5,7 @@ use barque_install::config_file::Detail;
 use barque_install::installed::MASTER_CONFIG;
 use barque_install::invitation::Invitation;
 use barque_install::master::{self, Identity, Place};
-use barque_process::outln;
+use barque_process::{errln, outln};
 use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
@@ -55,7 +55,7 @@ pub async fn run(args: JoinArgs) -> Result<(), Error> {
     args.preflight.master(&identity, reach, &place).await?;
     let config = master::join(&identity, &place, &invitation, Detail::Full).await?;
     if config.authority_key().is_some() {
-        eprintln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());
+        errln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());
     }
     outln!("{} joins as {} with the id {}. Start it:", config.name, config.role(), config.id);
     outln!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());

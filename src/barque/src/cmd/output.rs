@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 
 use barque_operations::Reporter;
-use barque_process::outln;
+use barque_process::{err, outln};
 use serde_json::Value;
 
 /// Output format.
@@ -45,7 +45,7 @@ impl Reporter for Output {
     /// Overwrites the terminal's current line.
     fn copied(&self, count: Option<u64>) {
         if io::stderr().is_terminal() {
-            eprint!("\r\x1b[K{}", count.map(|count| format!("{} copied", bytes(count))).unwrap_or_default());
+            err!("\r\x1b[K{}", count.map(|count| format!("{} copied", bytes(count))).unwrap_or_default());
         }
     }
 }

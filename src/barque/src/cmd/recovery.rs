@@ -8,7 +8,7 @@ use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_process::errors::chain;
 use barque_process::pidfile::{PidFile, PidFileError};
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
 use barque_raft::{Epoch, Member, Superseded};
 use barque_server::restore::Objects;
@@ -138,7 +138,7 @@ fn last_members(options: &barque_raft::Options) -> Vec<Member> {
     match recovery::inspect(options) {
         Ok(found) => found.members.into_iter().map(|(member, _)| member).collect(),
         Err(error) => {
-            eprintln!("warning: the present members are not known: {}", chain(&error));
+            errln!("warning: the present members are not known: {}", chain(&error));
             Vec::new()
         }
     }
@@ -167,10 +167,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     }
     let lately = if args.set_aside { last_members(&options) } else { Vec::new() };
     for member in backup.left_out(&plan, &lately) {
-        eprintln!(
-            "{} joined after the backup, and is removed: run `barque reset` on it, and join it again",
-            member.name
-        );
+        errln!("{} joined after the backup, and is removed: run `barque reset` on it, and join it again", member.name);
     }
     let restored = backup.restore_in_place(&options, &plan, &lately, args.set_aside)?;
     if args.output == Output::Json {

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use barque_install::reset::{Options, Plan};
-use barque_process::{out, outln};
+use barque_process::{err, out, outln};
 use clap::Args;
 
 use crate::cmd::doctor::DirArgs;
@@ -40,7 +40,7 @@ pub async fn run(args: ResetArgs) -> Result<(), Box<dyn Error>> {
     };
     out!("{plan}");
     if !yes {
-        eprint!("Continue? [y/N] ");
+        err!("Continue? [y/N] ");
         let mut reply = String::new();
         std::io::stdin().read_line(&mut reply)?;
         if !["y", "yes"].contains(&reply.trim().to_lowercase().as_str()) {

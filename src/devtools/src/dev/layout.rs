@@ -15,8 +15,8 @@ use barque_config::{
 use barque_netns::Network;
 use barque_netns::bed::{Bed, WATCHDOG};
 use barque_pki::{Authority, CertificatePaths, Subject};
-use barque_process::files;
 use barque_process::pidfile::{self, PidFile, PidFileError};
+use barque_process::{errln, files};
 use barque_raft::MemberRole;
 use serde_json::{Value, json};
 
@@ -275,7 +275,7 @@ fn give_to_sudo_user(path: &Path) {
         && nix::unistd::geteuid().is_root()
         && let Err(error) = std::os::unix::fs::lchown(path, Some(user), id("SUDO_GID"))
     {
-        eprintln!("only root can read {}: {error}", path.display());
+        errln!("only root can read {}: {error}", path.display());
     }
 }
 

@@ -27,7 +27,7 @@ use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;
 use barque_process::run::SpawnUnbounded as _;
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -349,12 +349,12 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
         if let Err(error) =
             barque_agent::remove_cluster_containers_at(&socket.to_string_lossy(), &layout.cluster_id).await
         {
-            eprintln!("the cluster's containers could not be removed: {error}");
+            errln!("the cluster's containers could not be removed: {error}");
         }
     }
     for agent in of(Program::Agent) {
         if let Err(error) = barque_agent::docker::volumes::unmount_all(&agent.data_dir) {
-            eprintln!("the volumes of {} could not be unmounted: {error}", agent.name);
+            errln!("the volumes of {} could not be unmounted: {error}", agent.name);
         }
     }
     processes.stop(&of(Program::Server)).await;

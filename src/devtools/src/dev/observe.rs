@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use barque_admin::revocation::{self, Revocations};
 use barque_pki::tls;
-use barque_process::files;
+use barque_process::{errln, files};
 use barque_proto::v1::peers_client::PeersClient;
 use barque_proto::v1::{DescribeReply, DescribeRequest};
 use parking_lot::Mutex as SyncMutex;
@@ -139,7 +139,7 @@ impl Observer {
             if let Err(error) = &written
                 && self.file_is_good.swap(false, Ordering::Relaxed)
             {
-                eprintln!("{error}: {}; will try again", error.source);
+                errln!("{error}: {}; will try again", error.source);
             }
             if written.is_ok() {
                 self.file_is_good.store(true, Ordering::Relaxed);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_process::{errors, outln};
+use barque_process::{errln, errors, outln};
 use tokio::sync::Mutex;
 
 use super::layout::Layout;
@@ -30,7 +30,7 @@ pub async fn reboot_after_resets(layout: &Arc<Layout>, processes: &Arc<Mutex<Pro
             let (layout, processes, name) = (Arc::clone(layout), Arc::clone(processes), host.name.clone());
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || switch(&layout, &processes, &name, true)).await
             {
-                eprintln!("cannot boot {}: {}", host.name, errors::chain(&error));
+                errln!("cannot boot {}: {}", host.name, errors::chain(&error));
             }
         }
     }

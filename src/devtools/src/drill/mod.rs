@@ -27,7 +27,7 @@ use std::time::Duration;
 use application::Application;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_history::{register, revisions, watches};
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use clap::{Args, ValueEnum};
 use faults::Injector;
 use load::Load;
@@ -254,7 +254,7 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     // On a new connection: after an aborted round the old one may lead to a machine that lost power.
     let entry = Remote::open(&args.remote).unwrap_or(entry);
     if let Err(error) = entry.json(Method::DELETE, &path, None).await {
-        eprintln!("the namespace {namespace} is left behind: {error}");
+        errln!("the namespace {namespace} is left behind: {error}");
     }
     if args.stateful_dir.is_some() {
         stateful::remove_volume(&entry, &namespace).await;

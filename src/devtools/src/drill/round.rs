@@ -7,6 +7,7 @@ use barque_admin::messages::Transferee;
 use barque_admin::remote::Remote;
 use barque_admin::routes::TransferLeader;
 use barque_history::gaps;
+use barque_process::errln;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::Application;
@@ -145,7 +146,7 @@ impl Runner<'_> {
             if cluster.leader.as_ref() != Some(&master.name)
                 && let Err(error) = self.entry.call(TransferLeader { body }).await
             {
-                eprintln!("warning: the next fault may miss node {}: {error}", node.name);
+                errln!("warning: the next fault may miss node {}: {error}", node.name);
             }
             break;
         }

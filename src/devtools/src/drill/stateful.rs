@@ -10,6 +10,7 @@ use barque_api::fencing;
 use barque_api::validation::Fields as _;
 use barque_history::Violation;
 use barque_history::appends::{self, Acknowledgements, Writer};
+use barque_process::errln;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -147,7 +148,7 @@ pub async fn remove_volume(entry: &Remote, namespace: &str) {
     if entry.json(Method::GET, &path, None).await.is_ok()
         && let Err(error) = entry.json(Method::DELETE, &path, None).await
     {
-        eprintln!("the PersistentVolume {namespace} is left behind: {error}");
+        errln!("the PersistentVolume {namespace} is left behind: {error}");
     }
 }
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
 use barque_process::errors::chain;
-use barque_process::pidfile;
+use barque_process::{err, pidfile};
 use barque_raft::MemberRole;
 use futures::future::join_all;
 
@@ -138,7 +138,7 @@ pub async fn before_writing(target: &Target, dir: &Path) -> Result<(), Error> {
             finding.level = Level::Warn;
         }
     }
-    eprint!("{report}");
+    err!("{report}");
     report.into_preflight_result()
 }
 

@@ -7,7 +7,7 @@ use barque_admin::document::Document;
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_pki::{Authority, PkiError, Subject, inspect};
-use barque_process::{files, outln};
+use barque_process::{errln, files, outln};
 use barque_raft::MemberRole;
 use barque_server::{announce, kubeconfigs};
 
@@ -49,7 +49,7 @@ impl Move {
             }
             if let (Some(from), Some(to)) = (announce::client_url(&self.old), announce::client_url(&self.new)) {
                 for (path, error) in kubeconfigs::replace_server(&self.new, &from, &to) {
-                    eprintln!("warning: replace {from} by {to} in {} yourself: {error}", path.display());
+                    errln!("warning: replace {from} by {to} in {} yourself: {error}", path.display());
                 }
             }
             edit::save(&Path::new(MASTER_DIR).join(MASTER_CONFIG), &self.text)

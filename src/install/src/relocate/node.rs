@@ -12,7 +12,7 @@ use barque_agent::Options;
 use barque_agent::session::masters::{SAVED_MASTERS, last_known};
 use barque_network::addresses::can_be_external;
 use barque_process::errors::chain;
-use barque_process::{files, outln};
+use barque_process::{errln, files, outln};
 use serde_json::json;
 
 use super::edit;
@@ -140,7 +140,7 @@ fn may_be_the_certificate(error: &Error) -> bool {
 
 /// The command that installed a node can be repeated, also when its `--server` is down or older.
 fn keep_masters(error: &(dyn std::error::Error + 'static)) -> Result<(), Error> {
-    eprintln!("warning: this node keeps its list of masters: {}", chain(error));
+    errln!("warning: this node keeps its list of masters: {}", chain(error));
     Ok(())
 }
 

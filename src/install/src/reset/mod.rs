@@ -15,7 +15,7 @@ use barque_admin::network::abridged;
 use barque_agent::docker::teardown;
 use barque_agent::options::RuntimeOptions;
 use barque_process::errors::chain;
-use barque_process::{outln, pidfile};
+use barque_process::{errln, outln, pidfile};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::{Instant, sleep};
@@ -76,7 +76,7 @@ impl Plan {
         if !self.options.force {
             return Err(Error::Unsafe(reason));
         }
-        eprintln!("warning: {reason}");
+        errln!("warning: {reason}");
         Ok(())
     }
 
@@ -314,7 +314,7 @@ impl Plan {
             Ok(true) => outln!("Deleted Node {name}"),
             Ok(false) => outln!("Kept Node {name}: it reports another machine's address or ID"),
             Err(error) => {
-                eprintln!("warning: {}", chain(&error));
+                errln!("warning: {}", chain(&error));
                 return Some(command);
             }
         }
@@ -362,7 +362,7 @@ impl Plan {
         self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))?;
         // Containers that may still run must stay fenced.
         if removed && let Err(error) = barque_watchdog::disarm(&node.data_dir) {
-            eprintln!("warning: the watchdog may reset this machine: {error}");
+            errln!("warning: the watchdog may reset this machine: {error}");
         }
         Ok(removed)
     }

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
-use barque_process::files;
 use barque_process::run::Run;
+use barque_process::{err, errln, files};
 use barque_server::restore::Objects;
 use tempfile::TempDir;
 
@@ -62,11 +62,11 @@ fn prompt(id: &str) -> Result<String, Error> {
     if !stty("-echo") {
         return Err(Error::NoRecoveryKey);
     }
-    eprint!("Recovery key (id {id}; it is not shown): ");
+    err!("Recovery key (id {id}; it is not shown): ");
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);
     stty("echo");
-    eprintln!();
+    errln!("");
     read.map_err(Error::file("read", "standard input"))?;
     Ok(line)
 }

@@ -8,6 +8,7 @@ use barque_model::world::World;
 use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Plan, RecoveryError};
 use barque_raft::{Epoch, KeyRing, Options, RaftStore, Vault};
+use barque_store::tables::{Table, registry};
 use barque_store::{HistoryError, Revision, Store, TxnOutcome};
 
 use crate::group::{Group, PATIENCE, create, delete, eventually, key, patient, put, revision_of, value_of};
@@ -121,6 +122,21 @@ async fn a_backup_under_load_becomes_a_cluster_elsewhere() {
     let after = revision_of(fresh.write(2, put("after", "x")).await.unwrap());
     assert!(after > restored.revision);
     fresh.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_drops_the_records_that_the_registry_says() {
+    let group = Group::start(1).await;
+    let tables = [registry::RESTART_LOCKS, registry::RECOVERY_KEYS].map(Table::<u8>::new);
+    let mut write = put("a", "x");
+    write.ops.extend(tables.iter().map(|table| table.put("a", &1)));
+    group.write(1, write).await.unwrap();
+    let file = backup(group.store(1)).await;
+    let mut fresh = Group::prepare(1, |_| {}).await;
+    recovery::restore(&file[..], &Vault::default(), &fresh.options(1), &plan(&fresh), false).unwrap();
+    fresh.run(1).await;
+    let snapshot = fresh.store(1).view().snapshot();
+    assert_eq!(tables.map(|table| table.get(&snapshot, "a").unwrap()), [None, Some(1)]);
 }
 
 /// Keeps out masters that apply a repeated request which others know to have

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use barque_input::Problem;
-use barque_process::files;
+use barque_process::{errln, files};
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;
 
@@ -189,7 +189,7 @@ pub fn warn(path: &Path, message: impl Display) {
     if tracing::enabled!(tracing::Level::WARN) {
         tracing::warn!(file = %path.display(), "{message}");
     } else {
-        eprintln!("barque: warning: {}: {message}", path.display());
+        errln!("barque: warning: {}: {message}", path.display());
     }
 }
 

@@ -10,6 +10,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use barque_compose::Build;
+use barque_process::errln;
 use barque_process::run::{Run, RunError};
 
 use super::files::ProjectDirectory;
@@ -39,12 +40,12 @@ pub enum BuildError {
 pub fn run(builds: &[Build], directory: &ProjectDirectory, push: bool) -> Result<BTreeMap<String, String>, BuildError> {
     let mut images = BTreeMap::new();
     for build in builds {
-        eprintln!("Building {}", build.service);
+        errln!("Building {}", build.service);
         images.insert(build.service.clone(), build_image(build, directory)?);
     }
     if push {
         for (service, image) in &images {
-            eprintln!("Pushing {image}");
+            errln!("Pushing {image}");
             docker(service, "push", &["--".into(), image.into()], Stdio::null())?;
         }
     }

@@ -6,7 +6,7 @@
 use barque_admin::call::CallError;
 use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_process::errors::chain;
-use barque_process::out;
+use barque_process::{err, out};
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
@@ -125,7 +125,7 @@ impl<'a> Step<'a> {
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
         let applied = request.apply(self.cluster, &self.manifests).await?;
-        eprint!("{}", applied.lines(&self.cluster.prefix));
+        err!("{}", applied.lines(&self.cluster.prefix));
         let changes = !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged");
         let recorded = applied.release.ok_or(ApplyError::Unrecorded)?;
         self.changed = (recorded.created && changes).then(|| recorded.id.clone());
@@ -148,7 +148,7 @@ impl<'a> Step<'a> {
             }
         };
         self.state = State::RolledBack;
-        eprint!("{}", undone.lines(&cluster.prefix));
+        err!("{}", undone.lines(&cluster.prefix));
         for note in undone.notes() {
             cluster.note(note);
         }

@@ -2,6 +2,7 @@
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_compose::{Conversion, Existing, PER_NODE_VOLUMES, holds_data};
+use barque_process::errln;
 use reqwest::Method;
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, 
     if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
         let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {
             Err(RemoteError::Refused { code: 403, message }) => {
-                eprintln!("Warning: cannot look for Jobs of an earlier release, which may run again: {message}");
+                errln!("Warning: cannot look for Jobs of an earlier release, which may run again: {message}");
                 Vec::new()
             }
             jobs => jobs?,
@@ -38,7 +39,7 @@ async fn read_data(
     let claims = match list(remote, &claims).await {
         // Without the list, a global service could be given new directories in place of its claim.
         Err(RemoteError::Refused { code: 403, message }) if !objects.iter().any(has_per_node_volume) => {
-            eprintln!("Warning: cannot look for the project's existing data: {message}");
+            errln!("Warning: cannot look for the project's existing data: {message}");
             return Ok(Existing::default());
         }
         claims => claims?,
@@ -46,7 +47,7 @@ async fn read_data(
     let pods = format!("/api/v1/namespaces/{namespace}/pods?{of_project}");
     let pods = match list(remote, &pods).await {
         Err(RemoteError::Refused { code: 403, message }) => {
-            eprintln!("Warning: cannot find the nodes that have the project's data: {message}");
+            errln!("Warning: cannot find the nodes that have the project's data: {message}");
             Vec::new()
         }
         pods => pods?,

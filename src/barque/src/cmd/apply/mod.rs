@@ -15,7 +15,7 @@ use barque_admin::routes::releases::RevisionId;
 use barque_api::cron::go_duration;
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
@@ -84,7 +84,7 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
         // Whoever applies the manifests needs their images.
         sources.build(true)?;
         let manifests = sources.manifests(None).await?;
-        eprintln!("Nothing was applied: -o yaml only prints the manifests.");
+        errln!("Nothing was applied: -o yaml only prints the manifests.");
         out!("{}", yaml(&manifests));
         return Ok(());
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use barque_admin::remote::Remote;
 use barque_compose::{Conversion, Input, Options, Warning, convert_with};
+use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
@@ -92,7 +93,7 @@ impl Project {
         let conversion = convert_with(&self.input, &self.directory, &options)?;
         for warning in &conversion.converted.warnings {
             if self.warned.insert(warning.clone()) {
-                eprintln!("Warning: {warning}");
+                errln!("Warning: {warning}");
             }
         }
         Ok(conversion)

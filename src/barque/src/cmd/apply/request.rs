@@ -2,6 +2,7 @@
 
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::routes::releases::{Applied, Apply};
+use barque_process::errln;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -125,6 +126,7 @@ impl Request<'_> {
         let body = json!({"apiVersion": "v1", "kind": "List", "items": manifests.objects});
         match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(self.key)).await {
             Err(error) if error.is_outcome_unknown() && !self.dry_run => {
+                errln!("warning: {}", barque_process::errors::chain(&error));
                 Err(ApplyError::UnknownOutcome { key: self.key.to_owned() })
             }
             response => Ok(response),

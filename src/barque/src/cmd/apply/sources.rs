@@ -8,6 +8,7 @@ use barque_api::manifest;
 use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
 use barque_compose::is_compose;
+use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
@@ -135,7 +136,7 @@ fn read_files(args: &SourceArgs) -> Result<(Manifests, Vec<(PathBuf, String)>), 
                 }
             })?;
             if documents.is_empty() {
-                eprintln!("Warning: {} holds no objects", label(&path));
+                errln!("Warning: {} holds no objects", label(&path));
             } else if documents.iter().all(|document| is_compose(&document.value)) {
                 compose.push((path, text));
                 continue;

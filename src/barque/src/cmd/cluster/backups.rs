@@ -4,6 +4,7 @@ use barque_admin::backups::{BackupFile, BackupList};
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ExportRecoveryKey, ListBackups, TakeBackup};
+use barque_process::errln;
 
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::{Output, bytes};
@@ -23,7 +24,7 @@ pub enum Error {
 pub async fn recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
     let reply = remote.call(ExportRecoveryKey {}).await?;
     output.print(&reply.json, &reply.body.key);
-    eprintln!(
+    errln!(
         "This key (id {}) and a backup restore the cluster, and give full access to it. \
          Keep it off the masters, and apart from the backups.",
         reply.body.id
@@ -40,7 +41,7 @@ pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
     }
     output.print(&json, text);
     if !taken.sealed {
-        eprintln!("{}", what_to_keep(None));
+        errln!("{}", what_to_keep(None));
     }
     taken.upload_error.map_or(Ok(()), |why| Err(Error::Upload(why)))
 }

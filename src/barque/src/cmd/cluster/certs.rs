@@ -6,7 +6,7 @@ use barque_admin::clients::ClusterClient;
 use barque_admin::expiry::NOTICE_DAYS;
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::{GetCertificates, GetStatus};
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> R
         && let Ok(status) = client.call(server, GetStatus {}).await
     {
         for name in silent(&status.json, &masters) {
-            eprintln!("{name} does not respond; its certificates are not shown");
+            errln!("{name} does not respond; its certificates are not shown");
         }
     }
     if args.json || output == Output::Json {

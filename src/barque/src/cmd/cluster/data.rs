@@ -12,7 +12,7 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::routes::{GetHistory, GetPastObject, StreamBackup, Undelete};
 use barque_backup::{Backup, FormatError, KeyError, RecoveryKey};
 use barque_process::files::{self, FileError};
-use barque_process::{out, outln};
+use barque_process::{errln, out, outln};
 use barque_raft::backup::{BackupError, Header, Reader, Summary, Writer};
 use barque_raft::{KeyRing, KeyRingError, Vault};
 use bytes::{Buf, Bytes};
@@ -324,14 +324,14 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
     if output == Output::Json {
         outln!("{:#}", json!({"backup": describe(&header), "file": to, "recoveryKeyId": key_id}));
     }
-    eprintln!(
+    errln!(
         "backup of cluster {} at revision {}, made by {} ({}): {to}",
         header.cluster_id,
         header.revision,
         header.master,
         remote.server()
     );
-    eprintln!("{}", backups::what_to_keep(key_id.as_deref()));
+    errln!("{}", backups::what_to_keep(key_id.as_deref()));
     Ok(())
 }
 
@@ -431,6 +431,9 @@ async fn history(remote: &Remote, args: &HistoryArgs, output: Output) -> Result<
     let [kind, namespace, name] = args.object.address(remote);
     let (json, text) = if let Some(revision) = args.revision {
         let object = remote.call(GetPastObject { kind, namespace, name, revision }).await?.body;
+        if !object["metadata"].is_object() {
+            return Err(remote.malformed(serde::de::Error::missing_field("metadata")).into());
+        }
         let text = serde_yaml::to_string(&object).unwrap_or_else(|_| format!("{object:#}\n"));
         (object, text)
     } else {
@@ -456,7 +459,7 @@ async fn undelete(remote: &Remote, args: &UndeleteArgs, output: Output) -> Resul
     let request = Undelete { kind, namespace, name, revision: args.revision, dry_run: args.dry_run };
     let Reply { body, json, .. } = remote.call(request).await?;
     for warning in &body.warnings {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
     let text = |field: &str| body.object["metadata"][field].as_str().unwrap_or_default().to_owned();
     let [name, uid, now] = ["name", "uid", "resourceVersion"].map(text);

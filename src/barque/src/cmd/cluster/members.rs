@@ -15,7 +15,7 @@ use barque_admin::routes::{
 };
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
-use barque_process::outln;
+use barque_process::{errln, outln};
 use clap::Subcommand;
 use futures::future::join_all;
 use serde::Deserialize as _;
@@ -240,14 +240,14 @@ async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(
             let Reply { body: created, json, .. } = remote.call(CreateToken { body }).await?;
             output.print(&json, &created.token);
             if let Some(old) = &created.replaced {
-                eprintln!("{}", old.consequences);
+                errln!("{}", old.consequences);
             }
-            eprintln!("A {} may join with it until {}:", created.view.role, created.view.expires);
+            errln!("A {} may join with it until {}:", created.view.role, created.view.expires);
             // Scripts capture the token from stdout, and their stderr goes to logs.
             let is_on_screen = stdout().is_terminal() && stderr().is_terminal();
             let token = if is_on_screen { created.token.as_str() } else { "TOKEN" };
             let [install, join] = join_commands(remote.responder(), token, &created);
-            eprintln!("  {install}\nor, without systemd:\n  {join}");
+            errln!("  {install}\nor, without systemd:\n  {join}");
         }
         TokenAction::List => {
             let reply = remote.call(ListTokens {}).await?;

@@ -8,6 +8,7 @@ use barque_admin::network::{NetworkStatus, abridged};
 use barque_admin::remote::Remote;
 use barque_admin::routes::GetNetwork;
 use barque_config::PodNetworkBackend;
+use barque_process::errln;
 use serde_json::{Value, json};
 
 const ONCE: Options<'static> = Options::once(Duration::from_secs(5));
@@ -16,7 +17,7 @@ const ONCE: Options<'static> = Options::once(Duration::from_secs(5));
 /// warning: the status of the masters is needed most when things are broken.
 pub async fn add_to(status: &mut Value, remote: &Remote) -> Option<NetworkStatus> {
     let network = fetch(status, remote).await;
-    let network = network.inspect_err(|why| eprintln!("warning: the Pod network was not checked: {why}")).ok()?;
+    let network = network.inspect_err(|why| errln!("warning: the Pod network was not checked: {why}")).ok()?;
     status.get_mut("problems")?.as_array_mut()?.extend(network.problems.iter().map(|problem| json!(problem)));
     status["network"] = json!(network);
     Some(network)

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use barque_admin::context::ContextError;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_process::errln;
 
 pub struct Cluster {
     pub remote: Remote,
@@ -54,7 +55,7 @@ impl Cluster {
 
     /// Prints progress on standard error.
     pub fn note(&self, text: impl Display) {
-        eprintln!("{}{text}", self.prefix);
+        errln!("{}{text}", self.prefix);
     }
 
     /// A `barque` command for this cluster that can be pasted into a shell.

@@ -3,7 +3,8 @@
 use barque_api::world::World;
 use barque_runtime::fencing::Terms;
 use barque_runtime::{Controller, run_duties};
-use barque_store::Store;
+use barque_store::tables::{Table, registry};
+use barque_store::{RequestId, Store, Txn};
 use futures::FutureExt;
 use serde_json::json;
 use tokio::time::timeout;
@@ -155,6 +156,11 @@ fn a_covered_pod_is_not_evicted_while_its_node_can_fence_it() {
     cluster.settle();
     assert!(!is_evicted(&cluster, "db"), "a planned stop");
     set_watchdog(&mut cluster, "False");
+    let later = Table::new(registry::FENCING_LEASES).put("dead", &json!({"terms": "of a later version"}));
+    let txn = Txn { request_id: RequestId(1), actor_term: None, preconditions: Vec::new(), ops: vec![later] };
+    cluster.store().propose(txn, Duration::from_secs(1)).now_or_never().unwrap().unwrap();
+    cluster.settle();
+    assert!(!is_evicted(&cluster, "db"), "a lease that cannot be decoded may cover any Pod");
     cluster.put_lease("dead", &Lease { generation: 2, ..lease });
     cluster.settle();
     assert!(is_evicted(&cluster, "db"));

@@ -7,6 +7,7 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::ListRevocations;
 use barque_api::validation::Fields as _;
 use barque_pki::PkiError;
+use barque_process::errln;
 use barque_process::files::FileError;
 use reqwest::Method;
 use serde_json::Value;
@@ -103,7 +104,7 @@ pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
         match Grant::new(id, record.at("data").text("certificate"), ca(remote)) {
             Some(grant) => inventory.grants.push(grant),
             None => {
-                eprintln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate");
+                errln!("barque: warning: ignoring the ConfigMap kube-system/{id}: it has no grant's certificate");
             }
         }
     }

@@ -12,6 +12,7 @@ use barque_admin::user_kubeconfig::Template;
 use barque_api::k8s_openapi::ByteString;
 use barque_api::validation::Fields as _;
 use barque_api::world::{World, format_time};
+use barque_process::errln;
 use barque_process::files::{self, FileError};
 use clap::Args;
 use reqwest::Method;
@@ -110,7 +111,7 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
     };
     if let Err(error) = store.await {
         if api::delete(remote, &bindings, &id).await.is_err() || api::delete(remote, RECORDS, &id).await.is_err() {
-            eprintln!("barque: warning: an unusable grant may remain: barque cluster access revoke {name} --id {id}");
+            errln!("barque: warning: an unusable grant may remain: barque cluster access revoke {name} --id {id}");
         }
         return Err(error);
     }

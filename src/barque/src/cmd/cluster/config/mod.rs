@@ -13,6 +13,7 @@ use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::GetSettings;
 use barque_config::Problem;
 use barque_config::cluster_settings::ClusterSettings;
+use barque_process::errln;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -119,7 +120,7 @@ fn assign(settings: &mut ClusterSettings, assignment: &str) -> Result<(), Proble
         serde_yaml::from_str(text).map_err(|error| Problem::new(option, error))?
     };
     if value.is_null() && settings.get(option).is_none() {
-        eprintln!("warning: {option} is not set in the cluster");
+        errln!("warning: {option} is not set in the cluster");
     }
     settings.set(option, value);
     Ok(())

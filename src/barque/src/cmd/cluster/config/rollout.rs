@@ -8,6 +8,7 @@ use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{ChangeSettings, ConfirmSettings};
 use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
 use barque_config::cluster_settings::ClusterSettings;
+use barque_process::errln;
 use barque_process::errors::chain;
 use clap::Args;
 use serde_json::json;
@@ -134,7 +135,7 @@ impl Rollout {
 
 pub fn warn(accepted: &Accepted) {
     for warning in &accepted.warnings {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
 }
 
@@ -142,11 +143,11 @@ pub fn warn(accepted: &Accepted) {
 pub fn warn_of_masters(masters: &[Progress], version: u64) {
     for master in masters {
         if let Some(error) = master.error(version) {
-            eprintln!("warning: {} cannot use these settings: {error}", master.name);
+            errln!("warning: {} cannot use these settings: {error}", master.name);
         } else if master.version < version {
-            eprintln!("warning: {} has not applied these settings yet", master.name);
+            errln!("warning: {} has not applied these settings yet", master.name);
         } else if !master.overridden.is_empty() {
-            eprintln!("warning: the file or flags of {} override {}", master.name, master.overridden.join(", "));
+            errln!("warning: the file or flags of {} override {}", master.name, master.overridden.join(", "));
         }
     }
 }
