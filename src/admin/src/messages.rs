@@ -62,6 +62,8 @@ pub struct Status {
     pub broken_links: Vec<BrokenLink>,
     #[serde(default)]
     pub wireguard: bool,
+    /// The member that has the restart lock.
+    pub restarting: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -66,6 +66,12 @@ impl Lock {
     }
 }
 
+/// The name of the member that has the lock, as far as this replica knows.
+pub fn holder(store: &RaftStore, world: &World) -> Result<Option<String>, DecodeError> {
+    let lock = LOCKS.get(&store.view().snapshot(), NAME)?.filter(|lock| lock.is_valid(world.now().as_second()));
+    Ok(lock.and_then(|lock| store.members().into_iter().find(|it| it.id.0 == lock.member)).map(|member| member.name))
+}
+
 /// Whether a voter may restart while so many of the others are unhealthy. One or two
 /// voters cannot restart without a pause, and must be able to all the same.
 fn may_restart(voters: usize, unhealthy: usize) -> bool {

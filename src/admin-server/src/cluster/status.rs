@@ -8,6 +8,7 @@ use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_backup_service::failures;
+use barque_master::restart_lock;
 use barque_pki::inspect;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
 use barque_store::{MasterId, Store, StoreError, Term};
@@ -189,7 +190,12 @@ impl ClusterPaths {
         // A cluster with the operator's own PKI may trust several CAs for good.
         let cas = if self.config.authority_key().is_some() { inspect::all(&self.authority()).len() } else { 1 };
         status.problems.extend(super::unfinished::problems(&self.store.view().snapshot(), cas));
-        Ok(Status { cluster: status, storage, broken_links, wireguard: self.config.wireguard.is_enabled() })
+        let restarting = restart_lock::holder(&self.store, &self.world).unwrap_or_else(|error| {
+            status.problems.push(error.to_string());
+            None
+        });
+        let wireguard = self.config.wireguard.is_enabled();
+        Ok(Status { cluster: status, storage, broken_links, wireguard, restarting })
     }
 }
 

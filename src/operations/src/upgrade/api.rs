@@ -82,6 +82,11 @@ impl Api {
         Ok(self.0.call_with(GetStatus {}, POLLED).await?.body.cluster)
     }
 
+    /// The member that has the restart lock. Masters of 0.2.0 do not say.
+    pub async fn restarting(&self) -> Result<Option<String>, CallError> {
+        Ok(self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body.restarting)
+    }
+
     /// Waits until a member may restart.
     pub async fn healthy(&self) -> Result<ClusterStatus, UpgradeError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;

@@ -220,7 +220,10 @@ impl Upgrade<'_> {
         for _ in 0..self.restarts(goal, None)?.len() {
             let status = self.api.healthy().await?;
             let restarts = self.restarts(goal, status.leader.as_deref())?;
-            let Some((index, _)) = restarts.first() else { break };
+            // An interrupted command may have taken the lock for a master that it never reached.
+            let holder = self.api.restarting().await?.map(|name| Service { kind: Kind::Master, name });
+            let held = restarts.iter().find(|(index, _)| holder.as_ref() == Some(&self.members[*index].service));
+            let Some((index, _)) = held.or(restarts.first()) else { break };
             let member = &mut self.members[*index];
             member.act(&self.api, &Action::Status).await?;
             let Some(step) = member.step(goal)? else { continue };
