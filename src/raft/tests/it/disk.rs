@@ -184,7 +184,7 @@ async fn when_nobody_has_room_somebody_leads_all_the_same() {
 /// On a real file system that is really full: `SMALL_FS` names one of some
 /// 40 MiB, a tmpfs say.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a small file system, which .ci/run mounts"]
+#[ignore = "needs a small file system"]
 async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
     let small = std::path::PathBuf::from(std::env::var("SMALL_FS").unwrap());
     let mut group = Group::prepare(1, |options| {
@@ -202,7 +202,11 @@ async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
     for _ in 0..3 {
         let space = nix::sys::statvfs::statvfs(&small).unwrap();
         let free = space.blocks_available() * space.fragment_size();
-        std::fs::write(&filler, vec![1; free as usize - (100 << 10)]).unwrap();
+        // The store may take more meanwhile, as in a compaction.
+        match std::fs::write(&filler, vec![1; free as usize - (100 << 10)]) {
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
+            written => written.unwrap(),
+        }
         let writer = store.clone();
         let writing = tokio::spawn(async move {
             for n in 0..100 {
