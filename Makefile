@@ -133,13 +133,16 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 # 32 address ranges of test hosts, and in the machine's inotify instances.
 export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + 1 : 9)))
 
+# Unless you have a wrapper of your own.
+TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(filter dev,$(PROFILE)),$(CURDIR)/tests/tools/unoptimized-tests.sh))
+
 MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address
 
 # Runs the tests that nextest's arguments (1) select, with further environment variables (2).
 define nextest
 @$(call need,python3)
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
-BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= $(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= $(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
 endef
 
 test: build ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
@@ -300,7 +303,7 @@ simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000,
 	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))
 	$(OUT)/barque-simulate --seeds $(or $(SEEDS),100) $(ARGS)
 
-scenarios: packages ## Run every controller scenario under all fault modes; `make test-all` uses two (ARGS="--jobs 2" or "--accept")
+scenarios: packages ## Run every controller scenario under all fault modes; `make test-all` uses one (ARGS="--jobs 2" or "--accept")
 	$(call compile,--bin barque-simulate)
 	$(OUT)/barque-simulate --scenarios tests/data/scenarios $(ARGS)
 

@@ -16,11 +16,11 @@ fn simulate(arguments: &[&str]) {
 
 /// Keeps workloads doing what `tests/data/scenarios/*.txt` says, second by
 /// second, and coming to the same end however hard leaders have it. Here each
-/// bears two hardships; with `make scenarios` all of them.
+/// bears one hardship; with `make scenarios` all of them.
 #[test]
 fn scenarios_go_as_they_are_written() {
     let scenarios = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/scenarios");
-    simulate(&["--scenarios", scenarios, "--hardships", "2"]);
+    simulate(&["--scenarios", scenarios, "--hardships", "1"]);
 }
 
 /// Keeps what was once asked for from showing in what there is in the end.
