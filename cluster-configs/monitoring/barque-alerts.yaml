@@ -116,6 +116,13 @@ groups:
         annotations:
           summary: "The newest backup in the bucket is {{ $value | humanizeDuration }} old"
           action: "`barque cluster backup list` shows what the masters and the bucket have, and what fails."
+      - alert: BarqueClusterProblem
+        expr: max by (area) (barque_cluster_problems{job="barque"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has a problem in the area {{ $labels.area }}"
+          action: "`barque cluster status` names it, and its remedy."
       - alert: BarqueDuplicateNode
         expr: max by (node, message) (barque_node_duplicate_machine{job="barque"}) == 1
         labels: { severity: critical }

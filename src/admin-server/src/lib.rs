@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod leadership;
+pub mod operations;
 pub mod unique_pods;
 pub mod upgrades;
 pub mod volumes;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::operations::Kind;
 use barque_admin::routes::UpgradeAction;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
@@ -22,24 +23,29 @@ use serde_json::{Value, json};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use crate::operations::Operations;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(55);
 const LOCK_PURPOSE: &str = "upgrade";
 /// How long a member may take to stop and start, on top of its trial.
 const RESTART_TIME: Duration = Duration::from_mins(3);
 
-/// A member's side, for its cluster port. Witnesses have masters' certificates too, and are refused.
+/// Admits a request to a member's cluster port. Witnesses have masters' certificates too, and are refused.
+pub fn admit_master(store: &RaftStore, request: &Request<()>) -> Result<(), Status> {
+    let chain = request.peer_certs();
+    let caller = barque_raft::master_of(chain.as_deref().map(Vec::as_slice)).ok();
+    if store.members().iter().any(|member| Some(member.id) == caller && member.role != MemberRole::Witness) {
+        Ok(())
+    } else {
+        Err(Status::permission_denied("only current masters may upgrade a member, or prompt it"))
+    }
+}
+
+/// A member's side, for its cluster port.
 pub fn service(upgrader: &Arc<Upgrader>, store: &RaftStore) -> UpgradeService {
     let store = store.clone();
-    UpgradeService::new(Arc::clone(upgrader), move |request: &Request<()>| {
-        let chain = request.peer_certs();
-        let caller = barque_raft::master_of(chain.as_deref().map(Vec::as_slice)).ok();
-        if store.members().iter().any(|member| Some(member.id) == caller && member.role != MemberRole::Witness) {
-            Ok(())
-        } else {
-            Err(Status::permission_denied("only current masters may upgrade a member"))
-        }
-    })
+    UpgradeService::new(Arc::clone(upgrader), move |request: &Request<()>| admit_master(&store, request))
 }
 
 /// See the module.
@@ -54,6 +60,8 @@ pub struct UpgradePaths {
     pub upgrader: Arc<Upgrader>,
     /// The clock.
     pub world: World,
+    /// Knows when the upgrade was asked for.
+    pub operations: Operations,
 }
 
 impl UpgradePaths {
@@ -84,7 +92,10 @@ impl UpgradePaths {
             _ => None,
         };
         if let Some(ttl) = downtime {
-            let locked = restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl, None).await;
+            // A command of 0.2.0 keeps no record, and is not stopped by that of a cancelled upgrade.
+            let requested_at = self.operations.check(Kind::Upgrade).ok().flatten();
+            let locked =
+                restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl, requested_at).await;
             locked.map_err(|blocked| StatusError::new(Reason::TooManyRequests, errors::chain(&blocked)))?;
         }
         // The command sends these to a member that is back, with whichever binary.

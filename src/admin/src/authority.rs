@@ -13,3 +13,6 @@ pub enum AuthorityStep {
     /// Stop trusting the old CA.
     Finish,
 }
+
+/// How every version begins its refusal of a step that would lock the caller out.
+pub const OLD_KUBECONFIG: &str = "your kubeconfig uses only the old CA";

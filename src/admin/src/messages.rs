@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::authority::AuthorityStep;
+use crate::findings::{BackupHealth, Health};
 use crate::join::NodeAdmitted;
+use crate::operations::Operation;
 use crate::status::{BrokenLink, ClusterStatus, StorageView};
 use crate::survival::{Safeguards, SurvivalReport};
 
@@ -64,6 +66,68 @@ pub struct Status {
     pub wireguard: bool,
     /// The member that has the restart lock.
     pub restarting: Option<String>,
+    /// Only on request, and not from masters of 0.2.0.
+    #[serde(flatten)]
+    pub health: Option<Health>,
+}
+
+/// What only one master knows.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OwnHealth {
+    pub certificates: CertificateReport,
+    /// Absent if it schedules none.
+    pub backups: Option<BackupHealth>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OperationList {
+    pub operations: Vec<Operation>,
+}
+
+/// What `barque cluster upgrade` says of itself.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "camelCase", deny_unknown_fields)]
+pub enum UpgradeState {
+    /// Only asks whether it could begin.
+    Planned,
+    /// Begins or resumes. `flags` are those that do so again.
+    Begun {
+        flags: String,
+    },
+    Running {
+        flags: String,
+        progress: String,
+    },
+    Ended,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct JoinCheck {
+    pub token_id: String,
+    pub token_secret: String,
+}
+
+/// What a machine must be able to do to join.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct JoinRequirements {
+    pub wireguard: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewRecoveryKey {
+    pub key: String,
+}
+
+/// A master's CAs before a cancellation.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OwnCas {
+    /// The fingerprint of the one that signs.
+    pub signing: String,
+    /// It has a next CA, which does not sign yet.
+    pub has_next: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -227,6 +291,8 @@ pub struct Verdict {
     pub overridden: Vec<String>,
     /// Why it could not hold a new virtual IP.
     pub vip_problem: Option<String>,
+    /// Why it cannot use a new bucket.
+    pub bucket_problem: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -28,8 +28,21 @@ routes! {
     /// Joins as a node. The status is 202 while it awaits approval.
     JoinNode {} body: Joining<NodeAsked> = POST "/join/node" => 201 NodeAdmission, JoinToken, IfNotExecuted;
 
+    /// Changes nothing, and says what a join with this token requires.
+    CheckJoin {} body: JoinCheck = POST "/join/check" => 200 JoinRequirements, JoinToken, Always;
     /// The cluster as one master sees it.
     GetStatus {} = GET "/cluster" => 200 Status, Url, Always;
+    /// The same with all findings, which take longer. With `bucket` the master also reads the newest backup there.
+    GetFullStatus { full: bool, bucket: bool } = GET "/cluster" if "full" => 200 Status, Url, Always;
+    /// Another master's part in it.
+    GetOwnHealth {} = POST "/cluster/health/own" => 200 OwnHealth, Master, Always;
+    /// The unfinished operations.
+    ListOperations {} = GET "/cluster/operations" => 200 OperationList, Url, Always;
+    /// Cancels the operations of a kind. Those of a kind with a command of its own are refused.
+    CancelOperation { kind: String } = DELETE "/cluster/operations/{kind}" => 200 Outcome,
+        ClusterAdmin("cancel an operation"), IfNotExecuted;
+    /// Records the progress of an upgrade. The status is 429 while it must wait for another operation.
+    RecordUpgrade {} body: UpgradeState = POST "/upgrade" => 200 OperationList, ClusterAdmin("upgrade the cluster"), Always;
     /// The state of the Pod network.
     GetNetwork {} = GET "/cluster/network" => 200 NetworkStatus, Url, Always;
     /// What would survive the loss of a zone.
@@ -68,13 +81,13 @@ routes! {
     GetSettings { history: bool, secrets: bool } = GET "/cluster/config" => 200 Overview<Value>,
         ClusterAdmin("read or change the cluster's settings"), Always;
     /// Replaces them. Whoever sets `auth` can become anybody.
-    ChangeSettings {} body: Change<Value> = POST "/cluster/config" => 200 Accepted,
+    ChangeSettings { skip_checks: Option<bool> } body: Change<Value> = POST "/cluster/config" => 200 Accepted,
         ClusterAdmin("read or change the cluster's settings"), IfNotExecuted;
     /// Keeps an unconfirmed version from being undone.
     ConfirmSettings {} body: Confirmation = POST "/cluster/config/confirm" => 200 Confirmation,
         ClusterAdmin("read or change the cluster's settings"), Always;
     /// Has another master validate settings.
-    CheckSettings {} body: Value = POST "/cluster/config/check" => 200 Verdict, Master, Always;
+    CheckSettings { skip_checks: Option<bool> } body: Value = POST "/cluster/config/check" => 200 Verdict, Master, Always;
 
     /// One step of a key rotation. `without` has the names of members, separated by commas.
     RotateKeys { begin: bool, without: String } = POST "/cluster/keys" => 200 Rotation, Url, IfNotExecuted;
@@ -85,6 +98,8 @@ routes! {
     /// Another master's part in it.
     RotateOwnCa {} body: CaCommand = POST "/cluster/authority/own" => 200 CaState, Master, Always;
 
+    /// Has another master drop the next CA.
+    CancelOwnCa { dry_run: bool } = POST "/cluster/authority/own/cancel" => 200 OwnCas, Master, Always;
     /// Streams a backup at `rate` bytes a second, or unlimited with 0. `format` is the latest that the client reads.
     StreamBackup { rate: u64, format: u64 } = GET "/backup" => 200 Raw, Url, Always;
     /// The backups on all masters, and optionally in the bucket.
@@ -96,6 +111,12 @@ routes! {
     /// The recovery key, which is created if there is none. With any backup it gives the CA's key.
     ExportRecoveryKey {} = POST "/recovery-key" => 200 ExportedKey, ClusterAdmin("export the recovery key"), Always;
 
+    /// The present or a former recovery key.
+    ExportRecoveryKeyById { id: String } = POST "/recovery-key/{id}" => 200 ExportedKey,
+        ClusterAdmin("export the recovery key"), Always;
+    /// Replaces the recovery key. The client makes the new one, so no backup is sealed under a key that nobody has.
+    RotateRecoveryKey {} body: NewRecoveryKey = PUT "/recovery-key" => 200 ExportedKey,
+        ClusterAdmin("rotate the recovery key"), Always;
     /// The retained revisions of an object. The pipeline authorizes the object too, as for the next two.
     GetHistory { kind: String, namespace: String, name: String } = GET "/history" => 200 ObjectHistory, Url, Always;
     /// An object as it was at a revision.

@@ -49,6 +49,8 @@ pub async fn serve(
     incoming::config(tls)?;
     let single = nodes.len() == 1;
     let allowed = Arc::clone(&masters.allowed);
+    let callers = Arc::clone(&allowed);
+    let routes = routes.add_service(masters.prompt.service(move |request| callers.admit(request).map(drop)));
     let access = Access::new(masters, nodes.first().cloned().unwrap_or_default());
     let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
     let routes = Arc::clone(&runtime).add_services(routes, Arc::clone(&allowed));

@@ -1,9 +1,11 @@
 //! A master's backups: streamed to a client, and written into a directory and a bucket on a schedule.
 
+mod basis;
 mod bundle;
 mod directory;
 mod error;
 pub mod failures;
+mod newest;
 mod paths;
 pub mod recovery_key;
 mod schedule;

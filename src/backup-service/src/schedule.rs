@@ -3,6 +3,8 @@
 //! Each master takes its own, because any one disk may die. They take turns within the period, so that
 //! the newest is rarely old. After its turn, a master uploads unless the bucket already has a backup of
 //! this period. So there is one upload in each period without any coordination, whichever masters live.
+//!
+//! A change of the [basis](super::basis) makes a backup and an upload due at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +12,11 @@ use std::time::Duration;
 use barque_backup::S3Config;
 use barque_process::errors::chain;
 use barque_raft::{MemberRole, MemberStatus};
-use barque_store::{MasterId, StoreError};
+use barque_store::{MasterId, Store, StoreError};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
-use super::directory::Directory;
+use super::basis::{self, Basis};
 use super::error::Error;
 use super::failures::{self, Step};
 use super::service::{Backups, open};
@@ -28,10 +30,12 @@ const UPLOAD_RETRY: Duration = Duration::from_mins(5);
 const SHORT_PAUSE: Duration = Duration::from_secs(10);
 /// Longest pause between two looks at the clock: it may be set.
 const LOOK: Duration = Duration::from_mins(1);
-/// Between the first uploads of masters that start together.
+/// Between the uploads of masters that start together, or see the same change.
 const STAGGER: Duration = Duration::from_secs(10);
 /// How far another master's clock may be ahead.
-const SKEW_SECONDS: i64 = 300;
+pub const SKEW_SECONDS: i64 = 300;
+/// From a change to its backup: changes come in bursts.
+const SETTLE: Duration = Duration::from_secs(2);
 
 /// How many masters with data have a lower id, and how many there are.
 fn rank(own: MasterId, members: &[MemberStatus]) -> (usize, usize) {
@@ -80,7 +84,9 @@ pub async fn run(backups: Arc<Backups>) {
 }
 
 async fn keep_writing(backups: &Backups) {
+    let mut changes = backups.source.store.view().subscribe_to(basis::WATCHED);
     loop {
+        changes.mark_unchanged();
         let outcome = if backups.options.enabled { write_if_due(backups).await } else { Ok(LOOK) };
         let (failure, pause) = match outcome {
             Ok(pause) => (None, pause),
@@ -96,18 +102,21 @@ async fn keep_writing(backups: &Backups) {
             }
         };
         failures::record(&backups.source.store, &backups.source.world, Step::Write, failure).await;
-        sleep(pause).await;
+        if timeout(pause, changes.changed()).await.is_ok() {
+            sleep(SETTLE).await;
+        }
     }
 }
 
 /// Returns when to look again.
 async fn write_if_due(backups: &Backups) -> Result<Duration, Error> {
-    let files = backups.files(Directory::current).await?;
+    let today = backups.today().await?;
+    let found = backups.newest_local(&today).await?;
     let (store, now) = (&backups.source.store, backups.source.world.now().as_second());
-    let newest = files.iter().map(|file| file.name.taken_at.as_second()).find(|time| *time <= now);
+    let newest = found.as_ref().map(|it| it.name.taken_at.as_second());
     NEWEST.set(newest.unwrap_or_default());
     let wait = Times::of(store.id(), period(backups), &store.status().members).wait(now, newest);
-    if !wait.is_zero() {
+    if !wait.is_zero() && found.is_some_and(|it| it.basis.lacks(&today).is_empty()) {
         return Ok(wait.min(LOOK));
     }
     backups.take().await?;
@@ -122,42 +131,58 @@ async fn keep_uploading(backups: &Backups) {
             sleep(LOOK).await;
         }
     };
-    let store = &backups.source.store;
-    let (before, _) = rank(store.id(), &store.status().members);
-    sleep(STAGGER * before as u32).await;
-    let mut taken = backups.latest.subscribe();
+    let (store, mut taken) = (&backups.source.store, backups.latest.subscribe());
+    // The basis that this master has seen in the bucket. It reacts only when its own changes, so two
+    // masters with different files do not upload in turns.
+    let mut uploaded: Option<Basis> = None;
+    let mut is_urgent = false;
     loop {
+        if !is_urgent && (uploaded.is_none() || backups.today().await.ok() != uploaded) {
+            let (before, _) = rank(store.id(), &store.status().members);
+            let _ = timeout(STAGGER * before as u32, backups.seen.urgent.notified()).await;
+        }
         taken.mark_unchanged();
-        match upload_if_due(backups, s3).await {
-            Ok(()) => {
+        let known = uploaded.as_ref().filter(|_| !is_urgent);
+        is_urgent = false;
+        match upload_if_due(backups, s3, known).await {
+            Ok(today) => {
+                uploaded = Some(today);
                 backups.record_upload(None).await;
-                // The sender lives as long as `backups`.
-                let _ = taken.changed().await;
+                tokio::select! {
+                    // The sender lives as long as `backups`.
+                    _ = taken.changed() => {}
+                    () = backups.seen.urgent.notified() => is_urgent = true,
+                }
             }
             Err(Error::Store(_)) => sleep(SHORT_PAUSE).await,
             Err(error) => {
                 error!(error = chain(&error), bucket = s3.location(), "uploading a backup failed, will retry");
                 backups.record_upload(Some(chain(&error))).await;
                 let pause = if *backups.uploading.lock().await { UPLOAD_RETRY } else { RETRY };
-                let _ = timeout(pause, taken.changed()).await;
+                is_urgent = timeout(pause, taken.changed()).await.is_ok();
             }
         }
     }
 }
 
-async fn upload_if_due(backups: &Backups, s3: &S3Config) -> Result<(), Error> {
+/// Returns the basis that needs no further upload.
+async fn upload_if_due(backups: &Backups, s3: &S3Config, uploaded: Option<&Basis>) -> Result<Basis, Error> {
     let bucket = open(s3).await?;
     let mut failed = backups.uploading.lock().await;
-    let stored = backups.uploads(&bucket).await?;
+    // A master that has just started may not know of the latest changes.
+    backups.source.key().await?;
+    let today = backups.today().await?;
+    let newest = backups.newest_off_site(&bucket, &today).await?;
     let now = backups.source.world.now().as_second();
-    if !*failed && stored.iter().any(|it| is_of_this_period(it.name.taken_at.as_second(), now, period(backups))) {
-        return Ok(());
-    }
-    let written = backups.latest_sealed().await?;
-    if *failed || stored.iter().all(|it| it.name != written.file.name) {
+    let is_enough = newest.as_ref().is_some_and(|it| {
+        is_of_this_period(it.name.taken_at.as_second(), now, period(backups))
+            && (uploaded == Some(&today) || it.basis.lacks(&today).is_empty())
+    });
+    if *failed || !is_enough {
+        let written = backups.latest_sealed(newest.as_ref().map(|it| &it.name)).await?;
         backups.upload(&bucket, s3, &written, &mut failed).await?;
     }
-    Ok(())
+    Ok(today)
 }
 
 #[cfg(test)]

@@ -18,9 +18,11 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
+use super::basis::Basis;
 use super::directory::{Directory, LocalFile};
 use super::error::Error;
 use super::failures::{self, Step};
+use super::newest::{Inspected, Seen};
 use super::source::Source;
 use super::{NEWEST, NEWEST_UPLOAD, PIECES_AHEAD, UPLOAD_FAILING, stream};
 
@@ -32,6 +34,8 @@ const REQUESTS_AT_ONCE: usize = 2;
 pub struct Written {
     pub file: LocalFile,
     pub sealed: bool,
+    /// The cluster's, just before it was taken.
+    pub basis: Basis,
 }
 
 /// A master's backups.
@@ -41,6 +45,7 @@ pub struct Backups {
     pub(super) directory: Directory,
     /// The last one that this process has taken.
     pub(super) latest: watch::Sender<Option<Written>>,
+    pub(super) seen: Seen,
     writing: Mutex<()>,
     /// Held during an upload. True if the last one failed, and may have left an unverified copy.
     pub(super) uploading: Mutex<bool>,
@@ -67,6 +72,7 @@ impl Backups {
             options,
             directory,
             latest: watch::Sender::new(None),
+            seen: Seen::default(),
             writing: Mutex::new(()),
             uploading: Mutex::new(false),
             requests: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
@@ -127,13 +133,15 @@ impl Backups {
         self.write().await
     }
 
-    /// A sealed backup that has all of this process's settings; a new one if there is none yet.
-    pub(super) async fn latest_sealed(&self) -> Result<Written, Error> {
+    /// A sealed backup of this process that lacks nothing and is not older than `after`; a new one if there is none yet.
+    pub(super) async fn latest_sealed(&self, after: Option<&BackupName>) -> Result<Written, Error> {
         if self.source.key().await?.is_none() {
             return Err(Error::NoRecoveryKey);
         }
         let _one = self.writing.lock().await;
-        let latest = self.latest.borrow().clone();
+        let today = self.today().await?;
+        let latest =
+            self.latest.borrow().clone().filter(|it| it.basis.lacks(&today).is_empty() && Some(&it.file.name) >= after);
         match latest.filter(|it| it.sealed && self.directory.path_of(&it.file.name).exists()) {
             Some(written) => Ok(written),
             None => self.write().await,
@@ -142,6 +150,9 @@ impl Backups {
 
     /// The caller holds `writing`.
     async fn write(&self) -> Result<Written, Error> {
+        // It may create the recovery key, which is part of the basis.
+        self.source.key().await?;
+        let basis = self.today().await?;
         let now = self.source.world.now();
         let prepared = self.source.prepare(now).await?;
         let taken_at = Timestamp::from_second(now.as_second()).unwrap_or(now);
@@ -156,7 +167,7 @@ impl Backups {
             if let Err(error) = directory.prune(Some(&name)) {
                 warn!(%error, directory = %directory.path.display(), "old backups cannot be removed");
             }
-            Ok(Written { file: LocalFile { name, bytes }, sealed: key.is_some() })
+            Ok(Written { file: LocalFile { name, bytes }, sealed: key.is_some(), basis })
         });
         let mut pieces = stream(prepared.pieces, self.options.mib_per_second << 20);
         while let Some(piece) = pieces.next().await {
@@ -168,6 +179,7 @@ impl Backups {
         drop(sender);
         let written = writing.await??;
         NEWEST.set(taken_at.as_second());
+        *self.seen.local.lock() = Some(Inspected { name: written.file.name.clone(), basis: written.basis.clone() });
         self.latest.send_replace(Some(written.clone()));
         Ok(written)
     }
@@ -197,6 +209,7 @@ impl Backups {
         *failed = true;
         bucket.upload(&key, &self.directory.path_of(name)).await?;
         *failed = false;
+        *self.seen.off_site.lock() = Some(Some(Inspected { name: name.clone(), basis: written.basis.clone() }));
         info!(bucket = s3.bucket, key, "uploaded a backup");
         if let Err(error) = self.prune_bucket(bucket, s3.keep, name).await {
             warn!(error = chain(&error), "old backups cannot be removed from the bucket");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
-use barque_backup::{RecoveryKey, Sealer};
+use barque_backup::{RecoveryKey, Sealer, stored_keys};
 use barque_config::{Defaults, ServerConfig};
 use barque_raft::backup::{Header, Pieces};
 use barque_raft::{RaftStore, Vault};
@@ -34,7 +34,7 @@ impl Source {
     /// keys then open the backups too, so a key that nobody has exported takes nothing away.
     pub async fn key(&self) -> Result<Option<RecoveryKey>, StoreError> {
         self.store.read_barrier(BARRIER_TIMEOUT).await?;
-        let stored = recovery_key::read(&self.store.view().snapshot())?;
+        let stored = stored_keys::current(&self.store.view().snapshot())?;
         if stored.is_some() || self.config.defaults < Defaults::V3 || self.config.storage.encryption_keys.is_none() {
             return Ok(stored);
         }
@@ -58,8 +58,8 @@ impl Source {
     pub async fn prepare_format_1(&self, now: Timestamp) -> Result<Prepared, StoreError> {
         let mut pieces = self.pieces(now).await?;
         let snapshot = self.store.view().snapshot();
-        if self.config.storage.encryption_keys.is_none() && recovery_key::read(&snapshot) != Ok(None) {
-            pieces = self.pieces_of(&recovery_key::hidden(&snapshot), pieces.header().clone(), Vault::default());
+        if self.config.storage.encryption_keys.is_none() && stored_keys::current(&snapshot) != Ok(None) {
+            pieces = self.pieces_of(&stored_keys::hidden(&snapshot), pieces.header().clone(), Vault::default());
         }
         Ok(Prepared { header: pieces.header().clone(), key: None, pieces: Box::new(pieces) })
     }

@@ -9,6 +9,7 @@ mod format;
 mod key;
 mod name;
 mod s3;
+pub mod stored_keys;
 
 pub use barque_settings::S3Config;
 pub use bundle::Bundle;

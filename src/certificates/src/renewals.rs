@@ -103,6 +103,11 @@ impl CertificatesPage {
 
     /// The handler.
     pub async fn report(&self, _: &User, _: GetCertificates) -> Result<CertificateReport, StatusError> {
+        Ok(self.describe())
+    }
+
+    /// What expires when.
+    pub fn describe(&self) -> CertificateReport {
         let now = self.world.now();
         let own = certificates::shown(&self.config);
         let authority = own.iter().find(|shown| shown.role == "authority").map(|shown| shown.certificate.name.clone());
@@ -137,14 +142,14 @@ impl CertificatesPage {
             .into_iter()
             .chain(accounts.verification_keys.iter().map(|path| ("service-accounts, verifies", path.clone())))
             .map(|(role, path)| json!({"role": role, "path": path.display().to_string()}));
-        Ok(CertificateReport {
+        CertificateReport {
             answered_by: self.config.name.clone(),
             certificates: own,
             agents: others("agent", self.agents.agents_certificates()),
             witnesses: others("witness", self.agents.witnesses_certificates()),
             keys: keys.collect(),
             signs: authority_key(&self.config.tls.ca).is_some(),
-        })
+        }
     }
 }
 

@@ -120,8 +120,14 @@ impl Active {
 
     /// The configuration that this master would have with other settings, or why it cannot use them.
     pub fn validate(&self, settings: &ClusterSettings) -> Result<Loaded, String> {
+        self.validate_then(settings, |loaded| loaded)
+    }
+
+    /// As [`Active::validate`]. The files that the configuration names exist while `then` runs.
+    pub fn validate_then<T>(&self, settings: &ClusterSettings, then: impl FnOnce(Loaded) -> T) -> Result<T, String> {
         let local = self.local.lock();
-        let loaded = validation::validate(&self.config, &self.loader, settings).map_err(|error| chain(&*error));
+        let loaded =
+            validation::validate(&self.config, &self.loader, settings).map(then).map_err(|error| chain(&*error));
         local.prune(&self.config.data_dir, &self.running);
         loaded
     }

@@ -54,7 +54,13 @@ impl Reconciler {
     pub fn new(active: Arc<Active>, store: RaftStore, readiness: Arc<dyn HealthCheck>, world: World) -> Self {
         let config = &active.config;
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };
-        let report = Report { progress, digests: digests(config), ranges: Ranges::of(config), conflict: None };
+        let report = Report {
+            progress,
+            digests: digests(config),
+            ranges: Ranges::of(config),
+            conflict: None,
+            not_backed_up: reports::not_backed_up(config),
+        };
         let digested = Instant::now();
         Self { active, store, world, readiness, report, digested, evaluated: 0, pending: None }
     }

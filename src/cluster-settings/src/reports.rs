@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use barque_admin::settings::Progress;
 use barque_api::world::World;
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::COMPARED;
 use barque_master::records;
 use barque_raft::{MemberRole, MemberStatus, RaftStore};
@@ -33,6 +34,15 @@ pub struct Report {
     pub ranges: Ranges,
     /// Why the master does not serve.
     pub conflict: Option<String>,
+    /// The options in use that no backup holds, so that a restore can name them.
+    pub not_backed_up: Vec<String>,
+}
+
+/// The options that name a program on the master's machine, if they are set.
+pub(crate) fn not_backed_up(config: &ServerConfig) -> Vec<String> {
+    let has_hook = barque_config::cluster_settings::digests(config).contains_key("addressHook");
+    let options = [(!config.fencing.command.is_empty(), "fencing.command"), (has_hook, "addressHook")];
+    options.into_iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option.to_owned()).collect()
 }
 
 /// A master's report. One that cannot be decoded is that of a master which has applied nothing, for that reason.

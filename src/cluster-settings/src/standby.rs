@@ -56,7 +56,7 @@ pub async fn wait(store: &RaftStore, active: &Active, stop: &CancellationToken) 
 
 async fn resolved(store: &RaftStore, config: &ServerConfig) {
     let progress = Progress { name: config.name.clone(), ..Progress::default() };
-    let mut report = Report { progress, digests: digests(config), ranges: Ranges::of(config), conflict: None };
+    let mut report = Report { progress, digests: digests(config), ranges: Ranges::of(config), ..Report::default() };
     loop {
         let is_current = store.read_barrier(TIMEOUT).await.is_ok();
         let found = conflict(store, config);

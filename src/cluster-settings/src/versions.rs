@@ -77,6 +77,11 @@ fn unchanged(snapshot: &Snapshot, next: u64) -> Vec<Precondition> {
     same.into_iter().chain([Precondition::Absent(TABLE.key(&name(next)))]).collect()
 }
 
+/// The condition that no version has followed the snapshot's latest.
+pub fn is_latest(snapshot: &Snapshot) -> Result<Vec<Precondition>, DecodeError> {
+    Ok(unchanged(snapshot, latest(snapshot)?.map_or(0, |latest| latest.version) + 1))
+}
+
 /// Stores what [`next`] made from the same snapshot.
 pub fn append(snapshot: &Snapshot, new: &Version) -> Change {
     let excess = (snapshot.count(VERSIONS) + 1).saturating_sub(HISTORY);

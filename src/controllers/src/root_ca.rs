@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_api::Object;
 use barque_runtime::{Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, WriteKind};
+use barque_store::tables::registry::CA_ROTATIONS;
 use serde_json::json;
 
 use crate::serviceaccount::namespaces_of;
@@ -45,18 +46,18 @@ impl Controller for RootCaController {
     }
 
     fn watches(&self) -> &'static [&'static str] {
-        &["namespaces", CONFIG_MAPS]
+        &["namespaces", CONFIG_MAPS, CA_ROTATIONS.resource]
     }
 
     fn woken_by(&self) -> &'static [&'static str] {
-        &["namespaces", "configmaps/kube-root-ca.crt"]
+        &["namespaces", "configmaps/kube-root-ca.crt", CA_ROTATIONS.resource]
     }
 
     fn surveys(&self) -> &'static [&'static str] {
         &["namespaces"]
     }
 
-    /// No event tells that the authority was replaced.
+    /// No event tells of a manual CA rotation.
     fn resync(&self) -> Duration {
         Duration::from_mins(1)
     }
@@ -66,7 +67,10 @@ impl Controller for RootCaController {
         64
     }
 
-    fn keys(&self, event: &Event, _snapshot: &Picture) -> Vec<ObjectName> {
+    fn keys(&self, event: &Event, snapshot: &Picture) -> Vec<ObjectName> {
+        if &*event.record.key().resource == CA_ROTATIONS.resource {
+            return snapshot.list("namespaces", None).map(|namespace| namespace.key().object.clone()).collect();
+        }
         namespaces_of(event, NAME)
     }
 

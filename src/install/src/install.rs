@@ -98,8 +98,16 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
             node: new_node.then(|| doctor::NodeTarget::new(request.agent_data_dir.clone(), request.logs_listen)),
         };
         let mut report = doctor::before_install(&target).await;
-        if new_node && request.networks.wireguard.is_enabled() {
+        let needs_wireguard = match &request.invitation {
+            Some(invitation) if new_node && new_master == roles.master => invitation.needs_wireguard().await?,
+            Some(_) => false,
+            None => new_node && request.networks.wireguard.is_enabled(),
+        };
+        if needs_wireguard {
             doctor::require_wireguard(&mut report).await;
+        }
+        if let Some(vip) = request.networks.vip.filter(|_| new_master && backup.is_none()) {
+            doctor::require_unused(&mut report, vip).await;
         }
         out!("{report}");
         report.into_preflight_result()?;
@@ -116,7 +124,9 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
     let mut admin = None;
     if roles.master {
         let config = match backup {
-            Some(backup) => restore::write(backup, &identity, &request.place, None, installed.ca().as_deref()).await?,
+            Some(backup) => {
+                restore::write_for(backup, &identity, &request.place, None, installed.ca().as_deref(), new_node).await?
+            }
             None => set_up_master(request, &identity, installed.master.take()).await?,
         };
         needrestart::install(Path::new(needrestart::DIR))?;
@@ -168,9 +178,10 @@ fn roles(request: &Request, installed: &Installed) -> Result<doctor::Roles, Erro
     let only_node = installed.master.is_none() && installed.node.is_some();
     let roles = request.roles.unwrap_or(doctor::Roles { master: !only_node, node: !is_witness(installed) });
     match &request.invitation {
-        Some(it) if installed.ca().is_some_and(|ca| it.token.trusted(&ca).is_empty()) => {
-            Err(Error::OtherCluster("token: run `barque reset` first"))
-        }
+        Some(it) if installed.ca().is_some_and(|ca| it.token.trusted(&ca).is_empty()) => Err(Error::OtherCluster(
+            "token: run `barque reset` first. If it is this cluster, restored with an earlier CA, \
+             see docs/operate/backup-and-restore.md#if-a-node-has-a-later-ca instead",
+        )),
         None if installed.is_empty() && request.server.is_some() => Err(Error::NotInstalled),
         None if only_node && roles.master => Err(Error::NeedsToken("a node")),
         None if installed.is_empty() && !roles.master => Err(Error::NodeAlone),

@@ -1,9 +1,10 @@
 //! What a machine needs to join: a token, and where to present it.
 
-use barque_admin::bootstrap::RequestError;
+use barque_admin::bootstrap::{RequestError, connect};
 use barque_admin::call::CallError;
+use barque_admin::messages::JoinCheck;
 use barque_admin::remote::Remote;
-use barque_admin::routes::Route;
+use barque_admin::routes::{CheckJoin, Route};
 use barque_admin::token::Token;
 use barque_process::outln;
 use serde::de::DeserializeOwned;
@@ -30,6 +31,16 @@ impl Invitation {
     /// Makes the join replace a dead machine, for which the token must have been created.
     pub fn replacing(self, old: Option<String>) -> Self {
         Self { replaces: old, ..self }
+    }
+
+    /// Whether a node of this cluster must encrypt. Masters of 0.2.0 do not say, and the join reports a bad token.
+    pub(crate) async fn needs_wireguard(&self) -> Result<bool, Error> {
+        let body = JoinCheck { token_id: self.token.id.clone(), token_secret: self.token.secret.clone() };
+        match connect(&self.server, &self.token).await?.call(CheckJoin { body }).await {
+            Ok(reply) => Ok(reply.body.wireguard),
+            Err(CallError::TooOld { .. } | CallError::Refused { code: 401 | 403, .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Sends a join request.

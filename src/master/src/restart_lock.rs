@@ -20,6 +20,9 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Log entries that a healthy voter may lack.
 const MAX_LAG: u64 = 1_000;
 
+/// The purpose of a member that stops for good. It takes over a lock that the member has for another.
+pub const REMOVAL: &str = "removal";
+
 /// Why a member may not restart now.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages explain the fields")]
@@ -166,6 +169,7 @@ async fn take(
     if let Some(lock) = LOCKS.get(&snapshot, NAME).map_err(StoreError::from)?
         && lock.is_valid(now)
         && !lock.belongs_to(member, purpose)
+        && (purpose != REMOVAL || lock.member != member.0)
         && let Some(holder) = store.members().into_iter().find(|it| it.id.0 == lock.member)
     {
         return Err(Blocked::Held { name: holder.name, purpose: lock.purpose });

@@ -9,6 +9,7 @@ pub mod allowed_masters;
 pub mod dial_out;
 pub mod masters;
 pub mod options;
+pub mod prompt;
 pub mod renewal;
 pub mod tls;
 mod tunnel;

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 
 use crate::allowed_masters::AllowedMasters;
 use crate::options::Tls;
+use crate::prompt::Prompt;
 use crate::{tls, tunnel};
 
 /// Addresses remembered; clusters have three or five masters.
@@ -41,6 +42,8 @@ pub struct Masters {
     dead_peers: OnceLock<watch::Receiver<Arc<DeadPeers>>>,
     /// Which masters may use the agent's port.
     pub allowed: Arc<AllowedMasters>,
+    /// Their requests to check the certificate now.
+    pub prompt: Prompt,
 }
 
 /// Where the learned addresses outlive a restart.
@@ -98,6 +101,7 @@ impl Masters {
             dead_peers: OnceLock::new(),
             opening: Semaphore::new(MAX_OPENING),
             allowed: Arc::default(),
+            prompt: Prompt::default(),
         }
     }
 

@@ -55,6 +55,7 @@ pub async fn keep(masters: Arc<Masters>, tls: Tls, period: Duration, shutdown: C
         let pause = period.mul_f64(0.5 + f64::from(rand::random::<u16>()) / f64::from(u16::MAX));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            () = masters.prompt.received() => {}
             () = shutdown.cancelled() => return,
         }
         if let Err(error) = look(&masters, &tls).await {

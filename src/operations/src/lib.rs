@@ -2,8 +2,11 @@
 //! so running one again resumes it.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "the command prints, through Reporter")]
 
+mod turn;
 pub mod upgrade;
 pub mod volume;
+
+pub use turn::in_turn;
 
 /// Shows the progress of an operation.
 pub trait Reporter {

@@ -471,6 +471,17 @@ pub fn take_next(directory: &Path, certificate: &str, key: &str) -> Result<(), P
     Ok(())
 }
 
+/// Undoes [`take_next`], unless there is no next CA.
+pub fn drop_next(directory: &Path) -> Result<(), PkiError> {
+    let Some((certificate, _)) = next_authority(directory) else { return Ok(()) };
+    let (trusted, next) = (directory.join("ca.crt"), CertificatePaths::new(directory, "ca-next"));
+    let rest = files::read_text(&trusted)?.replace(certificate.trim(), "");
+    // First, so that an interrupted call can be repeated.
+    files::write(&trusted, format!("{}\n", rest.trim()).as_bytes())?;
+    files::remove(&next.key)?;
+    Ok(files::remove(&next.certificate)?)
+}
+
 /// Lets the next authority sign. The old one is still trusted.
 ///
 /// # Errors

@@ -12,6 +12,6 @@ pub mod trust;
 pub use asked::{Purpose, Wish};
 pub use authority::{
     Authority, CertificatePaths, FRONT_PROXY, MASTER_SERVER_NAME, PkiError, SERVICE_ACCOUNT_KEY, Subject, asks_for,
-    check_request, cluster_id, forget_former, new_request, next_authority, prepare_anew, prepare_next, request_for,
-    request_for_user, signs, switch_to_next, take_next,
+    check_request, cluster_id, drop_next, forget_former, new_request, next_authority, prepare_anew, prepare_next,
+    request_for, request_for_user, signs, switch_to_next, take_next,
 };

@@ -1,10 +1,20 @@
-//! The master's part of a restore onto new machines: what becomes of a backup's objects, which
-//! nodes still run, and the API server of a rehearsal. `barque-install` writes the files around it.
+//! The one restore behind `barque restore` and `barque install --restore`: what becomes of a backup's objects, what
+//! stays as it was last seen, which machines still run, and the API server of a rehearsal.
+//! `barque-install` writes the files of a new machine around it.
 
+pub mod former_masters;
 mod isolated;
+mod last_seen;
 mod objects;
+mod preview;
 mod survivors;
 
+pub use barque_controllers::is_absent_since_restore;
 pub use isolated::IsolatedApi;
+pub use last_seen::LastSeen;
 pub use objects::Objects;
-pub use survivors::{dial_out_nodes, foreign_member, responding_nodes};
+pub use preview::{Difference, Preview, Target};
+pub use survivors::{dial_out_nodes, foreign_nodes, responding_nodes, running_master};
+
+#[cfg(test)]
+mod tests;

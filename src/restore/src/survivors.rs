@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use barque_master::agent_address::AgentAddress;
 use barque_master::nodes::agent_verifier;
-use barque_raft::Member;
-use barque_store::Snapshot;
+use barque_raft::{Epoch, Member, Options, recovery};
+use barque_store::{MasterId, Snapshot};
+use barque_tls::Verifier;
 use futures::StreamExt;
 use futures::future::join_all;
 use rustls_pki_types::ServerName;
@@ -25,14 +26,28 @@ const CONCURRENCY: usize = 256;
 /// The Nodes whose agents respond at one of their last addresses. `ca` is the cluster's CA bundle: another
 /// node at an old address does not count. A certificate of an unknown CA does, because the backup may predate a rotation.
 pub async fn responding_nodes(snapshot: &Snapshot, ca: &str) -> BTreeSet<String> {
+    probe_nodes(agents(snapshot), ca, |outcome| outcome.as_ref().map_or_else(is_foreign, |()| true)).await
+}
+
+/// Those of the `survivors` that have a certificate of an unknown CA, and so cannot connect.
+pub async fn foreign_nodes(snapshot: &Snapshot, survivors: &BTreeSet<String>, ca: &str) -> BTreeSet<String> {
+    let surviving = agents(snapshot).into_iter().filter(|(node, _)| survivors.contains(node)).collect();
+    probe_nodes(surviving, ca, |outcome| outcome.as_ref().is_err_and(is_foreign)).await
+}
+
+async fn probe_nodes(
+    agents: Vec<(String, AgentAddress)>,
+    ca: &str,
+    counts: fn(&io::Result<()>) -> bool,
+) -> BTreeSet<String> {
     let mut targets: Vec<(String, String, u16)> = Vec::new();
-    for (node, address) in agents(snapshot).into_iter().filter(|(_, address)| !address.dial_out) {
+    for (node, address) in agents.into_iter().filter(|(_, address)| !address.dial_out) {
         let AgentAddress { internal, external, port, .. } = address;
         targets.extend(external.into_iter().chain([internal]).map(|host| (node.clone(), host, port)));
     }
     let probes = futures::stream::iter(targets).map(|(node, host, port)| async move {
-        let outcome = handshake((host.as_str(), port), &node, ca).await?;
-        (outcome.is_ok() || outcome.is_err_and(|error| is_foreign(&error))).then_some(node)
+        let outcome = handshake((host.as_str(), port), agent_verifier(ca, &node).ok()?).await?;
+        counts(&outcome).then_some(node)
     });
     probes.buffer_unordered(CONCURRENCY).filter_map(std::future::ready).collect().await
 }
@@ -47,21 +62,30 @@ fn agents(snapshot: &Snapshot) -> Vec<(String, AgentAddress)> {
     nodes.filter_map(|node| Some((node.key().object.name.to_string(), AgentAddress::of(node)?))).collect()
 }
 
+/// A master that would make a restored or recovered cluster the second one: one of `options.peers`, or of the
+/// members in the data directory. Its epoch is unknown if it has another CA than `ca`, as after a rotation.
+pub async fn running_master(options: &Options, ca: &str) -> Option<(MasterId, Option<Epoch>)> {
+    let others: Vec<Member> = options.peers.iter().filter(|peer| peer.id != options.id).cloned().collect();
+    let (own, foreign) = tokio::join!(recovery::consult(options), foreign_member(&others, ca));
+    own.map(|found| (found.by, Some(found.epoch))).or(foreign.map(|member| (member.id, None)))
+}
+
 /// The first of these members at whose address a server shows a certificate that `ca` does not verify.
-pub async fn foreign_member<'a>(members: &'a [Member], ca: &str) -> Option<&'a Member> {
+async fn foreign_member<'a>(members: &'a [Member], ca: &str) -> Option<&'a Member> {
     // The chain is verified before the subject, so it does not matter that these are no nodes.
-    let outcomes = join_all(members.iter().map(|member| handshake(member.address.as_str(), "", ca))).await;
+    let verifier = agent_verifier(ca, "").ok()?;
+    let outcomes = join_all(members.iter().map(|it| handshake(it.address.as_str(), Arc::clone(&verifier)))).await;
     let mut all = members.iter().zip(outcomes);
     all.find(|(_, outcome)| matches!(outcome, Some(Err(error)) if is_foreign(error))).map(|(member, _)| member)
 }
 
-fn is_foreign(error: &io::Error) -> bool {
+pub(crate) fn is_foreign(error: &io::Error) -> bool {
     matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// `None` without a response. There is no client certificate: an agent does not know the new master yet.
-async fn handshake(address: impl ToSocketAddrs, node: &str, ca: &str) -> Option<io::Result<()>> {
-    let config = agent_verifier(ca, node).ok()?.client().ok()?.with_no_client_auth();
+pub(crate) async fn handshake(address: impl ToSocketAddrs, verifier: Arc<Verifier>) -> Option<io::Result<()>> {
+    let config = verifier.client().ok()?.with_no_client_auth();
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
     let name = ServerName::from(stream.peer_addr().ok()?.ip());
     let connecting = TlsConnector::from(Arc::new(config)).connect(name, stream);

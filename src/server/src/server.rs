@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_acme::challenges::ChallengePaths;
 use barque_admin_server::cluster::{ClusterPaths, is_master};
 use barque_admin_server::leadership::{LeaderEvents, LeadershipPage};
+use barque_admin_server::operations::Operations;
 use barque_admin_server::upgrades::{self, UpgradePaths};
 use barque_admin_server::volumes::VolumePaths;
 use barque_api::world::World;
@@ -269,7 +270,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), readiness.clone(), World::system());
     let group = store.clone();
     let mut router = Router::new(Arc::clone(&pipeline), move |user| is_master(&group, user));
-    ClusterPaths::new(
+    let operations =
+        Operations::new(store.clone(), World::system(), config.authority_key().map(|_| certificates.clone()));
+    let findings = ClusterPaths::new(
         store.clone(),
         Arc::clone(&pipeline),
         Arc::clone(&backups),
@@ -280,9 +283,11 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         Arc::clone(&node_streams),
         restart.clone(),
         Arc::clone(settings),
+        operations.clone(),
     )?
     .register(&mut router);
-    VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams)).register(&mut router);
+    metrics.lock().register_collector(Box::new(findings));
+    VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), Arc::clone(&readiness))), LeadershipPage::report);
@@ -296,6 +301,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         certificates: certificates.clone(),
         upgrader: Arc::clone(&upgrader),
         world: World::system(),
+        operations,
     };
     router.route_raw(&Arc::new(upgrade_paths), UpgradePaths::act);
     router.assert_serves(barque_admin::routes::ALL);

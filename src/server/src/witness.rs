@@ -12,6 +12,7 @@ use barque_master::replica;
 use barque_master::sessions;
 use barque_node::masters::Masters;
 use barque_node::options::Tls;
+use barque_node::prompt::Prompt;
 use barque_node::renewal;
 use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
@@ -43,6 +44,8 @@ pub async fn run(
 ) -> Result<(), ServerError> {
     let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
     let router = router.add_service(upgrades::service(&upgrader, &store));
+    let (prompt, group) = (Prompt::default(), store.clone());
+    let router = router.add_service(prompt.service(move |request| upgrades::admit_master(&group, request)));
     let ending = CancellationToken::new();
     let until = ending.clone();
     let incoming = barque_raft::incoming(cluster, certificates.peers());
@@ -52,7 +55,7 @@ pub async fn run(
     replica::form(&store, config).await?;
     let leadership = store.leadership();
     upgrader.serving(move || leadership.borrow().leader.map(drop).ok_or_else(|| "no leader is known".to_owned()));
-    tokio::spawn(keep_certificate(config.clone(), certificates, store.clone(), ending.clone()));
+    tokio::spawn(keep_certificate(config.clone(), certificates, store.clone(), prompt, ending.clone()));
     info!(name = config.name, id = config.id, cluster = %config.cluster.listen, "witness started");
     let result = tokio::select! {
         () = token.cancelled() => Ok(()),
@@ -78,6 +81,7 @@ async fn keep_certificate(
     config: ServerConfig,
     certificates: Certificates,
     store: RaftStore,
+    prompt: Prompt,
     shutdown: CancellationToken,
 ) {
     let own = config.tls.clone();
@@ -96,6 +100,7 @@ async fn keep_certificate(
         }
         tokio::select! {
             () = tokio::time::sleep(if looked.is_ok() { ASK_PERIOD } else { ASK_AGAIN }) => {}
+            () = prompt.received() => {}
             () = shutdown.cancelled() => return,
         }
     }

@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use barque_admin::join::{Admitted, ClusterNetworks, FrontProxyFiles};
-use barque_admin::messages::Joining;
-use barque_admin::routes::Join;
+use barque_admin::messages::{JoinRequirements, Joining};
+use barque_admin::operations::Kind;
+use barque_admin::routes::{CheckJoin, Join};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_cluster_settings::read_settings;
@@ -113,6 +114,11 @@ impl ClusterPaths {
             warn!(%id, name = member.name, %error, "cannot admit a member");
             return Err(membership_error(&error));
         }
+        if let Some(old) = &token.replaces
+            && let Err(error) = self.operations.end(Kind::Replacement, &old.name, Vec::new()).await
+        {
+            warn!(%error, "the replacement stays listed until it is cancelled");
+        }
         if role != MemberRole::Witness
             && let Err(error) = master_names::publish(&self.store, &self.world, id, &subject.alternative_names).await
         {
@@ -128,6 +134,15 @@ impl ClusterPaths {
             networks,
             ..shared.unwrap_or_else(nothing)
         })
+    }
+
+    pub(super) async fn check_join(&self, _: &User, request: CheckJoin) -> Result<JoinRequirements, StatusError> {
+        self.barrier().await?;
+        let snapshot = self.store.view().snapshot();
+        token::check(&snapshot, &request.body.token_id, &request.body.token_secret, self.world.now())?;
+        // This master may be still to restart with it.
+        let is_set = read_settings(&snapshot)?.is_some_and(|it| it.get("wireguard.enabled") == Some(&true.into()));
+        Ok(JoinRequirements { wireguard: is_set || self.config.wireguard.is_enabled() })
     }
 
     /// What all masters have in common.

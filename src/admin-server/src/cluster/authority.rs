@@ -9,45 +9,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
-use barque_admin::authority::AuthorityStep;
-use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, Rotation};
-use barque_admin::routes::{RotateCa, RotateOwnCa};
+use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG};
+use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, OwnCas, Rotation};
+use barque_admin::operations::Kind;
+use barque_admin::routes::{CancelOwnCa, RotateCa, RotateOwnCa};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
+use barque_master::member_endpoint::member_endpoint;
 use barque_pki::certificates::have_one_in_common;
 use barque_pki::{PkiError, Subject, inspect};
 use barque_process::errors::chain;
 use barque_process::files;
+use barque_proto::v1::PromptRequest;
+use barque_proto::v1::certificate_checks_client::CertificateChecksClient;
 use barque_raft::{MASTER_PREFIX, Member, MemberRole};
 use barque_store::Store;
-use barque_store::tables::{Table, registry};
-use serde::{Deserialize, Serialize};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
 
 use super::ClusterPaths;
 use super::orders::{finished, progress, refused};
+use crate::operations::ca_record::{self, Replacement};
 
-const ROTATIONS: Table<Stored> = Table::new(registry::CA_ROTATIONS);
-const CURRENT: &str = "current";
 const STEPS: [AuthorityStep; 3] = [AuthorityStep::Prepare, AuthorityStep::Switch, AuthorityStep::Finish];
 /// Of those that are waited for, so many are named.
 const MAX_NAMED: usize = 3;
-
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    replacement: Replacement,
-}
-
-/// How far the replacement is.
-#[derive(Clone, Serialize, Deserialize)]
-struct Replacement {
-    /// Certificate of the next authority, PEM.
-    next: String,
-    /// What is under way, or was done last.
-    step: AuthorityStep,
-    /// It was done, and people were told what is left for them.
-    done: bool,
-}
+/// One request prompts so many agents and witnesses, and waits so long for them.
+const MAX_PROMPTED: usize = 64;
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes a step in an authority's directory, unless it was taken there: masters
 /// may share one.
@@ -80,12 +71,16 @@ fn speaks_for(ready: &BTreeSet<&str>, node: &str) -> bool {
     subjects.iter().any(|subject| ready.contains(subject.name.as_str()))
 }
 
-fn waiting(step: AuthorityStep, late: &BTreeSet<String>) -> String {
-    let what = match step {
+fn doing(step: AuthorityStep) -> &'static str {
+    match step {
         AuthorityStep::Prepare => "distributing the new CA",
         AuthorityStep::Switch => "reissuing certificates with the new CA",
         AuthorityStep::Finish => "removing the old CA",
-    };
+    }
+}
+
+fn waiting(step: AuthorityStep, late: &BTreeSet<String>) -> String {
+    let what = doing(step);
     let named: Vec<&str> = late.iter().take(MAX_NAMED).map(String::as_str).collect();
     let more = if late.len() > MAX_NAMED { " and others" } else { "" };
     format!("{what}: waiting for {}{more}", named.join(", "))
@@ -117,10 +112,15 @@ fn end_of(step: AuthorityStep) -> Rotation {
 impl ClusterPaths {
     /// Does what is missing of the step under way; begins the next one only if it
     /// shall.
-    pub(super) async fn replace_authority(&self, _: &User, request: RotateCa) -> Result<Rotation, StatusError> {
+    pub(super) async fn replace_authority(&self, user: &User, request: RotateCa) -> Result<Rotation, StatusError> {
         let RotateCa { begin, body: kubeconfig } = request;
         self.barrier().await?;
-        let known = ROTATIONS.get(&self.store.view().snapshot(), CURRENT)?.map(|stored| stored.replacement);
+        if begin {
+            self.operations.admit(&self.store.view().snapshot(), Kind::CaRotation)?;
+        } else {
+            self.operations.check(Kind::CaRotation)?;
+        }
+        let known = ca_record::read(&self.store.view().snapshot())?;
         // One of which nothing is left was gone on with by hand.
         let known = known.filter(|known| !begin || have_one_in_common(&known.next, &self.certificates.authorities()));
         let mut current = match known {
@@ -139,7 +139,8 @@ impl ClusterPaths {
         };
         if begin {
             self.check_kubeconfig(&current, &kubeconfig)?;
-            self.remember(&current).await?;
+            let record = vec![ca_record::put(&current)];
+            self.operations.begin(Kind::CaRotation, "", &user.name, doing(current.step), record).await?;
         }
 
         let members = self.store.status().members.into_iter().map(|status| status.member);
@@ -149,20 +150,91 @@ impl ClusterPaths {
         for step in STEPS.into_iter().filter(|step| *step <= current.step) {
             let late = self.take_step(step, &current.next, &masters, &witnesses).await?;
             if !late.is_empty() {
-                return progress(waiting(step, &late));
+                return self.report_ca_step(waiting(step, &late)).await;
             }
         }
-        if current.step == AuthorityStep::Finish {
-            self.write(Vec::new(), vec![ROTATIONS.delete(CURRENT)]).await?;
-        } else if !current.done {
-            current.done = true;
-            self.remember(&current).await?;
+        // Nodes trust the CA of the newest off-site backup at every moment, so that it can restore them.
+        if !current.done && self.backups.awaits_upload().await {
+            return self.report_ca_step(format!("{}: waiting for a backup in the bucket", doing(current.step))).await;
         }
+        self.operations.check(Kind::CaRotation)?;
+        current.done = true;
+        let record = if current.step == AuthorityStep::Finish { ca_record::delete() } else { ca_record::put(&current) };
+        self.operations.end(Kind::CaRotation, "", vec![record]).await?;
         Ok(end_of(current.step))
     }
 
-    async fn remember(&self, current: &Replacement) -> Result<(), StatusError> {
-        self.write(Vec::new(), vec![ROTATIONS.put(CURRENT, &Stored { replacement: current.clone() })]).await.map(drop)
+    async fn report_ca_step(&self, text: String) -> Result<Rotation, StatusError> {
+        self.operations.report(Kind::CaRotation, &text).await;
+        progress(text)
+    }
+
+    /// Drops a next CA that has signed nothing. Every master must respond.
+    pub(super) async fn cancel_ca_rotation(&self, user: &User) -> Result<&'static str, StatusError> {
+        let (snapshot, mut masters) = (self.store.view().snapshot(), self.store.members());
+        masters.retain(|member| member.role != MemberRole::Witness);
+        let mut all = Vec::new();
+        for master in &masters {
+            all.push(self.cancel_ca_on(master, true).await.map_err(|error| refused(error.message))?);
+        }
+        let is_prepared = match ca_record::read(&snapshot)? {
+            Some(known) => known.step == AuthorityStep::Prepare,
+            None => all.iter().any(|it| it.has_next),
+        };
+        if !is_prepared || all.iter().any(|it| it.signing != all[0].signing) {
+            return Err(refused(
+                "the new CA may have signed certificates, so the rotation cannot be cancelled: \
+                 finish it with `barque cluster rotate-ca --all`",
+            ));
+        }
+        let unchanged = vec![ca_record::unchanged(&snapshot)];
+        self.operations.cancel(Kind::CaRotation, &user.name, unchanged, vec![ca_record::delete()]).await?;
+        for master in &masters {
+            self.cancel_ca_on(master, false).await.map_err(|error| refused(error.message))?;
+        }
+        Ok("the rotation is cancelled, and the new CA is deleted")
+    }
+
+    async fn cancel_ca_on(&self, master: &Member, dry_run: bool) -> Result<OwnCas, StatusError> {
+        if master.id == self.store.id() {
+            self.drop_next_ca(dry_run)
+        } else {
+            self.order(master, CancelOwnCa { dry_run }).await
+        }
+    }
+
+    /// Responds to another master.
+    pub(super) async fn cancel_own_ca(&self, _: &User, request: CancelOwnCa) -> Result<OwnCas, StatusError> {
+        self.drop_next_ca(request.dry_run)
+    }
+
+    fn drop_next_ca(&self, dry_run: bool) -> Result<OwnCas, StatusError> {
+        let directory = self.authority_directory()?;
+        let signing = inspect::first(&self.certificates.authorities()).map(|ca| ca.fingerprint).unwrap_or_default();
+        let has_next = barque_pki::next_authority(directory).is_some();
+        if !dry_run {
+            barque_pki::drop_next(directory).map_err(|error| refused(chain(&error)))?;
+        }
+        Ok(OwnCas { signing, has_next })
+    }
+
+    /// Has late agents and witnesses check their certificates now. Those that miss it do so at their own time.
+    async fn prompt(&self, late: &BTreeSet<String>, witnesses: &[Member]) {
+        let mut calls: Vec<BoxFuture<'_, Option<()>>> = Vec::new();
+        // From anywhere, so that nodes that are down do not take all turns.
+        let first = self.world.new_request_id() as usize % late.len().max(1);
+        for name in late.iter().cycle().skip(first).take(late.len().min(MAX_PROMPTED)) {
+            let witness = witnesses.iter().find(|witness| witness.name == *name);
+            let call = async move {
+                let channel = match witness {
+                    Some(witness) => member_endpoint(&self.certificates, witness).ok()?.connect().await.ok()?,
+                    None => self.nodes.channel(name).await.ok()?,
+                };
+                CertificateChecksClient::new(channel).prompt(PromptRequest {}).await.ok().map(drop)
+            };
+            calls.push(call.boxed());
+        }
+        let _ = tokio::time::timeout(PROMPT_TIMEOUT, join_all(calls)).await;
     }
 
     /// Whoever gives the command must be able to follow it to its end.
@@ -178,8 +250,9 @@ impl ClusterPaths {
                 .as_ref()
                 .is_none_or(|own| inspect::is_signed_by_first(own, &current.next, self.world.now())),
         };
-        let text = "your kubeconfig uses only the old CA: make a new one first \
-                    (barque certs kubeconfig, on a master), and replace those of other users";
+        let text = format!(
+            "{OLD_KUBECONFIG}: make a new one first (barque certs kubeconfig, on a master), and replace those of other users"
+        );
         if fits { Ok(()) } else { Err(refused(text)) }
     }
 
@@ -219,6 +292,7 @@ impl ClusterPaths {
         late.extend(self.agents.registered_nodes().into_iter().filter(|node| !speaks_for(&ready, node)));
         let is_late = |witness: &&Member| !ready.contains(format!("{MASTER_PREFIX}{}", witness.id).as_str());
         late.extend(witnesses.iter().filter(is_late).map(|witness| witness.name.clone()));
+        self.prompt(&late, witnesses).await;
         Ok(late)
     }
 
@@ -256,7 +330,8 @@ impl ClusterPaths {
         let heard = shown.map(|shown| {
             let is_ready = match order.step {
                 AuthorityStep::Prepare => shown.trusts.contains(&next.name),
-                _ => shown.issuer == next.name,
+                AuthorityStep::Switch => shown.issuer == next.name,
+                AuthorityStep::Finish => shown.issuer == next.name && shown.trusts.len() == 1,
             };
             (shown.subject, (shown.seen.elapsed().as_millis() as u64, is_ready))
         });

@@ -2,15 +2,19 @@
 
 use barque_admin::backups::{BackupList, MasterBackups, Taken};
 use barque_admin::messages::ExportedKey;
-use barque_admin::routes::{ExportRecoveryKey, ListBackups, ListOwnBackups, TakeBackup};
-use barque_api::StatusError;
+use barque_admin::routes::{
+    ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, ListOwnBackups, RotateRecoveryKey, TakeBackup,
+};
+use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
+use barque_backup::{RecoveryKey, stored_keys};
 use barque_backup_service::{failures, recovery_key};
 use barque_raft::{Member, MemberRole};
 use barque_store::Store;
 use futures::future::join_all;
 use tracing::info;
 
+use super::orders::refused;
 use super::{ClusterPaths, store_error};
 
 impl ClusterPaths {
@@ -25,7 +29,7 @@ impl ClusterPaths {
         let masters = join_all(asked).await;
         let bucket = if request.bucket { self.backups.report_bucket().await } else { None };
         let snapshot = self.store.view().snapshot();
-        let recovery_key_id = recovery_key::read(&snapshot)?.map(|key| key.id());
+        let recovery_key_id = stored_keys::current(&snapshot)?.map(|key| key.id());
         Ok(BackupList { recovery_key_id, masters, bucket, problems: failures::problems(&snapshot, &members) })
     }
 
@@ -58,5 +62,42 @@ impl ClusterPaths {
         let key = recovery_key::ensure(&self.store, &self.world).await.map_err(store_error)?;
         info!(user = user.name, id = key.id(), "the recovery key was exported");
         Ok(ExportedKey { key: key.reveal(), id: key.id() })
+    }
+
+    pub(super) async fn export_recovery_key_by_id(
+        &self,
+        user: &User,
+        ExportRecoveryKeyById { id }: ExportRecoveryKeyById,
+    ) -> Result<ExportedKey, StatusError> {
+        let key = stored_keys::find(&self.store.view().snapshot(), &id)?;
+        let key =
+            key.ok_or_else(|| StatusError::new(Reason::NotFound, "the cluster has had no recovery key with this id"))?;
+        info!(user = user.name, id, "the recovery key was exported");
+        Ok(ExportedKey { key: key.reveal(), id })
+    }
+
+    pub(super) async fn rotate_recovery_key(
+        &self,
+        user: &User,
+        request: RotateRecoveryKey,
+    ) -> Result<ExportedKey, StatusError> {
+        let new = RecoveryKey::parse(&request.body.key).map_err(|error| StatusError::bad_request(error.to_string()))?;
+        self.barrier().await?;
+        // Earlier versions would go on uploading under the old key, and put it into unencrypted backups.
+        let members = self.overview().await.members;
+        if let Some(other) = members.iter().find(|it| it.reachable && it.version != env!("CARGO_PKG_VERSION")) {
+            return Err(refused(format!("{} runs version {}: finish the upgrade first", other.name, other.version)));
+        }
+        let snapshot = self.store.view().snapshot();
+        if stored_keys::current(&snapshot)?.as_ref() != Some(&new) {
+            if stored_keys::find(&snapshot, &new.id())?.is_some() {
+                return Err(refused("this key has been replaced, and cannot come back"));
+            }
+            if recovery_key::replace(&self.store, &self.world, &snapshot, &new).await.map_err(store_error)? != new {
+                return Err(refused("the recovery key was changed at the same time"));
+            }
+            info!(user = user.name, id = new.id(), "the recovery key was rotated");
+        }
+        Ok(ExportedKey { key: new.reveal(), id: new.id() })
     }
 }

@@ -1,15 +1,23 @@
 //! `/barque/v1/cluster/config`: reads the cluster's settings, and commits a change
 //! once every master that is up has validated it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use barque_admin::messages::Verdict;
+use barque_admin::operations::Kind;
 use barque_admin::routes::{ChangeSettings, CheckSettings, ConfirmSettings, GetSettings, invalid_body};
 use barque_admin::settings::{Accepted, Change, Confirmation, Overview, Progress};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
-use barque_cluster_settings::{reports, versions};
+use barque_backup::{Bucket, S3Error};
+use barque_cluster_settings::{Loaded, reports, versions};
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::ClusterSettings;
+use barque_master::vip;
+use barque_network::vip::{check_unused, gateways};
+use barque_process::errors::chain;
 use barque_raft::{MASTERS_GROUP, Member, MemberRole};
 use barque_store::Store;
 use serde_json::{Value, json};
@@ -20,6 +28,9 @@ use super::orders::refused;
 
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const MAX_NOTE_BYTES: usize = 200;
+/// Less than a master waits for another's verdict.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(6);
+const SKIP_CHECKS: &str = "--skip-checks overrides this";
 const CHANGED_MEANWHILE: &str = "the cluster's settings were changed meanwhile: look at them, and try again";
 
 /// Whether a change could take a user's access away. Only `auth.requestHeader` affects the
@@ -75,9 +86,11 @@ impl ClusterPaths {
         settings.check().map_err(|problem| StatusError::bad_request(problem.to_string()))?;
         let mut new = versions::next(&snapshot, &self.world, &user.name, &note, settings)?;
         new.unconfirmed = may_lock_out(user, &new.changed);
-        let accepted = self.validate_everywhere(&new).await?;
+        self.operations.admit(&snapshot, Kind::Settings)?;
+        let accepted = self.validate_everywhere(&new, request.skip_checks).await?;
         if !dry_run {
-            let (preconditions, ops) = versions::append(&snapshot, &new);
+            let (mut preconditions, ops) = versions::append(&snapshot, &new);
+            preconditions.extend(self.operations.admit(&self.store.view().snapshot(), Kind::Settings)?);
             if !self.write(preconditions, ops).await? {
                 return Err(refused(CHANGED_MEANWHILE));
             }
@@ -86,13 +99,18 @@ impl ClusterPaths {
         Ok(accepted)
     }
 
-    async fn validate_everywhere(&self, new: &versions::Version) -> Result<Accepted, StatusError> {
+    async fn validate_everywhere(
+        &self,
+        new: &versions::Version,
+        skip_checks: Option<bool>,
+    ) -> Result<Accepted, StatusError> {
+        let mut bucket_problems = Vec::new();
         let (mut masters, mut warnings, mut vip_problems) = (Vec::new(), Vec::new(), Vec::new());
         let (mut members, mut shadowed) = (self.store.members(), new.changed.clone());
         members.retain(|member| member.role != MemberRole::Witness);
         for member in members {
             let name = &member.name;
-            let verdict = match self.verdict_of(&member, &new.settings).await {
+            let verdict = match self.verdict_of(&member, &new.settings, skip_checks).await {
                 Ok(verdict) => verdict,
                 Err(error) if error.reason == Reason::ServiceUnavailable => {
                     warnings.push(format!("{name} does not respond; it applies the change when it is back"));
@@ -111,11 +129,16 @@ impl ClusterPaths {
                 warnings.push(format!("the file or flags of {name} override {}", verdict.overridden.join(", ")));
             }
             vip_problems.extend(verdict.vip_problem.map(|why| format!("{name} cannot hold the virtual IP: {why}")));
+            bucket_problems.extend(verdict.bucket_problem.map(|why| (name.clone(), why)));
             masters.push(member.name);
         }
         if !vip_problems.is_empty() && vip_problems.len() == masters.len() {
             return Err(StatusError::bad_request(vip_problems.join("; ")));
         }
+        if let Some((_, why)) = bucket_problems.first().filter(|_| bucket_problems.len() == masters.len()) {
+            return Err(StatusError::bad_request(format!("no master can use the bucket: {why}; {SKIP_CHECKS}")));
+        }
+        warnings.extend(bucket_problems.iter().map(|(name, why)| format!("{name} cannot use the bucket: {why}")));
         warnings.extend(vip_problems);
         Ok(Accepted {
             version: new.version,
@@ -127,28 +150,65 @@ impl ClusterPaths {
         })
     }
 
-    async fn verdict_of(&self, master: &Member, settings: &ClusterSettings) -> Result<Verdict, StatusError> {
+    async fn verdict_of(
+        &self,
+        master: &Member,
+        settings: &ClusterSettings,
+        skip_checks: Option<bool>,
+    ) -> Result<Verdict, StatusError> {
         if master.id == self.store.id() {
-            return self.own_verdict(settings.clone()).await;
+            return self.own_verdict(settings.clone(), skip_checks).await;
         }
-        self.order(master, CheckSettings { body: json!(settings) }).await
+        self.order(master, CheckSettings { skip_checks, body: json!(settings) }).await
     }
 
     /// Answers another master.
     pub(super) async fn check_settings(&self, _: &User, request: CheckSettings) -> Result<Verdict, StatusError> {
-        self.own_verdict(serde_json::from_value(request.body).map_err(invalid_body)?).await
+        self.own_verdict(serde_json::from_value(request.body).map_err(invalid_body)?, request.skip_checks).await
     }
 
-    async fn own_verdict(&self, settings: ClusterSettings) -> Result<Verdict, StatusError> {
-        let active = Arc::clone(&self.settings);
-        let validated = tokio::task::spawn_blocking(move || active.validate(&settings)).await;
-        let loaded = match validated.map_err(|error| StatusError::internal(error.to_string()))? {
-            Ok(loaded) => loaded,
+    async fn own_verdict(&self, settings: ClusterSettings, skip_checks: Option<bool>) -> Result<Verdict, StatusError> {
+        let (active, probes) = (Arc::clone(&self.settings), skip_checks != Some(true));
+        let running = self.config.backups().s3;
+        let open_new_bucket = move |loaded: Loaded| {
+            let new = loaded.config.backups().s3.filter(|s3| probes && Some(s3) != running.as_ref());
+            (loaded, new.map(|s3| Bucket::open(&s3)))
+        };
+        let validated = tokio::task::spawn_blocking(move || active.validate_then(&settings, open_new_bucket)).await;
+        let (loaded, bucket) = match validated.map_err(|error| StatusError::internal(error.to_string()))? {
+            Ok(validated) => validated,
             Err(error) => return Ok(Verdict { error: Some(error), ..Verdict::default() }),
         };
         let new_vip = loaded.config.vip.filter(|vip| Some(*vip) != self.config.vip);
         let vip_problem = barque_config::check_vip_segment(new_vip).await.err().map(|error| error.to_string());
-        Ok(Verdict { error: None, overridden: loaded.overridden, vip_problem })
+        let (mut error, mut bucket_problem) = (None, None);
+        if probes {
+            let taken = self.check_addresses(new_vip.filter(|_| vip_problem.is_none()), &loaded.config).await;
+            error = taken.err().map(|why| format!("{why}; {SKIP_CHECKS}"));
+        }
+        if let Some(bucket) = bucket {
+            let listing = async { bucket?.list(Some(self.store.cluster_id())).await };
+            let listed = tokio::time::timeout(BUCKET_TIMEOUT, listing).await.unwrap_or(Err(S3Error::Timeout));
+            bucket_problem = listed.err().map(|error| chain(&error));
+        }
+        Ok(Verdict { error, overridden: loaded.overridden, vip_problem, bucket_problem })
+    }
+
+    /// Fails if a new virtual IP or a changed pool would take another machine's address.
+    async fn check_addresses(&self, new_vip: Option<IpAddr>, config: &ServerConfig) -> Result<(), String> {
+        // Another master may hold it already.
+        let held = vip::addresses(&self.store.view().snapshot());
+        if let Some(address) = new_vip.filter(|address| !held.contains(address)) {
+            check_unused(address).await.map_err(|error| chain(&error))?;
+        }
+        let pools = &config.load_balancers.pools;
+        if *pools != self.config.load_balancers.pools {
+            let gateways = gateways().await.map_err(|error| chain(&error))?;
+            if let Some(gateway) = gateways.into_iter().find(|it| pools.iter().any(|pool| pool.contains(*it))) {
+                return Err(format!("loadBalancers.pools contain its gateway {gateway}"));
+            }
+        }
+        Ok(())
     }
 
     /// That the request got here shows access, provided this master runs with the version.

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use barque_admin::messages::{KeyCommand as Order, KeyState as Held, Rotation};
+use barque_admin::operations::Kind;
 use barque_admin::routes::{RotateKeys, RotateOwnKeys};
 use barque_api::{Reason, StatusError, hex};
 use barque_apiserver::User;
@@ -119,10 +120,32 @@ struct Stored {
 impl ClusterPaths {
     /// Takes the next step; begins a rotation only if it shall. Members may be
     /// left out: then the former keys stay in the files.
-    pub(super) async fn rotate_keys(&self, _: &User, request: RotateKeys) -> Result<Rotation, StatusError> {
+    pub(super) async fn rotate_keys(&self, user: &User, request: RotateKeys) -> Result<Rotation, StatusError> {
+        let step = self.key_step(user, request).await?;
+        if !step.done {
+            self.operations.report(Kind::KeyRotation, &step.progress).await;
+        }
+        Ok(step)
+    }
+
+    /// Every key that is in use is in every file, so a rotation can stop anywhere.
+    pub(super) async fn cancel_key_rotation(&self, user: &User) -> Result<&'static str, StatusError> {
+        self.operations.cancel(Kind::KeyRotation, &user.name, Vec::new(), vec![ROTATIONS.delete(CURRENT)]).await?;
+        for member in self.store.status().members.iter().filter(|it| it.connected) {
+            self.release_restart_lock(&member.member).await;
+        }
+        Ok("the rotation is cancelled. The masters keep both keys, and some data may still be under the former one")
+    }
+
+    async fn key_step(&self, user: &User, request: RotateKeys) -> Result<Rotation, StatusError> {
         let RotateKeys { begin, without } = request;
         let without: Vec<&str> = without.split(',').filter(|name| !name.is_empty()).collect();
         self.barrier().await?;
+        if begin {
+            self.operations.admit(&self.store.view().snapshot(), Kind::KeyRotation)?;
+        } else {
+            self.operations.check(Kind::KeyRotation)?;
+        }
         let left_out = without.iter().map(|name| self.find(name).map(|status| status.member));
         let mut left_out = left_out.collect::<Result<Vec<Member>, _>>()?;
         if left_out.iter().any(|member| member.id == self.store.id()) {
@@ -177,6 +200,9 @@ impl ClusterPaths {
             self.release_restart_lock(master).await;
         }
 
+        if begin {
+            self.operations.begin(Kind::KeyRotation, "", &user.name, "making a new key", Vec::new()).await?;
+        }
         let known = ROTATIONS.get(&self.store.view().snapshot(), CURRENT)?.map(|stored| stored.key);
         let new = all.iter().flat_map(|held| &held.file).find(|key| Some(name_of(key)) == known).cloned();
         let told = match &new {
@@ -186,12 +212,11 @@ impl ClusterPaths {
             None => None,
         };
         let Some((at, order)) = told else {
-            if known.is_some() && left_out.is_empty() {
-                self.write(Vec::new(), vec![ROTATIONS.delete(CURRENT)]).await?;
-            }
+            let record = left_out.is_empty().then(|| ROTATIONS.delete(CURRENT));
+            self.operations.end(Kind::KeyRotation, "", record.into_iter().collect()).await?;
             return Ok(done(&left_out, &witnesses));
         };
-        self.take_key_step(&masters[at], &order, new.as_ref()).await
+        self.take_key_step(&masters[at], &order, new.as_ref(), !without.is_empty()).await
     }
 
     async fn take_key_step(
@@ -199,12 +224,18 @@ impl ClusterPaths {
         master: &Member,
         order: &Order,
         new: Option<&String>,
+        skips_members: bool,
     ) -> Result<Rotation, StatusError> {
         if order.restart {
-            // All are healthy but those that the operator skips.
-            let locked =
-                restart_lock::acquire_without_quorum_check(&self.store, &self.world, master.id, LOCK_PURPOSE, LOCK_TTL);
-            if let Err(blocked) = locked.await {
+            let (store, world) = (&self.store, &self.world);
+            let locked = if skips_members {
+                // Whoever skips a member accepts a pause of the API.
+                restart_lock::acquire_without_quorum_check(store, world, master.id, LOCK_PURPOSE, LOCK_TTL).await
+            } else {
+                let requested_at = self.operations.check(Kind::KeyRotation)?;
+                restart_lock::acquire(store, world, master.id, LOCK_PURPOSE, LOCK_TTL, requested_at).await
+            };
+            if let Err(blocked) = locked {
                 return progress(format!("waiting: {blocked}"));
             }
         }
@@ -282,7 +313,8 @@ fn done(left_out: &[Member], witnesses: &[Member]) -> Rotation {
     if left_out.is_empty() {
         left.push(
             "backups from before need the former key: each master keeps it next to its key file, with the \
-             suffix .former; move it to where you keep your backup keys"
+             suffix .former; move it to where you keep your backup keys. The recovery key opens them too \
+             (--recovery-key), if the cluster had one"
                 .to_owned(),
         );
     } else {

@@ -8,10 +8,12 @@ mod authority;
 mod backups;
 mod config;
 mod duplicates;
+mod findings;
 mod keys;
 mod links;
 mod network;
 mod node;
+mod operations;
 mod orders;
 mod replace;
 mod revoke;
@@ -20,7 +22,6 @@ mod survive;
 mod survive_failover;
 mod survive_resources;
 mod token;
-mod unfinished;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,20 +35,26 @@ use barque_backup_service::Backups;
 use barque_cluster_settings::Active;
 use barque_config::{ConfigError, ServerConfig};
 use barque_master::nodes::NodeStreams;
+use barque_master::restart_lock::{self, Blocked, REMOVAL};
 use barque_pki::certificates::Certificates;
 use barque_process::files;
 use barque_raft::{Member, MemberStatus, MembershipError, RaftStore};
 use barque_scheduler::profile::Profiles;
 use barque_sessions::SessionServer;
 use barque_store::{MasterId, Store, StoreError};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::findings::FindingsMetric;
 pub use self::orders::is_master;
+use crate::operations::Operations;
 
 /// Longest time for one change.
 const CHANGE_WAIT: Duration = Duration::from_secs(30);
 /// Longest time for a read or a small write.
 const WAIT: Duration = Duration::from_secs(10);
+/// Between two attempts to take the restart lock.
+const LOCK_POLL: Duration = Duration::from_millis(500);
 /// Names and addresses in one certificate.
 const MAX_NAMES: usize = 32;
 /// Longest name of a member.
@@ -71,6 +78,7 @@ pub struct ClusterPaths {
     /// Lets this master end in order and begin again.
     restart: CancellationToken,
     settings: Arc<Active>,
+    operations: Operations,
 }
 
 impl ClusterPaths {
@@ -89,6 +97,7 @@ impl ClusterPaths {
         nodes: Arc<NodeStreams>,
         restart: CancellationToken,
         settings: Arc<Active>,
+        operations: Operations,
     ) -> Result<Self, ConfigError> {
         let profiles = config.scheduler.options()?.profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
@@ -106,6 +115,7 @@ impl ClusterPaths {
             keys,
             restart,
             settings,
+            operations,
         })
     }
 
@@ -114,8 +124,8 @@ impl ClusterPaths {
         self.certificates.current().authority.clone()
     }
 
-    /// Adds the routes.
-    pub fn register(self, router: &mut Router) {
+    /// Adds the routes. Returns the metric of the cluster's findings.
+    pub fn register(self, router: &mut Router) -> FindingsMetric {
         let paths = &Arc::new(self);
         router.route_raw(paths, Self::ca);
         router.route_raw(paths, Self::admit_node);
@@ -146,6 +156,16 @@ impl ClusterPaths {
         router.route(paths, Self::own_keys);
         router.route(paths, Self::replace_authority);
         router.route(paths, Self::own_authority);
+        router.route(paths, Self::cancel_own_ca);
+        router.route(paths, Self::check_join);
+        router.route(paths, Self::export_recovery_key_by_id);
+        router.route(paths, Self::rotate_recovery_key);
+        router.route(paths, Self::full_status);
+        router.route(paths, Self::own_health);
+        router.route(paths, Self::list_operations);
+        router.route(paths, Self::cancel_operation);
+        router.route(paths, Self::record_upgrade);
+        FindingsMetric::new(Arc::clone(paths))
     }
 
     async fn ca(&self, _: &User, _: GetCa) -> Result<OwnAnswer, StatusError> {
@@ -225,8 +245,32 @@ impl ClusterPaths {
     async fn remove(&self, _: &User, request: RemoveMember) -> Result<ChangedMember, StatusError> {
         self.barrier().await?;
         let member = self.find(&request.member)?.member;
-        self.store.remove(member.id, request.force, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+        self.remove_member(member.id, request.force).await.map_err(|error| membership_error(&error))?;
         Ok(ChangedMember { id: member.id.0, name: member.name, role: None })
+    }
+
+    /// A voter that runs leaves under the restart lock: a member that is about to restart has counted on it.
+    async fn remove_member(&self, id: MasterId, force: bool) -> Result<(), MembershipError> {
+        let is_counted = self.store.status().members.iter().any(|it| it.member.id == id && it.voter && it.connected);
+        if force || !is_counted {
+            return self.store.remove(id, force, CHANGE_WAIT).await;
+        }
+        let deadline = Instant::now() + CHANGE_WAIT;
+        loop {
+            let lock = restart_lock::acquire_without_quorum_check(&self.store, &self.world, id, REMOVAL, CHANGE_WAIT);
+            match lock.await {
+                Ok(()) => break,
+                Err(Blocked::Store(error)) => return Err(MembershipError::Hindered(error.to_string())),
+                Err(blocked) if Instant::now() >= deadline => return Err(MembershipError::Unsafe(blocked.to_string())),
+                Err(_) => tokio::time::sleep(LOCK_POLL).await,
+            }
+        }
+        let removed = self.store.remove(id, false, CHANGE_WAIT).await;
+        // The lock of a former member is void, and any other expires.
+        if removed.as_ref().is_err_and(|error| !matches!(error, MembershipError::OutcomeUnknown)) {
+            let _ = restart_lock::release(&self.store, &self.world, id, REMOVAL).await;
+        }
+        removed
     }
 
     async fn promote(&self, _: &User, request: PromoteMember) -> Result<ChangedMember, StatusError> {

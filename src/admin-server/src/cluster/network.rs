@@ -1,8 +1,7 @@
 //! Finds faults of the Pod network for `barque cluster status`.
 //!
-//! This reads a few fields of every Pod, so it has a route of its own:
-//! `/barque/v1/cluster`, which drills, upgrades and most commands poll, neither
-//! pays for it nor lists its problems.
+//! This reads a few fields of every Pod, so only the full status has it: the plain one is polled by
+//! drills, upgrades and most commands.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -32,6 +31,10 @@ const MAX_NODE_LINES: usize = 10;
 
 impl ClusterPaths {
     pub(super) async fn network(&self, _: &User, _: GetNetwork) -> Result<NetworkStatus, StatusError> {
+        self.inspect_network().await
+    }
+
+    pub(super) async fn inspect_network(&self) -> Result<NetworkStatus, StatusError> {
         let (snapshot, config) = (self.store.view().snapshot(), self.config.pod_networks.clone());
         let encrypts = self.config.wireguard.is_enabled();
         let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config, encrypts)).await;

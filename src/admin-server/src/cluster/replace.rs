@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::messages::Entrant;
+use barque_admin::operations::Kind;
 use barque_api::{Object, Reason, StatusError, node_volumes};
 use barque_apiserver::{DeleteOptions, RequestContext};
-use barque_raft::{Member, MemberRole, MemberStatus};
+use barque_raft::{Member, MemberRole, MemberStatus, MembershipError};
 use barque_revocation::records::{self, RevokedNode};
 use barque_runtime::Outline;
 use barque_scheduler::node::ZONE;
@@ -178,9 +179,20 @@ impl ClusterPaths {
         let responding = self.responding_members().await;
         let leaving = members_to_remove(old, new, &self.store.status().members, &responding)?;
         self.replaced_node(old).await?;
+        if !leaving.is_empty() {
+            let progress = "its successor has not joined; repeat the command on the new machine";
+            self.operations
+                .begin(Kind::Replacement, &old.name, &format!("token {}", token.id), progress, Vec::new())
+                .await?;
+        }
         for id in leaving {
             // Never forced: the leader refuses a removal that would cost the quorum.
-            self.store.remove(id, false, CHANGE_WAIT).await.map_err(|error| membership_error(&error))?;
+            if let Err(error) = self.store.remove(id, false, CHANGE_WAIT).await {
+                if matches!(error, MembershipError::Refused(_) | MembershipError::Unsafe(_)) {
+                    self.operations.end(Kind::Replacement, &old.name, Vec::new()).await?;
+                }
+                return Err(membership_error(&error));
+            }
         }
         self.delete_replaced_node(old).await?;
         info!(machine = old.name, token = token.id, "removed the replaced machine");

@@ -18,7 +18,7 @@ use tracing::info;
 
 use super::node::put_joined;
 use super::orders::refused;
-use super::{CHANGE_WAIT, ClusterPaths, membership_error};
+use super::{ClusterPaths, membership_error};
 
 fn self_lockout() -> StatusError {
     refused("this would revoke the certificate that you are using; run the command with another kubeconfig")
@@ -109,7 +109,7 @@ impl ClusterPaths {
         if caller.name == format!("{MASTER_PREFIX}{}", member.id) {
             return Err(self_lockout());
         }
-        self.store.remove(member.id, false, CHANGE_WAIT).await.map_err(|error| match error {
+        self.remove_member(member.id, false).await.map_err(|error| match error {
             MembershipError::Unsafe(why) => refused(format!(
                 "nothing was revoked: {why}; `barque cluster remove --force` overrides this, and also revokes"
             )),

@@ -2,21 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use barque_admin::findings::Area;
 use barque_admin::messages::Status;
-use barque_admin::routes::GetStatus;
+use barque_admin::routes::{GetFullStatus, GetStatus};
 use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
-use barque_backup_service::failures;
 use barque_master::restart_lock;
-use barque_pki::inspect;
 use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
-use barque_store::{MasterId, Store, StoreError, Term};
+use barque_store::{MasterId, Store};
 
+use super::findings::{self, Depth};
 use super::{ClusterPaths, links};
-
-/// Entries that a member may lack without it being a problem.
-const MUCH: u64 = 10_000;
 
 fn timing(measured: Measured) -> TimingView {
     let millis = |duration: std::time::Duration| (duration.as_secs_f64() * 1e6).round() / 1e3;
@@ -111,50 +108,8 @@ pub(crate) fn compose(
         members: views,
         problems: Vec::new(),
     };
-    status.problems = problems(&status);
+    status.problems = findings::of_members(&status).into_iter().map(|it| it.problem).collect();
     status
-}
-
-fn problems(status: &ClusterStatus) -> Vec<String> {
-    let mut found = Vec::new();
-    if status.voters > 0 && status.reachable < status.needed {
-        found.push(format!(
-            "quorum is lost: only {} of {} voters respond, {} are needed; writes are unavailable",
-            status.reachable, status.voters, status.needed
-        ));
-    } else if status.leader.is_none() {
-        found.push("there is no leader".to_owned());
-    } else if status.tolerates == 0 && status.voters > 1 {
-        found.push("losing one more voter would lose quorum".to_owned());
-    }
-    let newest = status.members.iter().filter_map(|member| member.feature_level).max();
-    for member in &status.members {
-        let name = &member.name;
-        if !member.reachable {
-            found.push(format!("{name} does not respond"));
-        }
-        if member.disk_full {
-            found.push(format!("the disk of {name} is full"));
-        }
-        if member.diverged {
-            found.push(format!("the state of {name} differs from that of another member"));
-        }
-        if member.lag.is_some_and(|lag| lag > MUCH) {
-            found.push(format!("{name} is {} log entries behind", member.lag.unwrap_or_default()));
-        }
-        if let (Some(reads), Some(newest)) = (member.feature_level, newest)
-            && reads < newest
-        {
-            found.push(format!(
-                "{name} supports feature level {reads} and others {newest}: the cluster stays at {} until all are upgraded",
-                status.feature_level
-            ));
-        }
-        if member.reachable && !member.voter && member.role != "learner" {
-            found.push(format!("{name} is not a voter yet"));
-        }
-    }
-    found
 }
 
 impl ClusterPaths {
@@ -163,39 +118,39 @@ impl ClusterPaths {
         let told = self.store.describe_all().await;
         let members = self.store.status().members;
         let level = feature_level(&self.store.view().snapshot());
-        let mut status = compose(self.store.cluster_id(), self.store.id(), level, &members, &told);
-        status.problems.extend(self.store.diagnosis());
-        let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
-        status.problems.extend(exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes)));
-        status
+        compose(self.store.cluster_id(), self.store.id(), level, &members, &told)
     }
 
     pub(super) async fn status(&self, _: &User, _: GetStatus) -> Result<Status, StatusError> {
-        let mut status = self.overview().await;
+        self.describe(None).await
+    }
+
+    pub(super) async fn full_status(&self, _: &User, request: GetFullStatus) -> Result<Status, StatusError> {
+        self.describe(request.full.then_some(Depth { reads_bucket: request.bucket })).await
+    }
+
+    /// Without a depth, only with the problems that cost no further request.
+    pub(super) async fn describe(&self, depth: Option<Depth>) -> Result<Status, StatusError> {
+        let mut cluster = self.overview().await;
         if self.store.is_expelled() {
             let text = "this master was removed from the cluster: ask another one";
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
         }
-        status.problems.extend(failures::problems(&self.store.view().snapshot(), &self.store.members()));
-        status.problems.extend(barque_runtime::loops::problems(&self.store.view().snapshot(), Term(status.term)));
-        status.problems.extend(barque_releases::problem(&self.store.view().snapshot(), status.term));
         let usage = self.store.storage_usage();
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
         let members: Vec<Description> = self.store.descriptions().into_values().collect();
-        let broken_links = links::broken(&members, status.leader.as_deref());
-        status.problems.extend(links::problems(&broken_links));
-        status.problems.extend(crate::unique_pods::problems(&self.store.view().snapshot(), Term(status.term)));
-        status.problems.extend(barque_cluster_settings::reports::problems(&self.store));
-        status.problems.extend(super::duplicates::problems(&self.store));
-        // A cluster with the operator's own PKI may trust several CAs for good.
-        let cas = if self.config.authority_key().is_some() { inspect::all(&self.authority()).len() } else { 1 };
-        status.problems.extend(super::unfinished::problems(&self.store.view().snapshot(), cas));
+        let broken_links = links::broken(&members, cluster.leader.as_deref());
+        let mut health = self.quick_findings(&cluster, &broken_links);
         let restarting = restart_lock::holder(&self.store, &self.world).unwrap_or_else(|error| {
-            status.problems.push(error.to_string());
+            health.findings.push(findings::undecodable(Area::Operations, &error));
             None
         });
+        if let Some(depth) = depth {
+            self.add_slow_findings(&mut health, &cluster, depth).await;
+        }
+        cluster.problems = health.findings.iter().map(|it| it.problem.clone()).collect();
         let wireguard = self.config.wireguard.is_enabled();
-        Ok(Status { cluster: status, storage, broken_links, wireguard, restarting })
+        Ok(Status { cluster, storage, broken_links, wireguard, restarting, health: depth.map(|_| health) })
     }
 }
 

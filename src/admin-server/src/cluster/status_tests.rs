@@ -82,5 +82,5 @@ fn learners_and_witnesses_are_called_so() {
     assert_eq!(roles, ["leader", "witness", "learner"]);
     assert_eq!((status.voters, status.needed), (2, 2));
     status.members[1].voter = false;
-    assert!(problems(&status).contains(&"m2 is not a voter yet".to_owned()));
+    assert!(findings::of_members(&status).iter().any(|it| it.problem == "m2 is not a voter yet"));
 }

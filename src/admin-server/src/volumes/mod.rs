@@ -6,6 +6,7 @@
 
 mod agents;
 mod list;
+mod locate;
 mod steps;
 
 use std::io;
@@ -13,17 +14,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use barque_admin::operations::Kind;
 use barque_admin::routes::{CheckVolume, CleanUpVolume, CopyVolume, ListVolumes};
 use barque_admin::volumes::{Progress, VolumeList};
 use barque_api::volume_move::{Move, Phase};
 use barque_api::{Object, Reason, StatusError, node_volumes};
 use barque_apiserver::{Consistency, OwnAnswer, Pipeline, Router, User};
 use barque_master::nodes::NodeStreams;
+use barque_proto::v1::{Presence, VolumeLocation};
 use barque_store::Snapshot;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde_json::json;
+
+pub(crate) use self::locate::findings;
+use crate::operations::Operations;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 
@@ -31,12 +37,13 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 pub struct VolumePaths {
     pipeline: Arc<Pipeline>,
     nodes: Arc<NodeStreams>,
+    operations: Operations,
 }
 
 impl VolumePaths {
     /// Reaches agents through `nodes`.
-    pub fn new(pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>) -> Self {
-        Self { pipeline, nodes }
+    pub fn new(pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>, operations: Operations) -> Self {
+        Self { pipeline, nodes, operations }
     }
 
     /// Adds the routes.
@@ -60,7 +67,23 @@ impl VolumePaths {
         let (volume, target) = (find_volume(&snapshot, &name)?, snapshot.find("nodes", "", &body.to));
         let target = target.ok_or_else(|| StatusError::bad_request(format!("there is no node {:?}", body.to)))?;
         let planned = steps::plan(&volume, target.object(), self.pipeline.world().new_uid())?;
+        if self.has_arrived(&snapshot, &volume, &planned, None).await {
+            return Ok(planned);
+        }
+        self.operations.admit(&snapshot, Kind::VolumeMove)?;
         steps::check(&self.nodes, &volume, planned).await
+    }
+
+    async fn has_arrived(&self, snapshot: &Snapshot, volume: &Object, moving: &Move, begun_with: Option<&str>) -> bool {
+        let target = locate::on_node(&self.nodes, &moving.to, volume).await.presence();
+        if !matches!(target, Presence::Copy | Presence::Used) {
+            return false;
+        }
+        let source = match snapshot.find("nodes", "", &moving.from) {
+            Some(_) => locate::on_node(&self.nodes, &moving.from, volume).await,
+            None => VolumeLocation { presence: Presence::Absent.into(), identity: String::new() },
+        };
+        locate::has_arrived(&source, target, begun_with)
     }
 
     async fn copy(&self, _: &User, request: CopyVolume) -> Result<OwnAnswer, StatusError> {
@@ -79,6 +102,9 @@ impl VolumePaths {
         }
         let (nodes, copied) = (Arc::clone(&self.nodes), Arc::new(AtomicU64::new(0)));
         let work = match wanted.phase {
+            Phase::Copying if self.has_arrived(&snapshot, &volume, &wanted, Some(&wanted.from_identity)).await => {
+                std::future::ready(Ok(())).boxed()
+            }
             Phase::Copying => steps::copy(nodes, volume, wanted, Arc::clone(&copied)).boxed(),
             // Its directory went with the machine.
             Phase::Switched if snapshot.find("nodes", "", &wanted.from).is_none() => std::future::ready(Ok(())).boxed(),

@@ -11,12 +11,13 @@ use barque_api::volume_move::{Move, Phase};
 use barque_api::{Object, StatusError};
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::archive_part::Kind;
-use barque_proto::v1::{ArchivePart, LocalVolume, MoveSource, MoveTarget, SourceCheck};
+use barque_proto::v1::{ArchivePart, LocalVolume, MoveSource, MoveTarget, Presence, SourceCheck};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::agents::{connect, local_volume, refused};
+use super::locate::on_node;
 
 /// Chunks between the source and the target.
 const QUEUED_CHUNKS: usize = 8;
@@ -117,6 +118,13 @@ pub async fn copy(
 
 /// Deletes the source's directory after the switch.
 pub async fn remove_source(nodes: Arc<NodeStreams>, volume: Object, moving: Move) -> Result<(), StatusError> {
+    // A restore has taken the cluster back to a move that others have followed. Nothing of it is left to delete.
+    let source = on_node(&nodes, &moving.from, &volume).await;
+    let is_superseded =
+        source.presence() == Presence::Moved || !["", &moving.from_identity].contains(&&*source.identity);
+    if is_superseded || on_node(&nodes, &moving.to, &volume).await.presence() == Presence::Moved {
+        return Ok(());
+    }
     confirm(&nodes, &moving.to, local_volume(&volume, &moving.to_path)).await?;
     let mut agent = connect(&nodes, &moving.from).await?;
     let removed = agent.remove_source(source_of(&volume, &moving)).await;

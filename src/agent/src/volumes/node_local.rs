@@ -15,6 +15,7 @@ use std::time::UNIX_EPOCH;
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 pub(super) use barque_api::node_volumes::{UNUSED, shows_use};
+use barque_proto::v1::{Presence, VolumeLocation};
 use parking_lot::Mutex;
 
 use crate::pods::model::Desired;
@@ -23,6 +24,8 @@ use crate::pods::model::Desired;
 const RECORDS: &str = "agent/volumes";
 /// Appended to a volume's path: the file by which an operator accepts an empty volume, once.
 const ACCEPT: &str = ".accept-empty";
+/// The record of a volume that a move has taken to another node.
+const MOVED: &str = "moved\n";
 /// How far the clocks of two masters may differ.
 const SKEW_SECONDS: i64 = 1;
 /// The scheduler binds a Pod within this time after its volume was provisioned.
@@ -84,6 +87,9 @@ pub(super) fn ensure(data_dir: &Path, path: &Path, is_new: bool) -> io::Result<(
         recorded => Some(recorded.unwrap_or_default()),
     };
     let found = content(path)?;
+    if found != Content::Missing {
+        super::node_volumes::end_move(path)?;
+    }
     if found != Content::Missing && recorded == Some(identity(path)?) {
         return Ok(());
     }
@@ -101,12 +107,41 @@ pub(super) fn ensure(data_dir: &Path, path: &Path, is_new: bool) -> io::Result<(
         File::open(path.parent().unwrap_or(path))?.sync_all()?;
         return write_record(data_dir, path);
     }
+    if recorded.as_deref() == Some(MOVED) {
+        return Err(io::Error::other(
+            "the volume was moved to another node, which the cluster has forgotten in a restore; \
+             `barque cluster status` names the command that reaches its data",
+        ));
+    }
     let state = if found == Content::Missing { "is missing" } else { "was replaced by an empty one" };
     let path = path.display();
     Err(io::Error::other(format!(
         "the volume has been used, but its directory {path} {state}; mount its disk or restore its data, \
          or accept an empty volume with `touch {path}{ACCEPT}` on the node"
     )))
+}
+
+/// Notes that the volume is on another node now, which a restored cluster may not know.
+pub(super) fn record_move(data_dir: &Path, path: &Path) -> io::Result<()> {
+    fs::create_dir_all(data_dir.join(RECORDS))?;
+    barque_process::files::write(&record_of(data_dir, path), MOVED.as_bytes()).map_err(|error| error.source)
+}
+
+/// What this node has of a volume. A copy that a move has just put in place counts as used.
+pub(super) fn locate(data_dir: &Path, path: &Path) -> io::Result<VolumeLocation> {
+    let recorded = match fs::read_to_string(record_of(data_dir, path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        recorded => Some(recorded?),
+    };
+    let found = if path.try_exists()? { Some(identity(path)?) } else { None };
+    let presence = match (recorded.as_deref(), found.as_deref()) {
+        (Some(MOVED), _) => Presence::Moved,
+        (None, None) => Presence::Absent,
+        (Some(_), None) => Presence::Lost,
+        (recorded, found) if recorded == found => Presence::Used,
+        _ => Presence::Unknown,
+    };
+    Ok(VolumeLocation { presence: presence.into(), identity: found.unwrap_or_default().trim_end().to_owned() })
 }
 
 /// Removes the record of a volume that was deleted.

@@ -146,6 +146,17 @@ impl Bucket {
         Ok(bytes)
     }
 
+    /// The start of an object: all of it, or at least so many bytes.
+    pub async fn read_start(&self, key: &str, bytes: usize) -> Result<Vec<u8>, S3Error> {
+        let (mut response, mut start) = (self.get(key).await?, Vec::new());
+        while start.len() < bytes
+            && let Some(chunk) = next_chunk(&mut response).await?
+        {
+            start.extend_from_slice(&chunk);
+        }
+        Ok(start)
+    }
+
     /// Uploads a file, reads it back and compares the two. A copy that differs is deleted.
     pub async fn upload(&self, key: &str, from: &Path) -> Result<(), S3Error> {
         let mut parts = Parts::open(from).await?;

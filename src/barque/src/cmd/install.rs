@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_install::installed::{MASTER_DATA, MASTER_DIR, NODE_DATA};
 use barque_install::invitation::Invitation;
 use barque_install::master::Place;
-use barque_install::{Error, install, node};
+use barque_install::{Error, install, node, restore};
 use clap::Args;
 
 use crate::cmd::doctor::{PreflightArgs, Role};
@@ -68,6 +68,9 @@ pub struct InstallArgs {
     network: NetworkArgs,
     #[command(flatten, next_help_heading = "Options for a restore")]
     restore: Box<RestoreFlags>,
+    /// Declare the machines off that do not respond, and delete their Nodes, so that all their Pods start elsewhere.
+    #[arg(long, requires = "restore", help_heading = "Options for a restore")]
+    delete_absent_nodes: bool,
 }
 
 /// The flags that a joining machine would ignore, because it inherits these settings.
@@ -102,7 +105,10 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
         timeout: Duration::from_secs(args.wait_seconds),
     };
     match args.restore.request(&request.networks, request.skip_checks) {
-        Some(backup) => install::run_restore(&request, &backup).await,
+        Some(backup) => {
+            install::run_restore(&request, &backup).await?;
+            if args.delete_absent_nodes { restore::delete_absent_nodes(&request.place).await } else { Ok(()) }
+        }
         None => install::run(&request).await,
     }
 }

@@ -8,12 +8,13 @@ use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
 use barque_process::errors::chain;
 use barque_process::pidfile::{PidFile, PidFileError};
-use barque_process::{errln, out, outln};
+use barque_process::{err, errln, files, out, outln};
+use barque_raft::backup::BackupError;
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
-use barque_raft::{Epoch, Member, Superseded};
-use barque_server::restore::Objects;
+use barque_raft::{Epoch, KeyRing, Member, Superseded, Vault};
+use barque_server::restore::{LastSeen, Objects, Target, running_master};
 use barque_server::{ServerError, replica};
-use barque_store::{EventKind, Revision};
+use barque_store::{EventKind, MasterId, Revision};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -23,6 +24,8 @@ use crate::cmd::server::{self, ServerArgs};
 
 /// Entries that are printed at most.
 const MAX_PRINTED: usize = 100;
+/// As many as one key file may have.
+const MAX_KEYS: usize = 32;
 
 /// Options of `barque restore`. The configuration says which master this is,
 /// who the others are, where the data go and how they are encrypted.
@@ -31,7 +34,7 @@ pub struct RestoreArgs {
     /// Backup file, or `-` for standard input.
     #[arg(long)]
     pub from: String,
-    /// Key file to decrypt the backup; by default `storage.encryptionKeys`.
+    /// Key file to decrypt the backup; by default this master's present and former keys.
     #[arg(long)]
     pub backup_keys: Option<PathBuf>,
     /// The recovery key or a file with it, to decrypt the backup instead.
@@ -40,6 +43,9 @@ pub struct RestoreArgs {
     /// Move existing data aside instead of failing.
     #[arg(long)]
     pub set_aside: bool,
+    /// Only say what would differ from the cluster as this master has last seen it.
+    #[arg(long)]
+    pub dry_run: bool,
     /// Proceed even if this master's address has changed, or other masters are running; their data is superseded.
     #[arg(long)]
     pub force: bool,
@@ -102,6 +108,18 @@ pub enum CommandFailure {
         .0.by, .0.epoch
     )]
     Alive(Superseded),
+    /// They do not accept this master's certificate, or it theirs.
+    #[error(
+        "a server with a certificate of another CA runs at the address of master {0}, as after a CA rotation: \
+         stop it, or use --force"
+    )]
+    Foreign(MasterId),
+    /// It has none of the keys.
+    #[error("the backup is encrypted; its key is needed: pass {flags}")]
+    NoKey {
+        /// What would help.
+        flags: String,
+    },
     /// The others have probably moved too, and would be sought at their old addresses.
     #[error(
         "the backup has this master at {0}, and its configuration at another address: to restore onto new machines, \
@@ -118,11 +136,20 @@ fn former_address(config: &ServerConfig, members: &[Member]) -> Option<String> {
     (has_moved && config.members.is_empty() && members.len() > 1).then(|| own.address.clone())
 }
 
-/// Looks for other masters of the cluster; gives the highest epoch.
-async fn others(options: &barque_raft::Options, force: bool) -> Result<Epoch, CommandFailure> {
-    match recovery::consult(options).await {
-        Some(found) if !force => Err(CommandFailure::Alive(found)),
-        found => Ok(found.map_or(Epoch::default(), |found| found.epoch)),
+/// Looks for other masters of the cluster, also at the addresses of `members`; gives the highest epoch.
+async fn others(
+    config: &ServerConfig,
+    options: &barque_raft::Options,
+    members: &[Member],
+    force: bool,
+) -> Result<Epoch, CommandFailure> {
+    let ca = files::read_text(&config.tls.ca).map_err(CommandError::from)?;
+    let mut options = options.clone();
+    options.peers.extend(members.iter().filter(|it| config.members.is_empty() && it.id != options.id).cloned());
+    match running_master(&options, &ca).await {
+        Some((by, Some(epoch))) if !force => Err(CommandFailure::Alive(Superseded { epoch, by })),
+        Some((id, None)) if !force => Err(CommandFailure::Foreign(id)),
+        found => Ok(found.and_then(|(_, epoch)| epoch).unwrap_or_default()),
     }
 }
 
@@ -130,18 +157,51 @@ fn plan(config: &ServerConfig, known: Epoch) -> Plan {
     Plan { members: replica::members(config), known, now: World::system().now() }
 }
 
-/// The members according to the data that a restore replaces.
-fn last_members(options: &barque_raft::Options) -> Vec<Member> {
-    if options.witness || !recovery::exchange::is_occupied(&options.data_dir) {
-        return Vec::new();
+/// Unreadable data is a reason for a restore, and does not stop it.
+fn last_seen(options: &barque_raft::Options) -> Option<LastSeen> {
+    LastSeen::of_master(options).unwrap_or_else(|error| {
+        errln!("warning: this master's data cannot be read: {}", chain(&error));
+        None
+    })
+}
+
+/// This master's encryption keys, and those that rotations have retired.
+fn own_keys(config: &ServerConfig) -> Result<Vault, CommandError> {
+    let Some(path) = &config.storage.encryption_keys else { return Ok(Vault::default()) };
+    let former = path.with_extension("keys.former");
+    if !former.exists() {
+        return data::vault(Some(path));
     }
-    match recovery::inspect(options) {
-        Ok(found) => found.members.into_iter().map(|(member, _)| member).collect(),
-        Err(error) => {
-            errln!("warning: the present members are not known: {}", chain(&error));
-            Vec::new()
+    let text = format!("{}\n{}", files::read_text(path)?, files::read_text(&former)?);
+    let mut keys: Vec<&str> = Vec::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if !keys.contains(&line) && keys.len() < MAX_KEYS {
+            keys.push(line);
         }
     }
+    Ok(Vault::new(&KeyRing::parse(&keys.join("\n")).map_err(|source| CommandError::Keys { path: former, source })?))
+}
+
+/// Reads the backup with the keys of the flags, or else with those that this master has.
+fn open(args: &RestoreArgs, config: &ServerConfig, seen: Option<&LastSeen>) -> Result<Objects, CommandFailure> {
+    let keys = match &args.backup_keys {
+        Some(path) => data::vault(Some(path))?,
+        None => own_keys(config)?,
+    };
+    let (mut backup, mut vault) = data::open_with(&args.from, args.recovery_key.as_deref(), keys)?;
+    let id = backup.key_id();
+    let stored = seen.zip(id.as_deref()).and_then(|(seen, id)| seen.recovery_key(id).ok()?);
+    if let Some(key) = stored.filter(|_| args.recovery_key.is_none()) {
+        vault = backup.unseal(&key).map_err(CommandError::from)?.vault;
+    }
+    Objects::read(backup, &vault).map_err(|error| match error {
+        RecoveryError::Backup(BackupError::MissingKey(_)) => {
+            let file = "--backup-keys with the encryption keys of its time".to_owned();
+            let flags = id.map_or(file.clone(), |id| format!("--recovery-key with the key {id}, or {file}"));
+            CommandFailure::NoKey { flags }
+        }
+        other => other.into(),
+    })
 }
 
 /// `barque restore`.
@@ -152,28 +212,38 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     let config = server::configuration(&args.server)?;
     let _held = PidFile::take(&config.data_dir)?;
     let options = replica::replica_options(&config)?;
-    let key = match &args.backup_keys {
-        Some(path) => data::vault(Some(path))?,
-        None => options.vault.clone(),
-    };
-    let known = others(&options, args.force).await?;
-    let plan = plan(&config, known);
-    let (backup, key) = data::open_with(&args.from, args.recovery_key.as_deref(), key)?;
-    let backup = Objects::read(backup, &key)?;
+    let seen = last_seen(&options);
+    let mut backup = open(&args, &config, seen.as_ref())?;
+    if let Some(seen) = seen {
+        backup.follow(seen)?;
+    }
+    let is_listed = |members: &&[Member]| members.iter().any(|member| member.id == options.id);
+    let members = Some(backup.last_members()).filter(is_listed).unwrap_or(&backup.header().members).to_vec();
     if !args.force
-        && let Some(address) = former_address(&config, &backup.header().members)
+        && let Some(address) = former_address(&config, &members)
     {
         return Err(CommandFailure::Moved(address));
     }
-    let lately = if args.set_aside { last_members(&options) } else { Vec::new() };
-    for member in backup.left_out(&plan, &lately) {
-        errln!("{} joined after the backup, and is removed: run `barque reset` on it, and join it again", member.name);
+    let known = if args.dry_run { Epoch::default() } else { others(&config, &options, &members, args.force).await? };
+    let mut plan = plan(&config, known);
+    if plan.members.is_empty() {
+        plan.members = members;
     }
-    let restored = backup.restore_in_place(&options, &plan, &lately, args.set_aside)?;
+    let preview = backup.preview(Target::SameMachines(&plan.members))?;
+    if args.dry_run {
+        let document = json!({"backup": data::describe(backup.header()), "preview": preview});
+        args.output.print(&document, format!("{preview}nothing was changed"));
+        return Ok(());
+    }
+    if args.set_aside || !recovery::exchange::is_occupied(&options.data_dir) {
+        err!("{preview}");
+    }
+    let restored = backup.restore_in_place(&options, &plan, args.set_aside)?;
     if args.output == Output::Json {
         let document = json!({
             "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
             "epoch": restored.epoch, "revision": restored.revision.0, "rejoining": restored.others,
+        "preview": preview,
             "setAside": restored.set_aside.map(|path| path.display().to_string()),
         });
         outln!("{document:#}");
@@ -225,7 +295,8 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
         args.output.print(&describe(&found), told(&found, &config.name).trim_end());
         return Ok(());
     }
-    let known = others(&options, args.force).await?;
+    let members: Vec<Member> = recovery::inspect(&options)?.members.into_iter().map(|(member, _)| member).collect();
+    let known = others(&config, &options, &members, args.force).await?;
     let survivors: Option<BTreeSet<String>> = args.survivors.map(|names| names.into_iter().collect());
     let recovered = recovery::recover(&options, &plan(&config, known), survivors.as_ref())?;
     if args.output == Output::Json {
@@ -331,7 +402,7 @@ mod tests {
 
     use barque_api::Object;
     use barque_raft::recovery::Unconfirmed;
-    use barque_store::{Draft, Event, Key, MasterId, Record};
+    use barque_store::{Draft, Event, Key, Record};
 
     use super::*;
 

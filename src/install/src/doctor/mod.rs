@@ -13,6 +13,8 @@ mod wireguard;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use barque_admin::remote::Remote;
+use barque_admin::routes::GetFullStatus;
 use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
 use barque_process::errors::chain;
 use barque_process::{err, pidfile};
@@ -125,6 +127,16 @@ pub(crate) async fn require_wireguard(report: &mut Report) {
     report.findings.push(wireguard::check(true).await);
 }
 
+/// Adds the check of a new cluster's virtual IP. One on no subnet of this machine is refused later.
+pub(crate) async fn require_unused(report: &mut Report, vip: IpAddr) {
+    if barque_network::vip::check_segment(vip).await.is_ok() {
+        report.findings.push(match barque_network::vip::check_unused(vip).await {
+            Ok(()) => Finding::ok("vip", format!("no machine responds at {vip}")),
+            Err(error) => Finding::fail("vip", chain(&error), "pass an unused address as --vip"),
+        });
+    }
+}
+
 /// The checks of `init`, `join` and `join-node`, which write into `dir`. Problems go to standard error.
 ///
 /// These commands start nothing, so a script may fix most problems afterwards. Only a wrong address and
@@ -199,7 +211,7 @@ fn duplicate(installed: &Installed) -> Option<Finding> {
 
 async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Finding> {
     let (mut masters, mut urls) = (installed.known_masters(), installed.api_urls());
-    let mut services = Vec::new();
+    let (mut services, mut of_cluster) = (Vec::new(), Vec::new());
     if let Some(config) = &installed.master {
         let state = async {
             let admin =
@@ -207,6 +219,7 @@ async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Findin
             if let Some(admin) = &admin
                 && let Ok(status) = api::status(admin).await
             {
+                of_cluster = cluster_findings(admin).await;
                 masters = status.members.iter().map(|it| it.address.clone()).collect();
                 urls = status.members.into_iter().map(|it| it.url).filter(|url| !url.is_empty()).collect();
             }
@@ -233,7 +246,22 @@ async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Findin
         services.push(service(&systemd::NODE, &options.data_dir, state.await));
     }
     findings.extend(services);
+    findings.extend(of_cluster);
     findings
+}
+
+/// What `barque cluster status` shows. Those are warnings here, because this machine may not be at fault.
+async fn cluster_findings(admin: &Remote) -> Vec<Finding> {
+    let unchecked =
+        |why: &str| vec![Finding::warn("cluster", format!("not checked: {why}"), "`barque cluster status`")];
+    match admin.call(GetFullStatus { full: true, bucket: false }).await.map(|reply| reply.body.health) {
+        Ok(Some(health)) if health.findings.is_empty() => vec![Finding::ok("cluster", "the masters report no problem")],
+        Ok(Some(health)) => {
+            health.findings.into_iter().map(|it| Finding::warn("cluster", it.problem, it.remedy)).collect()
+        }
+        Ok(None) => unchecked("the master runs an older version"),
+        Err(error) => unchecked(&chain(&error)),
+    }
 }
 
 fn service(Unit { name, .. }: &Unit, data_dir: &Path, state: Result<(), String>) -> Finding {

@@ -15,8 +15,8 @@ use barque_server::restore::IsolatedApi;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::source::{self, Credentials};
-use super::{Restore, master_files, node_names};
+use super::source::{self, Credentials, Fetched};
+use super::{Restore, master_files, newest, node_names};
 use crate::api;
 use crate::error::Error;
 use crate::master::{Identity, Place};
@@ -71,12 +71,13 @@ pub async fn rehearse(
     cluster: &RemoteArgs,
 ) -> Result<Rehearsal, Error> {
     let backup = match source {
-        Some(source) => source::open(source, credentials).await?,
+        Some(source) => newest::open(source, credentials, None).await?,
         None => {
             let (remote, scratch) = (Remote::open(cluster)?, source::private_directory()?);
             let file = scratch.path().join("backup");
             download(&remote, &file).await?;
-            source::open_file(&file, format!("a new backup from {}", remote.responder()), credentials)?
+            let fetched = Fetched::local(file, format!("a new backup from {}", remote.responder()));
+            fetched.open(&credentials.key(&fetched.key_id()?)?)?
         }
     };
     tokio::select! {

@@ -5,24 +5,34 @@
 
 mod drill;
 mod master_files;
+mod newest;
 mod source;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use barque_admin::call::Options;
+use barque_api::Object;
 use barque_api::world::World;
 use barque_config::cluster_settings::read_effective;
 use barque_config::{PoolConfig, ServerConfig};
-use barque_process::{files, outln};
-use barque_raft::{Member, MemberRole, recovery};
+use barque_pki::certificates::have_one_in_common;
+use barque_process::{files, out, outln};
+use barque_raft::{Member, MemberRole};
 use barque_server::replica;
-use barque_server::restore::{dial_out_nodes, foreign_member, responding_nodes};
+use barque_server::restore::{
+    Target, dial_out_nodes, foreign_nodes, is_absent_since_restore, responding_nodes, running_master,
+};
 use barque_store::Snapshot;
+use reqwest::Method;
+use serde_json::json;
 
 pub use self::drill::{Rehearsal, rehearse};
 pub use self::source::Credentials;
 use self::source::Opened;
+use crate::api;
+use crate::doctor::{self, Report};
 use crate::error::Error;
 use crate::installed::MASTER_CONFIG;
 use crate::master::{self, Identity, PKI, Place};
@@ -82,20 +92,48 @@ pub async fn write(
     server: Option<String>,
     node_ca: Option<&str>,
 ) -> Result<ServerConfig, Error> {
+    write_for(restore, identity, place, server, node_ca, false).await
+}
+
+/// As [`write`], on a machine that may be about to become a node too.
+pub(crate) async fn write_for(
+    restore: &Restore,
+    identity: &Identity,
+    place: &Place,
+    server: Option<String>,
+    node_ca: Option<&str>,
+    becomes_node: bool,
+) -> Result<ServerConfig, Error> {
     if is_written(place, restore)? {
         outln!("Continuing the interrupted restore of {}", restore.source);
         return Ok(read_effective(&place.dir.join(MASTER_CONFIG))?);
     }
-    let backup = source::open(&restore.source, &restore.credentials).await?;
+    let backup = newest::open(&restore.source, &restore.credentials, Some(&place.data_dir)).await?;
     let header = backup.objects.header();
     outln!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
-    let survivors = check(restore, &backup, identity, place).await?;
-    if node_ca.is_some_and(|ca| !barque_pki::certificates::have_one_in_common(ca, &backup.bundle.ca)) {
+    let survivors = check(restore, &backup, identity, place, becomes_node).await?;
+    // A node of this cluster may have a later CA.
+    let is_own =
+        |ca: &str| have_one_in_common(ca, &backup.bundle.ca) || barque_pki::cluster_id(ca) == header.cluster_id;
+    if node_ca.is_some_and(|ca| !is_own(ca)) {
         return Err(Error::OtherCluster("backup: run `barque reset` first"));
     }
     let unprobed = dial_out_nodes(backup.objects.snapshot());
     let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
 
+    let foreign = foreign_nodes(backup.objects.snapshot(), &survivors, &backup.bundle.ca).await;
+    let mut preview = backup.objects.preview(Target::NewMachines)?;
+    for (weakens, text) in &backup.key_notes {
+        preview.add("keys", *weakens, text);
+    }
+    if !foreign.is_empty() {
+        preview.add(
+            "keys",
+            true,
+            format!("{} have a later CA than the backup, whose retired one comes back", listed(&foreign)),
+        );
+    }
+    out!("{preview}");
     files::create_dir(&place.dir.join(PKI))?;
     files::write(&marker(place), restore.source.as_bytes())?;
     let (config, settings) = master_files::write(restore, &backup, identity, place)?;
@@ -112,6 +150,10 @@ pub async fn write(
         let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
         outln!("  sudo barque install --server {url}");
     }
+    if !foreign.is_empty() {
+        outln!("Before that, give these a certificate of this CA, and do not reset them: {}.", listed(&foreign));
+        outln!("  See docs/operate/backup-and-restore.md#if-a-node-has-a-later-ca");
+    }
     if !unprobed.is_empty() {
         outln!("Dial-out nodes cannot be probed, and count as surviving: {}.", listed(&unprobed));
         outln!("  If one is gone, run: kubectl delete node NAME");
@@ -123,12 +165,29 @@ pub async fn write(
     Ok(config)
 }
 
+/// Deletes the Nodes that the restore on this machine has found absent, and so declares their machines off.
+pub async fn delete_absent_nodes(place: &Place) -> Result<(), Error> {
+    let config = read_effective(&place.dir.join(MASTER_CONFIG))?;
+    let url = barque_server::announce::client_url(&config).unwrap_or_default();
+    let admin = api::as_admin(&config, &url)?.ok_or(Error::NeedsToken("a master without the CA key"))?;
+    let list = admin.json(Method::GET, "/api/v1/nodes", None).await?;
+    let nodes = list["items"].as_array().into_iter().flatten().filter_map(|it| Object::from_value(it.clone()).ok());
+    for node in nodes.filter(|node| is_absent_since_restore(node, World::system().now())) {
+        let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": node.uid()}});
+        let path = format!("/api/v1/nodes/{}", node.name());
+        admin.json_with(Method::DELETE, &path, Some(&options), Options::DEFAULT).await?;
+        outln!("Deleted the absent Node {}", node.name());
+    }
+    Ok(())
+}
+
 /// Every check that needs the backup. Returns the nodes that keep their Pods.
 async fn check(
     restore: &Restore,
     backup: &Opened,
     identity: &Identity,
     place: &Place,
+    becomes_node: bool,
 ) -> Result<BTreeSet<String>, Error> {
     let (header, snapshot) = (backup.objects.header(), backup.objects.snapshot());
     let declared = declared_survivors(&restore.survivors, node_names(snapshot))?;
@@ -140,14 +199,20 @@ async fn check(
         (config, options)
     };
     check_network(&config, restore.skip_checks).await?;
+    if becomes_node && config.wireguard.is_enabled() && !restore.skip_checks {
+        let mut report = Report::from_iter([]);
+        doctor::require_wireguard(&mut report).await;
+        out!("{report}");
+        report.into_preflight_result()?;
+    }
 
     // A witness has no objects, so a restore is right even if one runs.
-    options.peers = header.members.iter().filter(|it| it.role != MemberRole::Witness).cloned().collect();
+    options.peers = backup.objects.last_members().to_vec();
+    options.peers.extend(header.members.iter().filter(|it| !backup.objects.last_members().contains(it)).cloned());
+    options.peers.retain(|it| it.role != MemberRole::Witness);
     let ca = &backup.bundle.ca;
-    let (running, foreign, mut survivors) =
-        tokio::join!(recovery::consult(&options), foreign_member(&options.peers, ca), responding_nodes(snapshot, ca));
-    // After a CA rotation, the old masters no longer accept the backup's certificates.
-    if let Some(id) = running.map(|it| it.by).or(foreign.map(|it| it.id)) {
+    let (running, mut survivors) = tokio::join!(running_master(&options, ca), responding_nodes(snapshot, ca));
+    if let Some((id, _)) = running {
         let Member { name, address, .. } = options.peers.iter().find(|it| it.id == id).cloned().unwrap_or_default();
         return Err(Error::OldMasterRuns { name, address });
     }

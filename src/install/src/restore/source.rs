@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
 use std::io::{BufReader, IsTerminal};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
 use barque_process::run::Run;
 use barque_process::{err, errln, files};
+use barque_raft::Epoch;
+use barque_raft::backup::{Header, Reader};
 use barque_server::restore::Objects;
 use tempfile::TempDir;
 
@@ -40,6 +42,8 @@ pub(super) struct Opened {
     pub location: String,
     pub bundle: Bundle,
     pub objects: Objects,
+    /// What the comparison with a newer backup says about keys, and whether that weakens the cluster.
+    pub key_notes: Vec<(bool, String)>,
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -72,7 +76,7 @@ fn prompt(id: &str) -> Result<String, Error> {
 }
 
 impl Credentials {
-    fn key(&self, id: &str) -> Result<RecoveryKey, Error> {
+    pub(super) fn key(&self, id: &str) -> Result<RecoveryKey, Error> {
         let text = match (&self.recovery_key, variable(KEY_VARIABLE)) {
             // The error of a missing file would repeat it.
             (Some(path), _) if !path.exists() && path.to_string_lossy().starts_with("barque-recovery-") => {
@@ -101,19 +105,88 @@ impl Credentials {
     }
 }
 
-/// Opens `FILE` or `s3://BUCKET/PREFIX[/OBJECT]`.
-pub(super) async fn open(source: &str, credentials: &Credentials) -> Result<Opened, Error> {
-    let Some(rest) = source.strip_prefix("s3://") else {
-        return open_file(Path::new(source), source.to_owned(), credentials);
-    };
-    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+/// A backup on this machine's disk.
+pub(super) struct Fetched {
+    pub path: PathBuf,
+    /// Its original path or URL.
+    pub location: String,
+    _scratch: Option<TempDir>,
+}
+
+impl Fetched {
+    pub fn local(path: PathBuf, location: String) -> Self {
+        Self { path, location, _scratch: None }
+    }
+
+    async fn download(bucket: &Bucket, name: &str, key: &str) -> Result<Self, Error> {
+        let scratch = private_directory()?;
+        let path = scratch.path().join("backup");
+        bucket.download(key, &path).await?;
+        Ok(Self { path, location: format!("s3://{name}/{key}"), _scratch: Some(scratch) })
+    }
+
+    fn unusable(&self, source: impl std::error::Error + Send + Sync + 'static) -> Error {
+        Error::Unusable { location: self.location.clone(), source: Box::new(source) }
+    }
+
+    fn start(&self) -> Result<Backup<BufReader<File>>, Error> {
+        let file = File::open(&self.path).map_err(Error::file("read", &self.path))?;
+        Backup::open(BufReader::new(file)).map_err(|error| self.unusable(error))
+    }
+
+    /// The id of the recovery key that has sealed it.
+    pub fn key_id(&self) -> Result<String, Error> {
+        self.start()?.key_id().ok_or_else(|| Error::NoKeysInBackup(self.location.clone()))
+    }
+
+    pub fn header(&self) -> Result<Header, Error> {
+        Ok(Reader::open(self.start()?).map_err(|error| self.unusable(error))?.header().clone())
+    }
+
+    /// Reads it to its end.
+    pub fn open(&self, key: &RecoveryKey) -> Result<Opened, Error> {
+        let mut backup = self.start()?;
+        let Unsealed { bundle, vault } = backup.unseal(key).map_err(|error| self.unusable(error))?;
+        if bundle.ca_key.is_none() {
+            return Err(Error::NoKeysInBackup(self.location.clone()));
+        }
+        let objects = Objects::read(backup, &vault).map_err(|error| self.unusable(error))?;
+        Ok(Opened { location: self.location.clone(), bundle, objects, key_notes: Vec::new() })
+    }
+}
+
+/// The bucket's name and the path in it, if the source is a URL.
+fn split(source: &str) -> Option<(&str, &str)> {
+    source.strip_prefix("s3://").map(|rest| rest.split_once('/').unwrap_or((rest, "")))
+}
+
+/// Finds `FILE` or `s3://BUCKET/PREFIX[/OBJECT]`.
+pub(super) async fn fetch(source: &str, credentials: &Credentials) -> Result<Fetched, Error> {
+    let Some((name, path)) = split(source) else { return Ok(Fetched::local(source.into(), source.to_owned())) };
     let is_object = path.ends_with(".backup");
     let bucket = credentials.bucket(name, if is_object { "" } else { path.trim_end_matches('/') })?;
     let key = if is_object { path.to_owned() } else { newest(&bucket.list(None).await?, source)? };
-    let scratch = private_directory()?;
-    let file = scratch.path().join("backup");
-    bucket.download(&key, &file).await?;
-    open_file(&file, format!("s3://{name}/{key}"), credentials)
+    Fetched::download(&bucket, name, &key).await
+}
+
+/// The cluster's newest backup in the bucket of an object that was named, unless it is that one.
+pub(super) async fn fetch_successor(
+    source: &str,
+    header: &Header,
+    credentials: &Credentials,
+) -> Result<Option<Fetched>, Error> {
+    let Some((name, path)) = split(source).filter(|(_, path)| path.ends_with(".backup")) else { return Ok(None) };
+    let Some((prefix, _)) = path.rsplit_once(&format!("{}/epoch-", header.cluster_id)) else { return Ok(None) };
+    let bucket = credentials.bucket(name, prefix.trim_end_matches('/'))?;
+    let mut listed = bucket.list(Some(&header.cluster_id)).await?;
+    // Of two copies of the cluster, only the one that was named counts.
+    if newest(&listed, source).is_err() {
+        listed.retain(|it| it.epoch == Epoch::of(header.term));
+    }
+    match listed.first().filter(|it| it.name.revision >= header.revision && it.key != path) {
+        Some(newest) => Ok(Some(Fetched::download(&bucket, name, &newest.key).await?)),
+        None => Ok(None),
+    }
 }
 
 /// The key of the first of a listing, unless clusters share the prefix, or two copies of one have uploaded in turns.
@@ -134,24 +207,9 @@ fn newest(listed: &[Stored], source: &str) -> Result<String, Error> {
     Ok(first.key.clone())
 }
 
-pub(super) fn open_file(path: &Path, location: String, credentials: &Credentials) -> Result<Opened, Error> {
-    let unusable =
-        |source: Box<dyn std::error::Error + Send + Sync>| Error::Unusable { location: location.clone(), source };
-    let file = File::open(path).map_err(Error::file("read", path))?;
-    let mut backup = Backup::open(BufReader::new(file)).map_err(|error| unusable(error.into()))?;
-    let id = backup.key_id().ok_or_else(|| Error::NoKeysInBackup(location.clone()))?;
-    let Unsealed { bundle, vault } = backup.unseal(&credentials.key(&id)?).map_err(|error| unusable(error.into()))?;
-    if bundle.ca_key.is_none() {
-        return Err(Error::NoKeysInBackup(location));
-    }
-    let objects = Objects::read(backup, &vault).map_err(|error| unusable(error.into()))?;
-    Ok(Opened { location, bundle, objects })
-}
-
 #[cfg(test)]
 mod tests {
     use barque_backup::BackupName;
-    use barque_raft::Epoch;
 
     use super::*;
 

@@ -13,6 +13,7 @@
 //! machine may be able to take it. Callers report the failure through the store.
 
 mod frames;
+mod in_use;
 mod interfaces;
 mod link;
 mod state;
@@ -27,6 +28,7 @@ use nix::errno::Errno;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+pub use self::in_use::{check_unused, gateways};
 use self::interfaces::{Interfaces, refusal};
 use self::link::Link;
 pub use self::state::RESIGNING;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
+use barque_admin::messages::{Status, UpgradeState};
 use barque_admin::remote::Remote;
-use barque_admin::routes::{Bytes, GetStatus, Raw, TakeBackup, UpgradeAction, escape};
+use barque_admin::routes::{Bytes, GetStatus, Raw, RecordUpgrade, TakeBackup, UpgradeAction, escape};
 use barque_admin::status::ClusterStatus;
 use barque_process::errors;
 use barque_upgrade::{Action, Report};
@@ -20,6 +21,8 @@ pub const PAUSE: Duration = Duration::from_millis(500);
 /// How long a request is retried, and how long the cluster may take to become healthy.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longer than an election, and short enough to say soon what an upgrade waits for.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRIED: Options<'static> = Options::new(Duration::from_secs(75), RETRY_TIMEOUT);
 const POLLED: Options<'static> = Options::new(POLL_TIMEOUT, Duration::ZERO);
 
@@ -82,17 +85,20 @@ impl Api {
         Ok(self.0.call_with(GetStatus {}, POLLED).await?.body.cluster)
     }
 
-    /// The member that has the restart lock. Masters of 0.2.0 do not say.
-    pub async fn restarting(&self) -> Result<Option<String>, CallError> {
-        Ok(self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body.restarting)
+    /// Tells the masters how far the upgrade is. Those of 0.2.0 keep no record.
+    pub async fn record(&self, body: UpgradeState) -> Result<(), CallError> {
+        match self.0.call_with(RecordUpgrade { body }, Options::new(POLL_TIMEOUT, RECORD_TIMEOUT)).await {
+            Ok(_) | Err(CallError::TooOld { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Waits until a member may restart.
-    pub async fn healthy(&self) -> Result<ClusterStatus, UpgradeError> {
+    pub async fn healthy(&self) -> Result<Status, UpgradeError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let status = self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body.cluster;
-            match plan::health_problem(&status) {
+            let status = self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body;
+            match plan::health_problem(&status.cluster) {
                 None => return Ok(status),
                 Some(problem) if Instant::now() >= deadline => return Err(UpgradeError::Unhealthy(problem)),
                 Some(_) => sleep(PAUSE).await,

@@ -1,7 +1,8 @@
 //! `barque cluster upgrade`: moves all masters and agents to another binary, one at a time.
 //!
-//! The command keeps no state. It derives what is left from the services' reports, so running
-//! it again resumes. `barque_upgrade` explains what happens on each machine.
+//! The command derives what is left from the services' reports, so running it again resumes. Its record in
+//! the cluster only keeps other operations out, and shows its progress.
+//! `barque_upgrade` explains what happens on each machine.
 
 mod api;
 mod error;
@@ -10,21 +11,26 @@ mod restart;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use barque_admin::call::CallError;
+use barque_admin::messages::UpgradeState;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::status::ClusterStatus;
 use barque_upgrade::{Action, CHUNK_BYTES, Digest, MAX_BINARY_BYTES, Report};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
 
 use self::api::Api;
 pub use self::error::UpgradeError;
 use self::plan::{Goal, Kind, Method, Service, Step};
-use crate::Reporter;
+use crate::{Reporter, in_turn};
 
 /// Services that are inspected at once, and that get the binary at once.
 const PARALLEL_CHECKS: usize = 16;
 const PARALLEL_UPLOADS: usize = 4;
+/// Between two lines about an upload.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 /// What to do. The fields are the flags of `barque cluster upgrade`.
 #[derive(Debug)]
@@ -37,6 +43,18 @@ pub struct Options {
     pub skip_backup: bool,
     pub timeout: u32,
     pub dry_run: bool,
+}
+
+impl Options {
+    /// The flags that resume it, for whoever finds it unfinished.
+    fn flags(&self) -> String {
+        let goal = match &self.sha256 {
+            Some(sha256) => format!("--binary FILE --sha256 {sha256}"),
+            None if self.abort => "--abort".to_owned(),
+            None => "--restart-only".to_owned(),
+        };
+        if self.skip.is_empty() { goal } else { format!("{goal} --skip {}", self.skip.join(",")) }
+    }
 }
 
 /// What a service runs in the end.
@@ -74,9 +92,10 @@ pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter)
     };
     // So that the others stand in while the kubeconfig's master restarts.
     Remote::open(connection)?.learn().await;
-    let mut upgrade = Upgrade { api: Api(Remote::open(connection)?), output, args, members: Vec::new() };
+    let api = Api(Remote::open(connection)?);
+    let mut upgrade = Upgrade { api, output, args, members: Vec::new(), is_half_done: false };
     output.note("Checking the cluster");
-    let status = upgrade.api.healthy().await?;
+    let status = upgrade.api.healthy().await?.cluster;
     upgrade.inspect(&goal, &status).await?;
     let restarts = upgrade.restarts(&goal, status.leader.as_deref())?;
     if status.tolerates == 0 && restarts.iter().any(|(index, _)| upgrade.members[*index].service.kind == Kind::Master) {
@@ -89,15 +108,22 @@ pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter)
             Goal::Previous => "Nothing to restart: no service runs the binary of an unfinished upgrade",
         });
     }
-    if upgrade.args.dry_run {
+    if args.dry_run {
+        upgrade.api.record(UpgradeState::Planned).await?;
         for (index, step) in &restarts {
             output.note(&format!("Would restart {} into {}", upgrade.members[*index].service, step.sha256.short()));
         }
     } else {
-        upgrade.prepare(&goal, &binary, !restarts.is_empty()).await?;
-        upgrade.roll(&goal).await?;
-        if let Goal::Binary(sha256) = &goal {
-            upgrade.install(sha256).await?;
+        in_turn(output, async || upgrade.api.record(UpgradeState::Begun { flags: args.flags() }).await).await?;
+        upgrade.is_half_done = upgrade.members.iter().any(|member| member.report.runs_staged);
+        let outcome = upgrade.carry_out(&goal, &binary).await;
+        // One that has changed nothing holds nothing up.
+        if outcome.is_ok() || !upgrade.is_half_done {
+            let ended = upgrade.api.record(UpgradeState::Ended).await;
+            outcome?;
+            ended?;
+        } else {
+            outcome?;
         }
     }
     let outcome = |Member { service, report }| Outcome { role: service.kind.as_str(), name: service.name, report };
@@ -127,18 +153,61 @@ struct Upgrade<'a> {
     output: &'a dyn Reporter,
     args: &'a Options,
     members: Vec<Member>,
+    /// A service has been restarted, by this command or an earlier one.
+    is_half_done: bool,
 }
 
 impl Upgrade<'_> {
-    /// Gets every service's report, or names all that cannot take part.
+    /// Goes round until no machine has joined meanwhile: it would come with the old binary.
+    async fn carry_out(&mut self, goal: &Goal, binary: &[u8]) -> Result<(), UpgradeError> {
+        let mut needs_backup = !self.args.skip_backup && !self.restarts(goal, None)?.is_empty();
+        loop {
+            self.prepare(goal, binary, std::mem::take(&mut needs_backup)).await?;
+            self.roll(goal).await?;
+            if self.finds_newcomers(goal).await? {
+                continue;
+            }
+            let Goal::Binary(sha256) = goal else { return Ok(()) };
+            self.install(sha256).await?;
+            if !self.finds_newcomers(goal).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn finds_newcomers(&mut self, goal: &Goal) -> Result<bool, UpgradeError> {
+        let known: Vec<Service> = self.members.iter().map(|member| member.service.clone()).collect();
+        let status = self.api.healthy().await?.cluster;
+        self.inspect(goal, &status).await?;
+        let new: Vec<&Service> = self.members.iter().map(|it| &it.service).filter(|it| !known.contains(it)).collect();
+        for service in &new {
+            self.output.note(&format!("{service} has joined meanwhile, and is upgraded too"));
+        }
+        Ok(!new.is_empty())
+    }
+
+    /// Shows a step here and in the cluster. Only a cancellation stops the upgrade: the record is not needed to resume.
+    async fn announce(&self, progress: String) -> Result<(), UpgradeError> {
+        self.output.note(&progress);
+        match self.api.record(UpgradeState::Running { flags: self.args.flags(), progress }).await {
+            Err(error @ CallError::Refused { code: 409, .. }) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gets the report of every service that has none yet, or names all that cannot take part.
     async fn inspect(&mut self, goal: &Goal, status: &ClusterStatus) -> Result<(), UpgradeError> {
         let masters = status.members.iter().map(|member| Service { kind: Kind::Master, name: member.name.clone() });
         let nodes = self.api.nodes().await?.into_iter().map(|name| Service { kind: Kind::Node, name });
         let mut services: Vec<Service> = masters.chain(nodes).collect();
-        if let Some(name) = self.args.skip.iter().find(|name| services.iter().all(|service| service.name != **name)) {
+        if let Some(name) = self.args.skip.iter().find(|name| services.iter().all(|service| service.name != **name))
+            && self.members.is_empty()
+        {
             return Err(UpgradeError::UnknownSkip(name.clone()));
         }
-        services.retain(|service| !self.args.skip.contains(&service.name));
+        self.members.retain(|member| services.contains(&member.service));
+        services
+            .retain(|it| !self.args.skip.contains(&it.name) && self.members.iter().all(|known| known.service != *it));
         let action = if matches!(goal, Goal::Binary(_)) { Action::CheckInstall } else { Action::CheckRestart };
         let requests = services.iter().map(|service| self.api.act(service, &action));
         let reports: Vec<Result<Report, CallError>> = stream::iter(requests).buffered(PARALLEL_CHECKS).collect().await;
@@ -170,7 +239,7 @@ impl Upgrade<'_> {
     }
 
     /// Everything before the first restart.
-    async fn prepare(&mut self, goal: &Goal, binary: &[u8], has_restarts: bool) -> Result<(), UpgradeError> {
+    async fn prepare(&mut self, goal: &Goal, binary: &[u8], needs_backup: bool) -> Result<(), UpgradeError> {
         if *goal == Goal::Previous {
             for member in &mut self.members {
                 member.act(&self.api, &Action::Discard).await?;
@@ -179,7 +248,7 @@ impl Upgrade<'_> {
         }
         let stagings = self.members.iter().map(|member| self.stage(member, goal, binary));
         stream::iter(stagings).buffer_unordered(PARALLEL_UPLOADS).try_collect::<Vec<()>>().await?;
-        if has_restarts && !self.args.skip_backup {
+        if needs_backup {
             let place = self.api.back_up().await.map_err(UpgradeError::Backup)?;
             self.output.note(&format!("Backup: {place}"));
         }
@@ -203,8 +272,15 @@ impl Upgrade<'_> {
         }
         let failed = |error: CallError| api::failed(service, &error);
         if !is_there {
+            let mebibytes = binary.len().div_ceil(1 << 20);
+            self.output.note(&format!("{service}: sending {mebibytes} MiB"));
+            let mut reported = Instant::now();
             for (index, chunk) in binary.chunks(CHUNK_BYTES).enumerate() {
                 let (size, offset) = (binary.len() as u64, (index * CHUNK_BYTES) as u64);
+                if reported.elapsed() >= PROGRESS_PERIOD {
+                    self.output.note(&format!("{service}: sent {} of {mebibytes} MiB", offset >> 20));
+                    reported = Instant::now();
+                }
                 let upload = Action::Upload { sha256: sha256.clone(), size, offset };
                 self.api.upload(service, &upload, chunk).await.map_err(failed)?;
             }
@@ -219,16 +295,21 @@ impl Upgrade<'_> {
     async fn roll(&mut self, goal: &Goal) -> Result<(), UpgradeError> {
         for _ in 0..self.restarts(goal, None)?.len() {
             let status = self.api.healthy().await?;
-            let restarts = self.restarts(goal, status.leader.as_deref())?;
+            // One that was removed meanwhile.
+            self.members.retain(|it| {
+                it.service.kind != Kind::Master || status.cluster.members.iter().any(|own| own.name == it.service.name)
+            });
+            let restarts = self.restarts(goal, status.cluster.leader.as_deref())?;
             // An interrupted command may have taken the lock for a master that it never reached.
-            let holder = self.api.restarting().await?.map(|name| Service { kind: Kind::Master, name });
+            let holder = status.restarting.map(|name| Service { kind: Kind::Master, name });
             let held = restarts.iter().find(|(index, _)| holder.as_ref() == Some(&self.members[*index].service));
-            let Some((index, _)) = held.or(restarts.first()) else { break };
-            let member = &mut self.members[*index];
-            member.act(&self.api, &Action::Status).await?;
-            let Some(step) = member.step(goal)? else { continue };
+            let Some(&(index, _)) = held.or(restarts.first()) else { break };
+            self.members[index].act(&self.api, &Action::Status).await?;
+            let Some(step) = self.members[index].step(goal)? else { continue };
             let doing = if step.method == Method::Confirm { "waiting for" } else { "restarting into" };
-            self.output.note(&format!("{}: {doing} {}", member.service, step.sha256.short()));
+            self.is_half_done = true;
+            self.announce(format!("{}: {doing} {}", self.members[index].service, step.sha256.short())).await?;
+            let member = &mut self.members[index];
             member.report = restart::take(&self.api, &member.service, &member.report, &step, self.args.timeout).await?;
             self.output.note(&format!("{}: healthy", member.service));
         }
@@ -252,7 +333,7 @@ impl Upgrade<'_> {
     async fn install(&mut self, sha256: &Digest) -> Result<(), UpgradeError> {
         if self.members.iter().any(|member| member.report.installed != *sha256) {
             self.check_all_run(sha256).await?;
-            self.output.note("Installing the binary on all machines");
+            self.announce("Installing the binary on all machines".to_owned()).await?;
         }
         for member in &mut self.members {
             member.act(&self.api, &Action::Install(sha256.clone())).await?;

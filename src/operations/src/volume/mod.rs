@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::api::{VOLUMES, claim_path, full_name, mounts, pod_path};
 pub use self::error::VolumeError;
-use crate::Reporter;
+use crate::{Reporter, in_turn};
 
 const POLL: Duration = Duration::from_secs(1);
 /// How long a volume may stay busy, and a Pod may outlast its grace period.
@@ -136,8 +136,11 @@ impl Mover<'_> {
         if self.claim.owner_references().iter().any(|owner| owner.kind == "Pod") {
             return Err(VolumeError::OwnedByPod(full_name(&self.claim)));
         }
-        let request = CheckVolume { name: self.volume_name().to_owned(), body: CheckMove { to: to.to_owned() } };
-        let moving = self.remote.call(request).await?.body;
+        let request = || CheckVolume { name: self.volume_name().to_owned(), body: CheckMove { to: to.to_owned() } };
+        let moving = in_turn(self.output, async || self.remote.call(request()).await).await?.body;
+        if moving.from_identity.is_empty() {
+            self.output.note(&format!("Node {to} has the data from an earlier move, so nothing is copied"));
+        }
         for pod in self.running_pods().await? {
             self.evict(&pod, true).await?;
         }

@@ -15,7 +15,7 @@ use crate::epoch::Epoch;
 use crate::error::OpenError;
 
 pub use found::found;
-pub use recover::{Inspection, Later, Recovered, Unconfirmed, inspect, recover, stored_after};
+pub use recover::{Inspection, Later, Recovered, Unconfirmed, inspect, inspect_state, recover, stored_after};
 pub use rejoin::{consult, has_peers, is_quarantined, set_damaged_aside};
 pub use restore::{Restored, restore};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use barque_store::{Event, MasterId, Op, Record, Replica, Revision, Term, Txn};
+use barque_store::{Event, MasterId, Op, Record, Replica, Revision, Snapshot, Term, Txn};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
@@ -109,6 +109,12 @@ struct Survivor {
 /// When there are none, or they are damaged.
 pub fn inspect(options: &Options) -> Result<Inspection, RecoveryError> {
     Ok(read(options)?.before)
+}
+
+/// As [`inspect`], with the objects after the whole log.
+pub fn inspect_state(options: &Options) -> Result<(Inspection, Snapshot), RecoveryError> {
+    let Survivor { before, replica, .. } = read(options)?;
+    Ok((before, replica.state().clone()))
 }
 
 /// Says what a master had stored after a revision, out of the data that it set

@@ -40,6 +40,10 @@ tables! {
     REVOKED_NODES: "revokednodes.barque", Keep, Cluster, Fields("revoked-");
     /// The keys of revoked client certificates.
     REVOKED_KEYS: "revokedkeys.barque", Keep, Cluster, Fields("revoked-");
+    /// The operations that a command drives: who began them, and how far they are.
+    OPERATIONS: "operations.barque", DropOnNewMachines, Cluster, Value;
+    /// Where the masters were that a restore onto new machines has left behind.
+    FORMER_MASTERS: "formermasters.barque", Keep, Cluster, Value;
     /// The CA rotation in progress. Its keys are in the masters' files.
     CA_ROTATIONS: "authorityreplacements.barque", DropOnNewMachines, Cluster, Fields("");
     /// The rotation of the encryption key in progress.
@@ -51,7 +55,7 @@ tables! {
     SETTINGS: "clustersettings.barque", Keep, Cluster, Value;
     /// The settings that each master runs with.
     SETTINGS_REPORTS: "settingsreports.barque", DropOnNewMachines, Cluster, Value;
-    /// The key that seals backups.
+    /// The key that seals backups, and its predecessors.
     RECOVERY_KEYS: "recoverykeys.barque", Keep, Cluster, Value;
     /// Why a master fails to write or upload backups.
     BACKUP_FAILURES: "backupfailures.barque", DropOnNewMachines, Cluster, Value;

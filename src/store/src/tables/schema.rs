@@ -6,7 +6,8 @@
 pub enum OnRestore {
     /// They are restored like objects.
     Keep,
-    /// They describe the masters' machines, or work that those had begun. They are kept only if the same machines go on.
+    /// They describe the masters' machines, or work that those had begun. A backup's are dropped. If the same
+    /// machines go on, so do their present records.
     DropOnNewMachines,
     /// They were true only at the time of the backup.
     Drop,

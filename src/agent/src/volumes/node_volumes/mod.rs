@@ -11,6 +11,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use barque_proto::v1::{Presence, VolumeLocation};
+
 use super::node_local;
 
 /// Below the agent's own directory: volumes that live and die with claims.
@@ -26,9 +28,27 @@ fn sibling(volume: &Path, suffix: &str) -> PathBuf {
     volume.with_file_name(format!(".{}.{suffix}", volume.file_name().unwrap_or_default().display()))
 }
 
-/// Says which move has put the volume there.
+/// Says which move has put the volume there, until it is used.
 fn receipt_of(volume: &Path) -> PathBuf {
     sibling(volume, "move")
+}
+
+/// Makes a copy the volume, before anything writes to it. No move replaces or discards it after that,
+/// not even its own, to which a restore can take the cluster back.
+pub(super) fn end_move(volume: &Path) -> io::Result<()> {
+    match std::fs::remove_file(receipt_of(volume)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(volume)),
+    }
+}
+
+/// What this node has of a volume.
+fn locate(data_dir: &Path, volume: &Path) -> io::Result<VolumeLocation> {
+    let mut location = node_local::locate(data_dir, volume)?;
+    if !location.identity.is_empty() && receipt_of(volume).try_exists()? {
+        location.set_presence(Presence::Copy);
+    }
+    Ok(location)
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

@@ -11,8 +11,8 @@ use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::agent_volumes_server::{AgentVolumes, AgentVolumesServer};
 use barque_proto::v1::archive_part::Kind;
 use barque_proto::v1::{
-    ArchivePart, InspectVolumesRequest, InspectVolumesResponse, LocalVolume, MoveSource, MoveTarget, SourceCheck,
-    TargetCheck, VolumeDone, VolumeState,
+    ArchivePart, InspectVolumesRequest, InspectVolumesResponse, LocalVolume, LocateRequest, LocateResponse, MoveSource,
+    MoveTarget, SourceCheck, TargetCheck, VolumeDone, VolumeState,
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -209,6 +209,18 @@ impl AgentVolumes for Service {
         Ok(Response::new(InspectVolumesResponse { volumes }))
     }
 
+    async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<LocateResponse>, Status> {
+        self.allowed.admit(&request)?;
+        let data_dir = self.data_dir.clone();
+        let place = |name: String| {
+            let path = super::directory(&data_dir).join(&name).display().to_string();
+            place(&data_dir, &LocalVolume { name, path, ..LocalVolume::default() })
+        };
+        let paths: Vec<PathBuf> = request.into_inner().names.into_iter().map(place).collect::<Result<_, _>>()?;
+        let locations = blocking(move || paths.iter().map(|path| super::locate(&data_dir, path)).collect()).await?;
+        Ok(Response::new(LocateResponse { locations }))
+    }
+
     async fn check_source(&self, request: Request<LocalVolume>) -> Result<Response<SourceCheck>, Status> {
         self.allowed.admit(&request)?;
         let (data_dir, volume) = (self.data_dir.clone(), request.into_inner());
@@ -309,7 +321,7 @@ impl AgentVolumes for Service {
             let _lock = lock;
             match check_identity(&path, &identity) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-                _ => super::remove(&data_dir, &path),
+                _ => super::remove(&data_dir, &path).and_then(|()| node_local::record_move(&data_dir, &path)),
             }
         };
         blocking(remove).await?;

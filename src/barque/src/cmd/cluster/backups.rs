@@ -2,9 +2,13 @@
 
 use barque_admin::backups::{BackupFile, BackupList};
 use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::messages::NewRecoveryKey;
 use barque_admin::remote::Remote;
-use barque_admin::routes::{ExportRecoveryKey, ListBackups, TakeBackup};
+use barque_admin::routes::{ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, RotateRecoveryKey, TakeBackup};
+use barque_backup::RecoveryKey;
 use barque_process::errln;
+use barque_process::errors::chain;
+use serde_json::json;
 
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::{Output, bytes};
@@ -16,18 +20,53 @@ pub enum Error {
     Call(#[from] CallError),
     #[error("the backup was written, but not uploaded: {0}")]
     Upload(String),
+    #[error("the new key cannot be printed, so the recovery key was not changed")]
+    Unprinted,
+    #[error("the printed key may not be in effect: `barque cluster recovery-key` prints the one that is")]
+    Unrotated(#[source] CallError),
+    #[error("the key is rotated, but keep the former one until `barque cluster backup now` succeeds: {0}")]
+    NoBackupYet(String),
     #[error("cannot list {location}: {why}")]
     Bucket { location: String, why: String },
 }
 
 /// `barque cluster recovery-key`. Standard output has only the key, for a file or a pipe.
-pub async fn recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
-    let reply = remote.call(ExportRecoveryKey {}).await?;
+pub async fn recovery_key(remote: &Remote, output: Output, id: Option<String>) -> Result<(), Error> {
+    let reply = match id {
+        Some(id) => remote.call(ExportRecoveryKeyById { id }).await?,
+        None => remote.call(ExportRecoveryKey {}).await?,
+    };
     output.print(&reply.json, &reply.body.key);
     errln!(
         "This key (id {}) and a backup restore the cluster, and give full access to it. \
          Keep it off the masters, and apart from the backups.",
         reply.body.id
+    );
+    Ok(())
+}
+
+/// `barque cluster recovery-key --rotate`. The key is printed before it seals anything.
+pub async fn rotate_recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
+    // Shows that the user may do this, before a key is printed that would then be of no use.
+    let former = remote.call(ExportRecoveryKey {}).await?.body.id;
+    let key = RecoveryKey::generate();
+    output.print(&json!({"key": key.reveal(), "id": key.id(), "formerId": former}), key.reveal());
+    if barque_process::stdout::failure().is_some() {
+        return Err(Error::Unprinted);
+    }
+    remote.call(RotateRecoveryKey { body: NewRecoveryKey { key: key.reveal() } }).await.map_err(Error::Unrotated)?;
+    errln!(
+        "This key (id {}) seals the backups from now on. Keep it off the masters, and apart from the backups.",
+        key.id()
+    );
+    let taken = remote.call_with(TakeBackup { upload: None }, Options::LONG).await;
+    let taken = taken.map_err(|error| Error::NoBackupYet(chain(&error)))?.body;
+    if let Some(why) = taken.upload_error {
+        return Err(Error::NoBackupYet(why));
+    }
+    errln!(
+        "{} is sealed under it. Whoever has the former key (id {former}) can still open the older backups.",
+        taken.uploaded.unwrap_or(taken.file)
     );
     Ok(())
 }

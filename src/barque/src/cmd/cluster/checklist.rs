@@ -2,69 +2,79 @@
 //!
 //! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
 
-use barque_admin::backups::{BackupFile, BackupList};
-use barque_admin::messages::Survival;
+use barque_admin::findings::{Area, Health};
+use barque_admin::messages::{Status, Survival};
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListBackups;
 use barque_admin::status::ClusterStatus;
 use barque_admin::survival::Safeguards;
-use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::world::World;
 use barque_install::doctor::{Finding, Report};
 use barque_process::errors::chain;
-use serde_json::Value;
 
-use super::{expiring, network};
-
-/// A backup is old after so many periods, as in the alert `BarqueBackupOld`.
-const LOCAL_PERIODS: u64 = 2;
-/// As in the alert `BarqueBackupUploadOld`.
-const UPLOAD_PERIODS: u64 = 3;
 const ASK_AS_ADMIN: &str = "run this as a cluster administrator, against an upgraded master";
+
+const TOO_OLD: &str = "the master runs an older version";
 
 /// What the masters reported. An `Err` says why something is unknown.
 struct Facts {
-    status: Result<ClusterStatus, String>,
+    status: ClusterStatus,
+    health: Option<Health>,
     survives: bool,
     is_single_endpoint: bool,
-    /// Certificates that expire soon; `None` if no master reported its certificates.
-    expiring: Option<Vec<String>>,
-    backups: Result<BackupList, String>,
+    recovery_key_id: Result<Option<String>, String>,
     safeguards: Option<Safeguards>,
-    now: Timestamp,
 }
 
-/// Checks a cluster, given its responses to `/cluster` and `/cluster/survive`.
-pub async fn check(remote: &Remote, mut status: Value, survival: &Survival, is_single_endpoint: bool) -> Report {
-    network::add_to(&mut status, remote).await;
-    let expiring = expiring::find(&status, remote).await;
-    let backups = remote.call(ListBackups { bucket: true }).await;
+/// Checks a cluster, given its full status and its response to `/cluster/survive`.
+pub async fn check(remote: &Remote, status: Status, survival: &Survival, is_single_endpoint: bool) -> Report {
+    let backups = remote.call(ListBackups { bucket: false }).await;
     judge(&Facts {
-        status: serde_json::from_value(status).map_err(|error| error.to_string()),
+        status: status.cluster,
+        health: status.health,
         survives: survival.report.survives,
         is_single_endpoint,
-        expiring,
-        backups: backups.map(|reply| reply.body).map_err(|error| chain(&error)),
+        recovery_key_id: backups.map(|reply| reply.body.recovery_key_id).map_err(|error| chain(&error)),
         safeguards: survival.safeguards,
-        now: World::system().now(),
     })
 }
 
 fn judge(facts: &Facts) -> Report {
-    let mut findings = match &facts.status {
-        Ok(status) => vec![quorum(status), health(status), versions(status)],
-        Err(why) => vec![unchecked("health", why)],
-    };
-    findings.extend([zones(facts.survives), endpoint(facts.is_single_endpoint), certs(facts.expiring.as_deref())]);
-    match &facts.backups {
-        Ok(list) => findings.extend([backups(list, facts.now), off_site(list, facts.now), recovery_key(list)]),
-        Err(why) => findings.push(unchecked("backups", why)),
+    let status = &facts.status;
+    let mut findings = vec![quorum(status), health(status, facts.health.as_ref()), versions(status)];
+    findings.extend([zones(facts.survives), endpoint(facts.is_single_endpoint)]);
+    for (check, area, absent, remedy) in OWN_CHECKS {
+        findings.push(match &facts.health {
+            Some(health) => of_area(check, area, health).unwrap_or_else(|| Finding::fail(check, absent, remedy)),
+            None => unchecked(check, TOO_OLD),
+        });
     }
+    findings.push(match &facts.recovery_key_id {
+        Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
+        Ok(None) => {
+            Finding::fail("recovery", "there is no recovery key", "`barque cluster recovery-key`, and store it")
+        }
+        Err(why) => unchecked("recovery", why),
+    });
     match facts.safeguards {
         Some(it) => findings.extend([at_rest(it), audit(it), auth(it), admission(it), wireguard(it)]),
-        None => findings.push(unchecked("security", "the master runs an older version")),
+        None => findings.push(unchecked("security", TOO_OLD)),
     }
     findings.into_iter().collect()
+}
+
+/// The areas of the status that are checks of their own, and what it means if the status says nothing of one.
+const OWN_CHECKS: [(&str, Area, &str, &str); 3] = [
+    ("certs", Area::Certificates, "not checked: no master listed its certificates", ASK_AS_ADMIN),
+    ("backups", Area::Backups, "none are scheduled", "`barque cluster config set backup.enabled=true`"),
+    ("off-site", Area::OffSite, "no scheduled backup goes to a bucket", "set backup.s3 and backup.enabled"),
+];
+
+fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> {
+    let problems: Vec<&str> = health.of(area).map(|it| it.problem.as_str()).collect();
+    match health.of(area).next() {
+        Some(first) => Some(Finding::fail(check, problems.join("; "), &first.remedy)),
+        None => Some(Finding::ok(check, health.summary.get(&area)?)),
+    }
 }
 
 fn unchecked(check: &'static str, why: &str) -> Finding {
@@ -79,11 +89,14 @@ fn quorum(status: &ClusterStatus) -> Finding {
     Finding::ok("quorum", message)
 }
 
-fn health(status: &ClusterStatus) -> Finding {
-    if status.problems.is_empty() {
+fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
+    let elsewhere = OWN_CHECKS.iter().flat_map(|(_, area, ..)| health.into_iter().flat_map(|health| health.of(*area)));
+    let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
+    let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
+    if problems.is_empty() {
         return Finding::ok("health", "the masters report no problem");
     }
-    Finding::fail("health", status.problems.join("; "), "see `barque cluster status`")
+    Finding::fail("health", problems.join("; "), "see `barque cluster status`")
 }
 
 fn versions(status: &ClusterStatus) -> Finding {
@@ -112,62 +125,6 @@ fn endpoint(is_single: bool) -> Finding {
         return Finding::fail("endpoint", "this kubeconfig reaches only one master", remedy);
     }
     Finding::ok("endpoint", "this kubeconfig does not name a single master")
-}
-
-fn certs(expiring: Option<&[String]>) -> Finding {
-    match expiring {
-        None => unchecked("certs", "no master listed its certificates"),
-        Some([]) => Finding::ok("certs", "no certificate is overdue for renewal"),
-        Some(lines) => Finding::fail("certs", lines.join("; "), "see `barque cluster certs`"),
-    }
-}
-
-/// The shortest interval of scheduled backups, if any master takes them.
-fn period_minutes(list: &BackupList) -> Option<u64> {
-    list.masters.iter().filter_map(|master| master.every_minutes).min()
-}
-
-/// Whether the newest of the backups in `place` is at most `max_minutes` old.
-fn recent<'a>(
-    check: &'static str,
-    place: &str,
-    files: impl Iterator<Item = &'a BackupFile>,
-    max_minutes: u64,
-    now: Timestamp,
-) -> Finding {
-    let remedy = "run `barque cluster backup now`, and see `barque cluster backup list`";
-    let Some(newest) = files.filter_map(|file| file.taken_at.parse::<Timestamp>().ok()).max() else {
-        return Finding::fail(check, format!("there is no backup {place}"), remedy);
-    };
-    let minutes = u64::try_from(now.as_second() - newest.as_second()).unwrap_or_default() / 60;
-    let message = format!("the newest backup {place} is {minutes} min old");
-    if minutes > max_minutes { Finding::fail(check, message, remedy) } else { Finding::ok(check, message) }
-}
-
-fn backups(list: &BackupList, now: Timestamp) -> Finding {
-    let Some(period) = period_minutes(list) else {
-        return Finding::fail("backups", "none are scheduled", "`barque cluster config set backup.enabled=true`");
-    };
-    let files = list.masters.iter().flat_map(|master| &master.backups);
-    recent("backups", "on the masters", files, period.saturating_mul(LOCAL_PERIODS), now)
-}
-
-fn off_site(list: &BackupList, now: Timestamp) -> Finding {
-    let (Some(bucket), Some(period)) = (&list.bucket, period_minutes(list)) else {
-        return Finding::fail("off-site", "no scheduled backup goes to a bucket", "set backup.s3 and backup.enabled");
-    };
-    if let Some(error) = &bucket.error {
-        return Finding::fail("off-site", format!("cannot list {}: {error}", bucket.location), "correct backup.s3");
-    }
-    let place = format!("in {}", bucket.location);
-    recent("off-site", &place, bucket.backups.iter(), period.saturating_mul(UPLOAD_PERIODS), now)
-}
-
-fn recovery_key(list: &BackupList) -> Finding {
-    match &list.recovery_key_id {
-        Some(id) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
-        None => Finding::fail("recovery", "there is no recovery key", "`barque cluster recovery-key`, and store it"),
-    }
 }
 
 fn at_rest(safeguards: Safeguards) -> Finding {
@@ -215,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    /// A cluster that passes every check, at noon.
+    /// A cluster that passes every check.
     fn ready() -> Facts {
         let member = |version: &str, reachable: bool| barque_admin::status::MemberView {
             version: version.to_owned(),
@@ -227,19 +184,14 @@ mod tests {
             "reachable": 4, "tolerates": 1, "problems": [],
             "members": [member("1", true), member("1", true), member("", false)],
         });
-        let file = |time: &str| json!({"name": "b", "master": "m1", "takenAt": time, "revision": 1, "bytes": 1});
-        let local = [file("2030-01-01T10:00:00Z"), file("2029-01-01T00:00:00Z")];
-        let backups = json!({
-            "recoveryKeyId": "k", "problems": [],
-            "masters": [{"name": "m1", "everyMinutes": 60, "directory": "/b", "backups": local}],
-            "bucket": {"location": "s3://b", "backups": [file("2030-01-01T09:30:00Z")]},
-        });
+        let mut health = Health::default();
+        health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
         Facts {
-            status: Ok(serde_json::from_value(status).unwrap()),
+            status: serde_json::from_value(status).unwrap(),
+            health: Some(health),
             survives: true,
             is_single_endpoint: false,
-            expiring: Some(Vec::new()),
-            backups: Ok(serde_json::from_value(backups).unwrap()),
+            recovery_key_id: Ok(Some("k".to_owned())),
             safeguards: Some(Safeguards {
                 encryption_at_rest: true,
                 audit: true,
@@ -248,7 +200,6 @@ mod tests {
                 pod_security: true,
                 pod_encryption: true,
             }),
-            now: "2030-01-01T12:00:00Z".parse().unwrap(),
         }
     }
 
@@ -266,23 +217,23 @@ mod tests {
     #[test]
     fn each_shortcoming_of_the_masters_is_named_alone() {
         expect("", |_| {});
-        expect("fail quorum", |it| it.status.as_mut().unwrap().tolerates = 0);
-        expect("fail health", |it| it.status.as_mut().unwrap().problems.push("the disk is full".to_owned()));
-        expect("fail versions", |it| it.status.as_mut().unwrap().members[1].version.push('1'));
+        expect("fail quorum", |it| it.status.tolerates = 0);
+        expect("fail health", |it| it.status.problems.push("the disk is full".to_owned()));
+        expect("fail versions", |it| it.status.members[1].version.push('1'));
         expect("warn zones", |it| it.survives = false);
         expect("fail endpoint", |it| it.is_single_endpoint = true);
-        expect("fail certs", |it| it.expiring = Some(vec!["the CA expires".to_owned()]));
     }
 
     #[test]
-    fn backups_must_be_scheduled_recent_and_in_a_bucket() {
-        expect("fail backups", |it| it.now = "2030-01-01T12:01:00Z".parse().unwrap());
-        expect("fail backups, fail off-site", |it| it.now = "2030-01-01T12:31:00Z".parse().unwrap());
-        expect("fail backups, fail off-site", |it| it.backups.as_mut().unwrap().masters[0].every_minutes = None);
-        expect("fail backups", |it| it.backups.as_mut().unwrap().masters[0].backups.clear());
-        expect("fail off-site", |it| it.backups.as_mut().unwrap().bucket = None);
-        expect("fail off-site", |it| it.backups.as_mut().unwrap().bucket.as_mut().unwrap().error = Some("403".into()));
-        expect("fail recovery", |it| it.backups.as_mut().unwrap().recovery_key_id = None);
+    fn certificates_and_backups_fail_on_a_finding_and_on_silence() {
+        for (check, area, ..) in OWN_CHECKS {
+            expect(&format!("fail {check}"), |it| {
+                it.status.problems.push("bad".to_owned());
+                it.health.as_mut().unwrap().findings.push(barque_admin::findings::Finding::new(area, "bad", "mend it"));
+            });
+            expect(&format!("fail {check}"), |it| drop(it.health.as_mut().unwrap().summary.remove(&area)));
+        }
+        expect("fail recovery", |it| it.recovery_key_id = Ok(None));
     }
 
     #[test]
@@ -297,9 +248,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_checked_does_not_pass() {
-        expect("fail health", |it| it.status = Err("invalid".to_owned()));
-        expect("fail certs", |it| it.expiring = None);
-        expect("fail backups", |it| it.backups = Err("forbidden".to_owned()));
+        expect("fail certs, fail backups, fail off-site", |it| it.health = None);
+        expect("fail recovery", |it| it.recovery_key_id = Err("forbidden".to_owned()));
         expect("fail security", |it| it.safeguards = None);
     }
 }

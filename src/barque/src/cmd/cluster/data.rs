@@ -33,7 +33,14 @@ pub enum DataAction {
     #[command(args_conflicts_with_subcommands = true)]
     Backup(BackupArgs),
     /// Print the key that restores backups; create it if the cluster has none.
-    RecoveryKey,
+    RecoveryKey {
+        /// Replace it with a new one, print that, and take a backup under it.
+        #[arg(long)]
+        rotate: bool,
+        /// Print the former key with this id, which an older backup asks for.
+        #[arg(long, conflicts_with = "rotate", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        id: Option<String>,
+    },
     /// Show the retained revisions of an object.
     History(HistoryArgs),
     /// Recreate a deleted object from its history.
@@ -207,7 +214,8 @@ pub async fn run(args: RemoteArgs, action: DataAction, output: Output) -> Result
         }
         DataAction::Backup(BackupArgs { action: Some(BackupAction::Now), .. }) => backups::now(&remote, output).await?,
         DataAction::Backup(backup) => self::backup(&remote, backup, output).await?,
-        DataAction::RecoveryKey => backups::recovery_key(&remote, output).await?,
+        DataAction::RecoveryKey { rotate: true, .. } => backups::rotate_recovery_key(&remote, output).await?,
+        DataAction::RecoveryKey { id, .. } => backups::recovery_key(&remote, output, id).await?,
         DataAction::History(history) => self::history(&remote, &history, output).await?,
         DataAction::Undelete(undelete) => self::undelete(&remote, &undelete, output).await?,
     }

@@ -7,44 +7,48 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options, Reply};
-use barque_admin::messages::{CreatedToken, Kubeconfig, NewMember, Rotation, Status, TokenRequest, Transferee};
+use barque_admin::findings::{Area, Finding, Health};
+use barque_admin::messages::{CreatedToken, NewMember, Status, TokenRequest, Transferee};
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{
-    AddMember, CreateToken, DeleteToken, GetStatus, GetSurvival, ListTokens, PromoteMember, RemoveMember, RotateCa,
-    RotateKeys, Route, TransferLeader,
+    AddMember, CreateToken, DeleteToken, GetFullStatus, GetSurvival, ListTokens, PromoteMember, RemoveMember,
+    TransferLeader,
 };
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
-use barque_process::{errln, outln};
+use barque_process::errln;
 use clap::Subcommand;
 use futures::future::join_all;
 use serde::Deserialize as _;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
-use super::checklist;
 use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
+use super::{checklist, operations, rotate};
 use crate::cmd::cluster::network;
 use crate::cmd::output::{Output, bytes};
 
 /// Workloads of one fate that are shown by name.
 const MAX_SHOWN: usize = 50;
-/// Between two steps of a command that has many.
-const STEP_PAUSE: Duration = Duration::from_secs(1);
-/// A step that takes longer needs somebody.
-const STEP_PATIENCE: Duration = Duration::from_mins(30);
 /// For masters that the first one does not reach.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(5);
+const OTHERS_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Commands about members and leadership.
 #[derive(Debug, Subcommand)]
 pub enum MemberAction {
-    /// Show the leader, quorum and member health.
+    /// Show masters, nodes, network, storage, backups and certificates, and each problem with its remedy.
     Status {
         /// Exit with 1 if there is a problem.
         #[arg(long)]
         check: bool,
+    },
+    /// List the unfinished operations, and the commands that resume or cancel them.
+    Operations,
+    /// Cancel an unfinished operation.
+    Cancel {
+        /// Its kind. An upgrade is only forgotten; `barque cluster upgrade --abort` rolls it back.
+        #[arg(value_parser = ["ca-rotation", "key-rotation", "replacement", "upgrade"])]
+        kind: String,
     },
     /// Transfer leadership to another master.
     TransferLeader {
@@ -89,9 +93,13 @@ pub enum MemberAction {
         #[arg(long = "skip", visible_alias = "without", value_name = "MEMBER", value_delimiter = ',')]
         without: Vec<String>,
     },
-    /// Rotate the CA in three runs; each prints what to do before the next.
+    /// Rotate the CA, at once with --all or else in three runs that each print what to do next.
     #[command(visible_alias = "replace-authority")]
-    RotateCa,
+    RotateCa {
+        /// Take all steps that are left. Copies of kubeconfigs and granted ones stop working.
+        #[arg(long)]
+        all: bool,
+    },
     /// Simulate the loss of each zone.
     Survive {
         /// Also run the production checklist, and exit with 1 if a check fails.
@@ -140,22 +148,9 @@ pub enum TokenAction {
 pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = &Remote::open(&args)?;
     match action {
-        MemberAction::Status { check } => {
-            let Reply { body: Status { mut cluster, storage, wireguard, .. }, mut json, .. } = status(remote).await?;
-            // Of the majority, which a second question might not reach.
-            remote.remember(&json);
-            let network = network::add_to(&mut json, remote).await;
-            let below = network.as_ref().map(|network| network::text(network, wireguard)).unwrap_or_default();
-            super::expiring::add_to(&mut json, remote).await;
-            cluster.problems = Vec::deserialize(&json["problems"])?;
-            let storage = storage.map(storage_text).unwrap_or_default();
-            output.print(&json, format!("{}{storage}{below}", status_text(&cluster)).trim_end());
-            return match (check, cluster.problems.is_empty(), network) {
-                (true, false, _) => Err("the cluster needs attention".into()),
-                (true, true, None) => Err("the cluster could not be checked completely".into()),
-                _ => Ok(()),
-            };
-        }
+        MemberAction::Status { check } => return show_status(remote, output, check).await,
+        MemberAction::Operations => operations::list(remote, output).await?,
+        MemberAction::Cancel { kind } => operations::cancel(remote, output, kind).await?,
         MemberAction::TransferLeader { to } => transfer(remote, output, to).await?,
         MemberAction::StepDown => transfer(remote, output, None).await?,
         MemberAction::Add { name, address, zone, role } => {
@@ -174,26 +169,65 @@ pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Resu
             output.print(&reply.json, format!("{} votes", reply.body.name));
         }
         MemberAction::Token(action) => token(remote, output, action).await?,
-        MemberAction::RotateKeys { without } => {
-            steps(remote, output, |begin| RotateKeys { begin, without: without.join(",") }).await?;
-        }
-        MemberAction::RotateCa => {
-            let body = Kubeconfig::deserialize(remote.certificates())?;
-            steps(remote, output, |begin| RotateCa { begin, body: body.clone() }).await?;
-        }
+        MemberAction::RotateKeys { without } => rotate::keys(remote, output, &without).await?,
+        MemberAction::RotateCa { all: false } => rotate::ca(remote, output).await?,
+        MemberAction::RotateCa { all: true } => rotate::whole_ca(&args, output).await?,
         MemberAction::Survive { production } => return survive(remote, output, production).await,
     }
     remote.learn().await;
     Ok(())
 }
 
+async fn show_status(remote: &Remote, output: Output, check: bool) -> Result<(), Box<dyn Error>> {
+    let Reply { body: Status { mut cluster, storage, wireguard, health, .. }, mut json, .. } =
+        status(remote, false).await?;
+    // Of the majority, which a second question might not reach.
+    remote.remember(&json);
+    let network = match &health {
+        Some(health) => Some(health.network.clone()),
+        None => {
+            errln!("warning: {} is too old to check backups and certificates", cluster.answered_by);
+            network::add_to(&mut json, remote).await
+        }
+    };
+    cluster.problems = Vec::deserialize(&json["problems"])?;
+    let mut text = status_text(&cluster, health.as_ref().map_or(&[], |it| &it.findings));
+    text.extend(storage.map(storage_text));
+    text.extend(network.map(|network| network::text(&network, wireguard)));
+    text.extend(health.as_ref().map(summary_text));
+    output.print(&json, text.trim_end());
+    match (check, cluster.problems.is_empty(), health) {
+        (true, false, _) => Err("the cluster needs attention".into()),
+        (true, true, None) => Err("the cluster could not be checked completely".into()),
+        _ => Ok(()),
+    }
+}
+
+fn summary_text(health: &Health) -> String {
+    let areas = [
+        (Area::Nodes, "Nodes", "not checked"),
+        (Area::Backups, "Backups", "none are scheduled"),
+        (Area::OffSite, "Off-site", "no scheduled backup goes to a bucket"),
+        (Area::Certificates, "Certificates", "not checked"),
+    ];
+    let mut text = String::from("\n");
+    for (area, title, otherwise) in areas {
+        let _ = writeln!(text, "{title}: {}.", health.summary.get(&area).map_or(otherwise, String::as_str));
+    }
+    let _ = match health.operations.len() {
+        0 => writeln!(text, "Operations: none is unfinished."),
+        count => writeln!(text, "Operations: {count} unfinished; see `barque cluster operations`."),
+    };
+    text
+}
+
 async fn survive(remote: &Remote, output: Output, production: bool) -> Result<(), Box<dyn Error>> {
     let Reply { body: mut survival, mut json, .. } = remote.call(GetSurvival {}).await?;
-    let cluster = status(remote).await?.json;
-    let single = single_endpoint(remote.server(), &cluster).await;
+    let cluster = status(remote, production).await?;
+    let single = single_endpoint(remote.server(), &cluster.json).await;
     let (mut below, mut failures) = (String::new(), None);
     if production {
-        let report = checklist::check(remote, cluster, &survival, single.is_some()).await;
+        let report = checklist::check(remote, cluster.body, &survival, single.is_some()).await;
         below = format!("\nProduction checklist:\n{report}");
         failures = report.failures();
         json["checklist"] = json!(report);
@@ -209,19 +243,28 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
 
 /// How the cluster is, as somebody sees it who reaches a majority. A master that is
 /// cut off answers, too, and only knows that the others are silent.
-async fn status(remote: &Remote) -> Result<Reply<Status>, CallError> {
+async fn status(remote: &Remote, bucket: bool) -> Result<Reply<Status>, CallError> {
+    let request = || GetFullStatus { full: true, bucket };
     let decides = |status: &Reply<Status>| status.body.cluster.reachable >= status.body.cluster.needed;
-    let first = remote.call(GetStatus {}).await?;
+    let first = remote.call(request()).await?;
     if decides(&first) {
         return Ok(first);
     }
     let silent = first.body.cluster.members.iter().filter(|member| !member.reachable && !member.url.is_empty());
     let others: Vec<Remote> = silent.filter_map(|member| remote.at(&member.url)).collect();
-    let told = join_all(others.iter().map(|other| other.call_with(GetStatus {}, Options::once(OTHERS_PATIENCE)))).await;
+    let told = join_all(others.iter().map(|other| other.call_with(request(), Options::once(OTHERS_PATIENCE)))).await;
     let Some(mut status) = told.into_iter().flatten().find(decides) else { return Ok(first) };
-    if let Some(problems) = status.json["problems"].as_array_mut() {
-        let name = &first.body.cluster.answered_by;
-        problems.push(json!(format!("{name} serves clients but is partitioned from the other masters")));
+    let name = &first.body.cluster.answered_by;
+    let problem = format!("{name} serves clients but is partitioned from the other masters");
+    let finding = Finding::new(Area::Masters, &problem, format!("run `barque doctor` on {name}"));
+    for (list, item) in [("problems", json!(problem)), ("findings", json!(finding))] {
+        if let Some(list) = status.json.get_mut(list).and_then(|list| list.as_array_mut()) {
+            list.push(item);
+        }
+    }
+    status.body.cluster.problems.push(problem);
+    if let Some(health) = &mut status.body.health {
+        health.findings.push(finding);
     }
     Ok(status)
 }
@@ -286,45 +329,6 @@ fn join_commands(server: &str, token: &str, created: &CreatedToken) -> [String; 
     ]
 }
 
-/// Asks for one step after another until there is none left.
-async fn steps<R: Route<Response = Rotation>>(
-    remote: &Remote,
-    output: Output,
-    step: impl Fn(bool) -> R,
-) -> Result<(), Box<dyn Error>> {
-    let (mut last, mut since) = (String::new(), Instant::now());
-    loop {
-        let begins = last.is_empty();
-        match remote.call(step(begins)).await {
-            Ok(Reply { body: Rotation { done, progress, left }, json, .. }) => {
-                if progress != last {
-                    output.note(&progress);
-                    (last, since) = (progress, Instant::now());
-                }
-                if done {
-                    if output == Output::Json {
-                        outln!("{json:#}");
-                    }
-                    for left in left.into_iter().flatten() {
-                        output.note(format!("next step: {left}"));
-                    }
-                    return Ok(());
-                }
-            }
-            // A master that restarts, or a change of leader.
-            Err(CallError::Http { .. } | CallError::Refused { code: 500.., .. }) if !begins => {}
-            Err(error) => return Err(error.into()),
-        }
-        if since.elapsed() > STEP_PATIENCE {
-            return Err(
-                format!("{last}: timed out; check `barque cluster status`, then run this again to resume").into()
-            );
-        }
-        sleep(STEP_PAUSE).await;
-    }
-}
-
-/// Rows in columns as wide as they need.
 /// Aligned columns.
 pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
@@ -338,7 +342,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
     out
 }
 
-fn status_text(status: &ClusterStatus) -> String {
+fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
     let mut out = String::new();
     let leader = status.leader.as_deref().unwrap_or("nobody");
     let _ = writeln!(
@@ -358,6 +362,9 @@ fn status_text(status: &ClusterStatus) -> String {
     out.push_str(&table(&rows));
     for problem in &status.problems {
         let _ = writeln!(out, "! {problem}");
+        if let Some(finding) = findings.iter().find(|it| it.problem == *problem) {
+            let _ = writeln!(out, "  fix: {}", finding.remedy);
+        }
     }
     out
 }
@@ -536,13 +543,13 @@ mod tests {
             members: vec![leader, silent],
             problems: vec!["m2 does not answer".to_owned()],
         };
-        let text = status_text(&status);
+        let text = status_text(&status, &[Finding::new(Area::Masters, "m2 does not answer", "start it")]);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "Cluster c0, term 3, m1 leads, feature level 1.");
         assert!(lines[3].starts_with("ID  NAME  ROLE"), "{text}");
         assert!(lines[4].starts_with("1   m1    leader"), "{text}");
         assert!(lines[5].contains("follower (silent)"), "{text}");
-        assert_eq!(lines[6], "! m2 does not answer");
+        assert_eq!(lines[6..], ["! m2 does not answer", "  fix: start it"]);
         assert!(lines.iter().all(|line| line.len() < 140), "{text}");
         let _: BTreeMap<String, Value> = serde_json::from_value(serde_json::to_value(&status).unwrap()).unwrap();
     }
@@ -560,12 +567,12 @@ mod tests {
         let member = |url: &str| MemberView { url: url.to_owned(), ..MemberView::default() };
         let others = json!([member(""), member("http://127.0.0.1:1"), member(&alone), member(&whole)]);
         let cut_off = master(200, &view("m1", 1, others)).await;
-        let told = status(&way_to(&cut_off)).await.unwrap().json;
+        let told = status(&way_to(&cut_off), false).await.unwrap().json;
         let problems = json!(["m1 serves clients but is partitioned from the other masters"]);
         assert_eq!((&told["answeredBy"], &told["problems"]), (&json!("m2"), &problems));
         // Who names a master wants to hear that one.
         let named = way_to(&whole).at(&cut_off).unwrap();
-        assert_eq!(status(&named).await.unwrap().json["answeredBy"], "m1");
+        assert_eq!(status(&named, false).await.unwrap().json["answeredBy"], "m1");
     }
 
     #[test]

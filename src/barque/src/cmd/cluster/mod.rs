@@ -6,12 +6,13 @@ mod certs;
 mod checklist;
 mod config;
 pub mod data;
-mod expiring;
 pub mod members;
 #[cfg(test)]
 mod mock;
 mod network;
+mod operations;
 mod revoke;
+mod rotate;
 mod survive;
 mod top;
 mod ttl;

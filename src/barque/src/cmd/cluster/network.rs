@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const ONCE: Options<'static> = Options::once(Duration::from_secs(5));
 
-/// Adds `network` and its problems to a status document. A failure is only a
+/// Adds `network` and its problems to the status of a master of 0.2.0. A failure is only a
 /// warning: the status of the masters is needed most when things are broken.
 pub async fn add_to(status: &mut Value, remote: &Remote) -> Option<NetworkStatus> {
     let network = fetch(status, remote).await;

@@ -28,6 +28,9 @@ pub struct ChangeArgs {
     /// Only validate the change on the masters.
     #[arg(long)]
     pub dry_run: bool,
+    /// Accept a bucket that cannot be listed, and a virtual IP or pool that seems to be in use.
+    #[arg(long)]
+    pub skip_checks: bool,
     /// Return once the change is stored, unless it needs a confirmation.
     #[arg(long)]
     pub no_wait: bool,
@@ -66,7 +69,10 @@ impl Rollout {
     /// Has the masters validate settings, and store them unless this is a dry run.
     pub async fn submit(&self, base: u64, settings: ClusterSettings, note: &str) -> Result<Accepted, SettingsError> {
         let body = Change { base, settings: json!(settings), note: note.to_owned(), dry_run: self.change.dry_run };
-        let accepted = Remote::open(&self.connection)?.call(ChangeSettings { body }).await?.body;
+        let accepted = Remote::open(&self.connection)?
+            .call(ChangeSettings { skip_checks: self.change.skip_checks.then_some(true), body })
+            .await?
+            .body;
         if !accepted.changed.is_empty() {
             let verb = if self.change.dry_run { "would change" } else { "changes" };
             self.output.note(format!("version {} {verb} {}", accepted.version, accepted.changed.join(", ")));

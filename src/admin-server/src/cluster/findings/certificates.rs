@@ -1,47 +1,15 @@
-//! The lines of `barque cluster status` about certificates that expire soon.
+//! The certificates that expire soon, from the masters' reports. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use barque_admin::call::Options;
 use barque_admin::expiry::notice;
-use barque_admin::masters::url_of;
-use barque_admin::remote::Remote;
-use barque_admin::routes::GetCertificates;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
-use barque_api::world::World;
-use futures::future::join_all;
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(2);
 /// Agents and witnesses check in every five minutes; an older report may be of a replaced certificate.
 const MAX_AGE_SECONDS: u64 = 900;
 const MAX_LINES: usize = 8;
-
-/// Adds to the problems of a status document. Masters that do not respond, or refuse, are left out.
-pub async fn add_to(status: &mut Value, remote: &Remote) {
-    let found = find(status, remote).await.unwrap_or_default();
-    if let Some(problems) = status.get_mut("problems").and_then(Value::as_array_mut) {
-        problems.extend(found.into_iter().map(Value::from));
-    }
-}
-
-/// A line for each certificate that expires soon; `None` if no master lists its certificates.
-pub async fn find(status: &Value, remote: &Remote) -> Option<Vec<String>> {
-    let reachable = status.list("members").iter().filter(|member| member["reachable"] == true);
-    let masters: Vec<Remote> = reachable.filter_map(url_of).filter_map(|url| remote.at(url)).collect();
-    let mut reports: Vec<Value> = join_all(masters.iter().map(fetch)).await.into_iter().flatten().collect();
-    if reports.is_empty() {
-        // `--server`, or only a load balancer is in reach.
-        reports.extend(fetch(remote).await);
-    }
-    (!reports.is_empty()).then(|| lines(&reports, World::system().now()))
-}
-
-async fn fetch(master: &Remote) -> Option<Value> {
-    master.call_with(GetCertificates {}, Options::once(TIMEOUT)).await.ok().map(|reply| reply.json)
-}
 
 fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
     let time = |field: &str| certificate.text(field).parse::<Timestamp>().ok();
@@ -56,7 +24,8 @@ fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
     Some(format!("{what} {when}: it was not renewed; see docs/operate/certificates.md"))
 }
 
-fn lines(reports: &[Value], now: Timestamp) -> Vec<String> {
+/// A line for each.
+pub fn lines(reports: &[Value], now: Timestamp) -> Vec<String> {
     let mut found = BTreeSet::new();
     for report in reports {
         found.extend(report.list("certificates").iter().filter_map(|it| line(report.text("answeredBy"), it, now)));
@@ -74,6 +43,12 @@ fn lines(reports: &[Value], now: Timestamp) -> Vec<String> {
     let more = found.len().saturating_sub(MAX_LINES);
     let more = (more > 0).then(|| format!("{more} more certificates expire soon: see `barque cluster certs`"));
     found.into_iter().take(MAX_LINES).chain(more).collect()
+}
+
+/// When the first of the masters' CAs and certificates expires.
+pub fn summary(reports: &[Value]) -> Option<String> {
+    let days = reports.iter().flat_map(|report| report.list("certificates")).filter_map(|it| it["daysLeft"].as_i64());
+    Some(format!("the masters' are valid for at least {} days", days.min()?))
 }
 
 #[cfg(test)]

@@ -1,0 +1,170 @@
+//! What a restore changes besides the objects, to be shown before it writes. No I/O.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use barque_admin::network::abridged;
+use barque_backup::stored_keys;
+use barque_cluster_settings::{read_settings, reports};
+use barque_raft::Member;
+use barque_raft::backup::Header;
+use barque_store::Snapshot;
+use barque_store::tables::DecodeError;
+use barque_store::tables::registry::{REVOKED_KEYS, REVOKED_NODES};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::last_seen::{LastSeen, is_lifted, names};
+
+/// The sections of the settings in which any change may weaken the cluster.
+const PROTECTIVE: [&str; 6] = ["admission", "audit", "auth", "backup", "failover", "wireguard"];
+
+/// Where a backup is restored.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Target<'a> {
+    /// On these members, which keep their files.
+    SameMachines(&'a [Member]),
+    /// On one new master.
+    NewMachines,
+}
+
+/// One thing that differs after a restore, or that does not although the backup does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Difference {
+    /// `members`, `nodes`, `settings`, `keys` or `revocations`.
+    pub topic: &'static str,
+    /// What happens.
+    pub text: String,
+    /// Whether the cluster may be less protected afterwards.
+    pub weakens: bool,
+}
+
+/// All of them.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Preview {
+    /// What the backup was compared with, if anything here is newer.
+    pub compared_with: Option<String>,
+    /// By topic.
+    pub differences: Vec<Difference>,
+}
+
+impl fmt::Display for Preview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.compared_with {
+            Some(source) if self.differences.is_empty() => {
+                writeln!(f, "Members, settings, keys and revocations are as in {source}.")?;
+            }
+            Some(source) => writeln!(f, "Compared with {source}:")?,
+            None => writeln!(f, "Nothing here is newer than this backup, so it was not compared:")?,
+        }
+        for Difference { topic, text, weakens } in &self.differences {
+            writeln!(f, "{} {topic}: {}", if *weakens { '!' } else { ' ' }, text.replace(char::is_control, " "))?;
+        }
+        Ok(())
+    }
+}
+
+/// The names of those in `all` that are not among `others`.
+fn only_in(all: &[Member], others: &[Member]) -> BTreeSet<String> {
+    all.iter().filter(|it| others.iter().all(|other| other.id != it.id)).map(|it| it.name.clone()).collect()
+}
+
+/// A file's content may be a secret.
+fn shown(value: Option<&Value>) -> String {
+    match value {
+        None => "its default".to_owned(),
+        Some(value) if value.get("content").is_some() => "the file in the backup".to_owned(),
+        Some(value) => value.to_string(),
+    }
+}
+
+impl Preview {
+    /// Adds a difference.
+    pub fn add(&mut self, topic: &'static str, weakens: bool, text: impl Into<String>) {
+        self.differences.push(Difference { topic, text: text.into(), weakens });
+    }
+
+    fn add_for(&mut self, topic: &'static str, weakens: bool, text: &str, names: BTreeSet<String>) {
+        if !names.is_empty() {
+            self.add(topic, weakens, format!("{text}: {}", abridged(names)));
+        }
+    }
+
+    pub(crate) fn new(
+        header: &Header,
+        backup: &Snapshot,
+        seen: Option<&LastSeen>,
+        target: Target<'_>,
+    ) -> Result<Self, DecodeError> {
+        let mut preview = Self { compared_with: seen.map(|seen| seen.source.clone()), differences: Vec::new() };
+        let (latest, members) = seen.map_or((backup, &header.members), |seen| (&seen.records, &seen.members));
+        match target {
+            Target::SameMachines(after) => {
+                preview.add_for("members", false, "not in the backup, and kept", only_in(after, &header.members));
+                let removed = "removed; run `barque reset` there, and join again";
+                preview.add_for("members", false, removed, only_in(members, after));
+                preview.add_for("members", true, "no members at present, and added", only_in(after, members));
+            }
+            Target::NewMachines => {
+                preview.add_for("members", false, "removed and revoked", only_in(members, &[]));
+                let used = members.iter().filter_map(|member| reports::of(latest, member.id));
+                let options = used.flat_map(|report| report.not_backed_up).collect();
+                preview.add_for("settings", true, "off until you set them in each new master's file", options);
+            }
+        }
+        let Some(seen) = seen else {
+            let text = format!("those made after {} are undone, as are later settings; repeat them", header.taken_at);
+            preview.add("revocations", true, text);
+            return Ok(preview);
+        };
+        let joined = &seen.nodes - &names(backup, "nodes");
+        preview.add_for("nodes", true, "joined after the backup, so unique Pods do not wait for them", joined);
+        preview.settings(backup, seen)?;
+        if let Some(key) = stored_keys::current(&seen.records)?
+            && stored_keys::current(backup)?.is_some_and(|old| old != key)
+        {
+            preview.add("keys", false, format!("the recovery key has been rotated, and stays {}", key.id()));
+        }
+        preview.revocations(backup, seen);
+        Ok(preview)
+    }
+
+    fn settings(&mut self, backup: &Snapshot, seen: &LastSeen) -> Result<(), DecodeError> {
+        let present = read_settings(&seen.records)?.unwrap_or_default();
+        let Some(old) = read_settings(backup)? else { return Ok(()) };
+        let changed = old.changes_since(&present);
+        for option in &changed {
+            let weakens = PROTECTIVE.iter().any(|section| option.split('.').next() == Some(*section));
+            self.add("settings", weakens, format!("{option} goes back to {}", shown(old.get(option))));
+        }
+        if !changed.is_empty() {
+            self.add("settings", false, "`barque cluster config undo` brings the later ones back");
+        }
+        Ok(())
+    }
+
+    fn revocations(&mut self, backup: &Snapshot, seen: &LastSeen) {
+        let (mut kept, mut lifted) = (BTreeSet::new(), BTreeSet::new());
+        for record in [REVOKED_NODES, REVOKED_KEYS].iter().flat_map(|table| seen.records.list(table.resource, None)) {
+            let name = &record.key().object.name;
+            if backup.get(record.key()).is_some_and(|old| old.revision() == record.revision()) {
+                continue;
+            }
+            if &*record.key().resource == REVOKED_KEYS.resource {
+                kept.insert(format!("the certificate of {}", record.text(&["subject"])));
+            } else if is_lifted(record, backup) {
+                lifted.insert(name.to_string());
+            } else {
+                kept.insert(format!("node {name}"));
+            }
+        }
+        self.add_for("revocations", false, "made after the backup, and kept", kept);
+        self.add_for("revocations", true, "these deleted nodes come back, and their certificates work again", lifted);
+        let readmitted = &names(backup, REVOKED_NODES.resource) - &names(&seen.records, REVOKED_NODES.resource);
+        self.add_for("revocations", false, "these nodes are revoked again, until `barque cluster readmit`", readmitted);
+    }
+}
