@@ -66,7 +66,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -254,6 +254,12 @@ jepsen: packages ## Inject faults into a cluster and check its consistency (ARGS
 	@mkdir -p $(CARGO_TARGET_DIR)/faults && rm -f $(CARGO_TARGET_DIR)/faults/barque && mv $(BARQUE) $(CARGO_TARGET_DIR)/faults/barque
 	$(SUDO) env BARQUE_BIN=$(CARGO_TARGET_DIR)/faults/barque BARQUE_PREVIOUS_BIN=$(BARQUE_PREVIOUS_BIN) $(OUT)/barque-jepsen \
 	  $(if $(MIXED),--previous $(or $(BARQUE_PREVIOUS_BIN),$(PREVIOUS)/barque)) $(ARGS)
+
+game-day: clients ## Overlap operations, power cuts and restores on hosts with systemd (SEEDS="1 2 3"; ARGS="--faults go-back"), as root
+	$(call compile,--bin barque --bin barque-jepsen)
+	@for seed in $(or $(SEEDS),$$(date +%s)); do \
+	  $(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(OUT)/barque-jepsen game-day --seed $$seed $(ARGS) || exit; \
+	done
 
 drill: HOSTS ?= 5
 # Fewer than three hosts survive neither a partition nor the loss of a zone.

@@ -8,6 +8,7 @@ mod containers;
 mod coverage;
 mod disk;
 mod fencing;
+mod game_day;
 mod interruption;
 mod lost_majority;
 mod nemesis;
@@ -54,6 +55,8 @@ enum Command {
     Bugs(bugs::Options),
     /// Injects faults into the host of a fenced Pod, and looks for two writers and lost appends.
     Fencing(fencing::Options),
+    /// Overlaps an administrator's operations, cuts the power in the middle, and restores backups.
+    GameDay(game_day::Options),
     /// Runs the batches that docs/internals/correctness.md is about.
     Record(record::Options),
     /// Runs a writer of each unique kind under operations and faults, and looks for two writers and lost appends.
@@ -165,6 +168,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
     match options.command {
         Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
         Some(Command::Fencing(options)) => return fencing::execute(&options).await,
+        Some(Command::GameDay(options)) => return game_day::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
         Some(Command::Unique(options)) => return unique::execute(&options).await,
         None => {}

@@ -1,0 +1,144 @@
+//! The loss of all masters or of the quorum, and the manual's way back. What each may lose is decided here.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::observers::Observers;
+use super::plan::{Fault, Round};
+use super::site::{BUCKET_HOST, MASTERS, NODES, Site};
+use crate::cluster::Harness;
+
+const CONFIG: &str = "--config /etc/barque/server.yaml";
+
+/// A backup in the bucket.
+struct Backup {
+    /// Relative to the bucket.
+    key: String,
+    revision: u64,
+    /// The acknowledged writes that it must hold.
+    writes: BTreeMap<String, u64>,
+}
+
+/// Every backup that has been uploaded, also in the histories that restores have abandoned.
+#[derive(Default)]
+pub struct Backups(Vec<Backup>);
+
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+}
+
+fn up_to(writes: &BTreeMap<String, u64>, revision: u64) -> BTreeMap<String, u64> {
+    writes.iter().filter(|(_, written)| **written <= revision).map(|(name, at)| (name.clone(), *at)).collect()
+}
+
+impl Backups {
+    /// Adds those of the history that has just ended.
+    fn update(&mut self, site: &Site, writes: &BTreeMap<String, u64>) {
+        let bucket = site.dir().join("storage/vault");
+        for path in files_below(&bucket) {
+            let key = path.strip_prefix(&bucket).unwrap_or(&path).display().to_string();
+            let revision = key.strip_suffix(".backup").and_then(|it| it.rsplit_once("-r")?.1.parse().ok());
+            if let Some(revision) = revision.filter(|_| self.0.iter().all(|known| known.key != key)) {
+                self.0.push(Backup { key, revision, writes: up_to(writes, revision) });
+            }
+        }
+        self.0.sort_by_key(|it| it.revision);
+    }
+
+    /// Half of the choices are the newest two, which are from the middle of the round.
+    fn choose(&self, choice: usize) -> Harness<&Backup> {
+        let span = if choice.is_multiple_of(2) { self.0.len().min(2) } else { self.0.len() };
+        Ok(self.0.iter().rev().nth(choice / 2 % span.max(1)).ok_or("the bucket is empty")?)
+    }
+}
+
+/// The recovery keys that commands have printed, the newest first.
+fn keys(site: &Site) -> Vec<String> {
+    let mut numbers: Vec<u64> = files_below(&site.dir().join("keys"))
+        .iter()
+        .filter(|path| fs::read_to_string(path).is_ok_and(|text| !text.is_empty()))
+        .filter_map(|path| path.file_name()?.to_str()?.parse().ok())
+        .collect();
+    numbers.sort_unstable();
+    numbers.into_iter().rev().map(|number| format!("keys/{number}")).collect()
+}
+
+/// The last leader, or else another voter, that is still installed.
+fn survivor(site: &Site) -> Harness<&'static str> {
+    let state = site.state();
+    let mut hosts = state.leader.iter().chain(&state.voters).filter_map(|name| state.host_of(name));
+    Ok(hosts.find(|host| state.machines[host].is_installed).ok_or("no master is left")?)
+}
+
+async fn go_back(site: &Site, backup: &Backup) -> Harness<()> {
+    let first = survivor(site)?;
+    let hosts: Vec<&str> = MASTERS.into_iter().filter(|host| site.state().machines[host].is_installed).collect();
+    for host in &hosts {
+        site.power_on(host)?;
+        site.run(host, "systemctl stop barque").await?;
+    }
+    site.run(first, &format!("barque restore --from storage/vault/{} {CONFIG} --set-aside", backup.key)).await?;
+    site.run(first, "systemctl start barque").await?;
+    site.insist(Some(first), "barque cluster status -o json | grep '\"leader\": \"'").await?;
+    for host in &hosts {
+        site.run(host, "systemctl start barque").await?;
+    }
+    Ok(())
+}
+
+async fn restore_on_new_machine(site: &Site, backup: &Backup) -> Harness<()> {
+    MASTERS.into_iter().try_for_each(|host| site.destroy(host))?;
+    let (host, name) = site.new_machine(&[])?.ok_or("no host is free")?;
+    let bucket = format!("--s3-endpoint http://{}:9000 --s3-credentials-file s3.env", site.address(BUCKET_HOST));
+    let mut outcome = Err("there is no recovery key".to_owned());
+    for key in keys(site) {
+        let source = format!("s3://vault/{} {bucket} --recovery-key {key}", backup.key);
+        outcome = site.run(host, &format!("barque install --role master --name {name} --restore {source}")).await;
+        if !outcome.as_ref().is_err_and(|error| error.contains("wrong recovery key")) {
+            break;
+        }
+    }
+    outcome?;
+    site.set_installed(host, true);
+    for node in NODES {
+        site.insist(Some(node), &format!("barque install --server {}", site.address(host))).await?;
+    }
+    Ok(())
+}
+
+/// Returns the revision up to which the survivor has every write.
+async fn recover(site: &Site) -> Harness<u64> {
+    let host = survivor(site)?;
+    MASTERS.into_iter().filter(|other| *other != host).try_for_each(|other| site.destroy(other))?;
+    site.power_on(host)?;
+    let name = site.state().machines[host].name.clone().unwrap_or_default();
+    let script =
+        format!("systemctl stop barque; barque recover {CONFIG} --survivors {name} -o json; systemctl start barque");
+    let recovered: Value = serde_json::from_str(&site.run(host, &script).await?)?;
+    Ok(recovered["before"]["revision"].as_u64().ok_or("`recover` names no revision")?)
+}
+
+/// Cuts the power of all masters, and brings one cluster back.
+pub async fn strike(site: &Site, round: &Round, observers: &Observers, backups: &mut Backups) -> Harness<()> {
+    site.state().is_in_disaster = true;
+    for host in MASTERS {
+        let is_installed = site.state().machines[host].is_installed;
+        if is_installed { site.power_off(host)? } else { site.destroy(host)? }
+    }
+    // The old cluster may run for a moment, between a boot and the stop of its services.
+    observers.pause().await;
+    let writes = observers.seen().writes.clone();
+    backups.update(site, &writes);
+    let backup = backups.choose(round.choice)?;
+    let kept = match round.fault {
+        Fault::GoBack => go_back(site, backup).await.map(|()| backup.writes.clone())?,
+        Fault::LoseMasters => restore_on_new_machine(site, backup).await.map(|()| backup.writes.clone())?,
+        _ => up_to(&writes, recover(site).await?),
+    };
+    observers.resume(kept);
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! The administrator's commands, as the manual has them. Any of them may be refused or interrupted.
+
+use barque_tests::docker;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::plan::Operation;
+use super::site::{BUCKET_HOST, NODES, PAUSE, Site};
+use crate::cluster::Harness;
+
+/// An installation that a power cut interrupts is repeated so often.
+const INSTALL_ATTEMPTS: usize = 3;
+
+fn application() -> Value {
+    let (metadata, labels) = (json!({"name": "ledger"}), json!({"app": "ledger"}));
+    let pod = json!({
+        "terminationGracePeriodSeconds": 1,
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "ledger"}}],
+        "containers": [{"name": "main", "image": docker::IMAGE, "command": ["httpd", "-f", "-p", "8080", "-h", "/data"],
+                        "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
+    });
+    json!({"apiVersion": "v1", "kind": "List", "items": [
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata,
+         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}}},
+        {"apiVersion": "v1", "kind": "Service", "metadata": metadata,
+         "spec": {"selector": labels, "ports": [{"port": 80, "targetPort": 8080}]}},
+        {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": {"strategy": {"type": "Recreate"},
+         "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}},
+    ]})
+}
+
+/// A script in the application's Pod.
+pub fn in_pod(script: &str) -> String {
+    format!("kubectl --request-timeout 10s exec deploy/ledger -- timeout 5 sh -c '{script}'")
+}
+
+/// Three masters, two nodes, an application with a volume, and a bucket.
+pub async fn set_up(site: &Site) -> Harness<()> {
+    let (first, name) = site.new_machine(&[])?.ok_or("no host is free")?;
+    site.run(first, &format!("barque install --role master --name {name} --disable ingress")).await?;
+    site.set_installed(first, true);
+    let join_node = async |node: &'static str| {
+        let token = site.insist(Some(first), "barque cluster token create --role node").await?;
+        site.run(node, &format!("barque install --server {} {} --role node", site.address(first), token.trim())).await
+    };
+    let (one, other, masters) = tokio::join!(join_node(NODES[0]), join_node(NODES[1]), async {
+        join(site, None).await?;
+        join(site, None).await
+    });
+    masters?;
+    one.and(other)?;
+    site.insist(None, &format!("echo '{}' | kubectl apply --validate=false -f -", application())).await?;
+    site.insist(None, &in_pod("touch /data/rounds")).await?;
+    let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", site.address(BUCKET_HOST));
+    site.insist(None, &format!("barque cluster config set {bucket} backup.s3.credentialsFile=./s3.env")).await?;
+    site.insist(None, "barque cluster recovery-key >keys/0").await?;
+    Ok(())
+}
+
+/// `barque cluster status`, from the first master that reaches a quorum.
+pub async fn status(site: &Site) -> Result<(&'static str, Value), String> {
+    let mut problem = "no master is up".to_owned();
+    for host in site.masters() {
+        match site.run_quietly(host, "barque cluster status -o json").await {
+            Ok((json, _)) => {
+                let status: Value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
+                if status["reachable"].as_u64() >= status["needed"].as_u64() && status["leader"].is_string() {
+                    return Ok((host, status));
+                }
+                problem = status["problems"].to_string();
+            }
+            Err(error) => problem = error,
+        }
+    }
+    Err(problem)
+}
+
+/// Installs a master on an empty machine, perhaps in the place of a dead one.
+pub async fn join(site: &Site, replaced: Option<&str>) -> Harness<()> {
+    let flag = replaced.map(|old| format!(" --replace {old}")).unwrap_or_default();
+    let confirmed = if replaced.is_some() { " --yes" } else { "" };
+    let (admin, status) = status(site).await?;
+    let token = site.run(admin, &format!("barque cluster token create{flag}{confirmed}")).await?;
+    let members = status["members"].as_array().into_iter().flatten();
+    let taken: Vec<String> =
+        members.filter_map(|it| Some(it["address"].as_str()?.split(':').next()?.to_owned())).collect();
+    let (host, name) = site.new_machine(&taken)?.ok_or("no host is free")?;
+    let mut outcome = Err(String::new());
+    for attempt in 0..INSTALL_ATTEMPTS {
+        while site.state().machines[host].off_since.is_some() {
+            sleep(PAUSE).await;
+        }
+        let server = site.address(site.admin(attempt).unwrap_or(admin));
+        let flags = format!("--role master --name {name} --wait-seconds 60{flag}");
+        outcome = site.run(host, &format!("barque install --server {server} {} {flags}", token.trim())).await;
+        if outcome.is_ok() {
+            site.set_installed(host, true);
+            return Ok(());
+        }
+        sleep(PAUSE).await;
+    }
+    site.destroy(host)?;
+    Ok(outcome.map(drop)?)
+}
+
+async fn resize(site: &Site) -> Harness<()> {
+    let masters = site.masters();
+    if masters.len() <= 3 {
+        join(site, None).await?;
+        return join(site, None).await;
+    }
+    for host in masters.into_iter().rev().take(2) {
+        if site.masters().len() > 3 {
+            site.set_installed(host, false);
+            site.run(host, "barque reset --yes").await.inspect_err(|_| site.set_installed(host, true))?;
+            site.destroy(host)?;
+        }
+    }
+    Ok(())
+}
+
+async fn replace(site: &Site, choice: usize) -> Harness<()> {
+    let host = site.admin(choice).ok_or("no master is up")?;
+    let name = site.state().machines[host].name.clone().unwrap_or_default();
+    site.destroy(host)?;
+    // The others take a moment to miss it.
+    sleep(5 * PAUSE).await;
+    join(site, Some(&name)).await
+}
+
+/// The binary with this checksum, for a command that says `FILE`.
+pub fn binary(sha256: &str) -> String {
+    format!("bin/{sha256}")
+}
+
+/// Carries an operation out, with its commands on `host`.
+pub async fn carry_out(site: &Site, operation: Operation, host: &str, choice: usize) -> Harness<()> {
+    let serial = site.state().next_serial();
+    let script = match operation {
+        Operation::Resize => return resize(site).await,
+        Operation::Replace => return replace(site, choice + 1).await,
+        Operation::Settings => format!("barque cluster config set backup.keep={} --timeout 90", 100 + serial),
+        Operation::RotateKeys => "timeout 150 barque cluster rotate-keys".to_owned(),
+        Operation::RotateCa => "timeout 120 barque cluster rotate-ca --all".to_owned(),
+        Operation::RotateRecoveryKey => format!("barque cluster recovery-key --rotate >keys/{serial}"),
+        Operation::Upgrade => format!(
+            "cp bin/barque new; echo {serial} >>new; sum=$(sha256sum <new | cut -c1-64); mv new {file}
+             barque cluster upgrade --binary {file} --sha256 $sum",
+            file = binary("$sum")
+        ),
+        Operation::MoveVolume => format!(
+            "to={}; if barque volume list | grep -qw $to; then to={}; fi
+             barque volume move ledger --to $to",
+            NODES[0], NODES[1]
+        ),
+    };
+    site.run(host, &script).await?;
+    Ok(())
+}
