@@ -325,13 +325,21 @@ async fn nodes_run_what_a_restored_cluster_says() {
     create_pod(&client, &namespace, "created", Some(PORT)).await;
     pod(&client, &namespace, "created").await;
 
+    let rotated = succeed(&["cluster", "recovery-key", "--rotate", "--kubeconfig", path(&kubeconfig)]).await;
+
     // The node's agent runs all the time.
     cluster.kill(&master).await;
     let config = master.data_dir.join("server.yaml");
-    succeed(&["restore", "--from", path(&file), "--config", path(&config), "--set-aside"]).await;
+    let restore = ["restore", "--from", path(&file), "--config", path(&config), "--set-aside"];
+    let preview = barque(&[&restore[..], &["--dry-run"]].concat()).await;
+    let said = text(&preview.stderr) + &text(&preview.stdout);
+    assert!(preview.status.success() && said.contains("the recovery key has been rotated, and stays"), "{said}");
+    assert!(!set_aside(&master), "a dry run has written");
+    succeed(&restore).await;
     let master = cluster.restart(&master.name).await;
     cluster.await_ready(&master).await;
     write(&client, &namespace, "after").await;
+    assert_eq!(succeed(&["cluster", "recovery-key", "--kubeconfig", path(&kubeconfig)]).await, rotated);
     // Once it runs something new, it has heard what else there is.
     create_pod(&client, &namespace, "new", None).await;
     pod(&client, &namespace, "new").await;

@@ -136,7 +136,7 @@ pub async fn check(site: &Site, observers: &Observers, rounds: usize) -> Harness
             return Ok([found, vec![violation("no-recovery", format!("the application is down: {error}"))]].concat());
         }
     }
-    let append = format!("grep -qx {rounds} /data/rounds || echo {rounds} >>/data/rounds; fsync /data/rounds");
+    let append = format!("grep -qx {rounds} /data/rounds || echo {rounds} >>/data/rounds; sync /data/rounds");
     site.insist(None, &in_pod(&append)).await?;
 
     let mut missing = observers.seen().writes.clone();

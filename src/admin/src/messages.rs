@@ -101,11 +101,17 @@ pub enum UpgradeState {
     Ended,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JoinCheck {
     pub token_id: String,
     pub token_secret: String,
+}
+
+impl std::fmt::Debug for JoinCheck {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JoinCheck").field("token_id", &self.token_id).finish_non_exhaustive()
+    }
 }
 
 /// What a machine must be able to do to join.

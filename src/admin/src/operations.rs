@@ -63,7 +63,9 @@ impl Operation {
     pub fn remedy(&self) -> String {
         let resume = self.resume.as_ref().map(|command| format!("if no command is at work on it, run `{command}`"));
         let cancel = self.cancel.as_ref().map(|command| format!("to cancel it, run `{command}`"));
-        resume.into_iter().chain(cancel).collect::<Vec<_>>().join("; ")
+        let forget =
+            (self.kind == Kind::Upgrade).then(|| "if neither works, `barque cluster cancel upgrade`".to_owned());
+        resume.into_iter().chain(cancel).chain(forget).collect::<Vec<_>>().join("; ")
     }
 }
 

@@ -107,7 +107,7 @@ impl Preview {
                 preview.add_for("members", false, "not in the backup, and kept", only_in(after, &header.members));
                 let removed = "removed; run `barque reset` there, and join again";
                 preview.add_for("members", false, removed, only_in(members, after));
-                preview.add_for("members", true, "no members at present, and added", only_in(after, members));
+                preview.add_for("members", true, "removed since, and members again", only_in(after, members));
             }
             Target::NewMachines => {
                 preview.add_for("members", false, "removed and revoked", only_in(members, &[]));

@@ -27,7 +27,7 @@ async fn run(cluster: &Cluster, line: &str) -> (bool, String, String) {
 }
 
 /// Repeats a command until it ends as expected and prints the text. Returns its standard output.
-async fn until(cluster: &Cluster, line: &str, succeeds: bool, text: &str) -> String {
+pub(super) async fn until(cluster: &Cluster, line: &str, succeeds: bool, text: &str) -> String {
     eventually_by_command(&format!("`{line}` prints {text:?}"), || async {
         let (success, out, err) = run(cluster, line).await;
         let all = format!("{out}{err}");

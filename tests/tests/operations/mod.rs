@@ -5,6 +5,7 @@ mod address;
 mod backups;
 mod distance;
 mod ingress_failover;
+mod overlap;
 mod publish;
 mod restore;
 mod settings;

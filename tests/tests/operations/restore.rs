@@ -163,4 +163,8 @@ async fn a_backup_and_its_key_bring_the_cluster_back_on_other_machines() {
         "barque join TOKEN --server 10.0.0.3 --name x --address 10.0.0.2 --dir x --data-dir x/data --skip-checks";
     site.until("h2", &format!("{join} 2>&1 | grep 'token is not valid'")).await;
     site.refused("h3", &restore, "this machine is a master already").await;
+
+    site.step("the old master comes back");
+    site.power_on("h1");
+    site.until("h3", "barque cluster status | grep '! h1, a master from before the restore, runs at 10.0.0.1'").await;
 }

@@ -63,6 +63,7 @@ async fn bad_changes_are_refused(site: &Site) {
         ("auth.tokenFile=absent.csv", "absent.csv"),
         ("audit.policyFile=tokens.csv", "audit.policyFile"),
         ("failover.replaceAfter=9", "unknown field"),
+        ("vip=10.0.0.2 --dry-run", "--skip-checks overrides this"),
         ("'fencing.command=[/bin/true]'", "machine's own file"),
         ("audit.logFile=/var/log/audit.log", "machine's own file"),
         ("auth.tokenWebhook.kubeconfig=plugin.yaml", "a program"),

@@ -114,8 +114,10 @@ impl ClusterPaths {
             warn!(%id, name = member.name, %error, "cannot admit a member");
             return Err(membership_error(&error));
         }
-        if let Some(old) = &token.replaces
-            && let Err(error) = self.operations.end(Kind::Replacement, &old.name, Vec::new()).await
+        // An ordinary token ends the replacement of a member with the same name.
+        let replaced = token.replaces.as_ref().map_or(&member.name, |old| &old.name);
+        if self.operations.is_listed(Kind::Replacement, replaced)
+            && let Err(error) = self.operations.end(Kind::Replacement, replaced, Vec::new()).await
         {
             warn!(%error, "the replacement stays listed until it is cancelled");
         }

@@ -52,6 +52,10 @@ impl Operations {
         Ok(self.unfinished(&self.store.view().snapshot())?.into_iter().map(|it| it.operation).collect())
     }
 
+    pub(crate) fn is_listed(&self, kind: Kind, subject: &str) -> bool {
+        !matches!(ENTRIES.get(&self.store.view().snapshot(), &Entry::name(kind, subject)), Ok(None))
+    }
+
     fn entry(snapshot: &Snapshot, kind: Kind) -> Result<Option<Entry>, DecodeError> {
         ENTRIES.get(snapshot, &Entry::name(kind, ""))
     }

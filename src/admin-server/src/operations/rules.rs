@@ -9,8 +9,8 @@ use barque_admin::operations::Kind::{self, CaRotation, KeyRotation, Replacement,
 pub fn blockers(new: Kind) -> &'static [Kind] {
     match new {
         Upgrade => &[Settings, KeyRotation, CaRotation, Replacement, VolumeMove],
-        KeyRotation => &[Upgrade, Settings, CaRotation, Replacement],
-        // A CA rotation waits for an upload, which may need other settings.
+        KeyRotation => &[Upgrade, Settings, CaRotation, Replacement, VolumeMove],
+        // A CA rotation waits for an upload, and a copy for the network; either may need other settings.
         Settings | CaRotation => &[Upgrade, KeyRotation],
         // A restart of a master or an agent interrupts the copy.
         VolumeMove => &[Upgrade, KeyRotation, Settings],

@@ -243,7 +243,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
         let document = json!({
             "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
             "epoch": restored.epoch, "revision": restored.revision.0, "rejoining": restored.others,
-        "preview": preview,
+            "preview": preview,
             "setAside": restored.set_aside.map(|path| path.display().to_string()),
         });
         outln!("{document:#}");

@@ -71,7 +71,11 @@ pub async fn rehearse(
     cluster: &RemoteArgs,
 ) -> Result<Rehearsal, Error> {
     let backup = match source {
-        Some(source) => newest::open(source, credentials, None).await?,
+        Some(source) => {
+            let backup = newest::open(source, credentials, None).await?;
+            barque_process::err!("A restore onto new machines would say:\n{}", backup.preview()?);
+            backup
+        }
         None => {
             let (remote, scratch) = (Remote::open(cluster)?, source::private_directory()?);
             let file = scratch.path().join("backup");

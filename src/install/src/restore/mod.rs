@@ -22,7 +22,7 @@ use barque_process::{files, out, outln};
 use barque_raft::{Member, MemberRole};
 use barque_server::replica;
 use barque_server::restore::{
-    Target, dial_out_nodes, foreign_nodes, is_absent_since_restore, responding_nodes, running_master,
+    dial_out_nodes, foreign_nodes, is_absent_since_restore, responding_nodes, running_master,
 };
 use barque_store::Snapshot;
 use reqwest::Method;
@@ -122,10 +122,7 @@ pub(crate) async fn write_for(
     let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
 
     let foreign = foreign_nodes(backup.objects.snapshot(), &survivors, &backup.bundle.ca).await;
-    let mut preview = backup.objects.preview(Target::NewMachines)?;
-    for (weakens, text) in &backup.key_notes {
-        preview.add("keys", *weakens, text);
-    }
+    let mut preview = backup.preview()?;
     if !foreign.is_empty() {
         preview.add(
             "keys",

@@ -13,7 +13,7 @@ use barque_process::run::Run;
 use barque_process::{err, errln, files};
 use barque_raft::Epoch;
 use barque_raft::backup::{Header, Reader};
-use barque_server::restore::Objects;
+use barque_server::restore::{Objects, Preview, Target};
 use tempfile::TempDir;
 
 use crate::error::Error;
@@ -44,6 +44,17 @@ pub(super) struct Opened {
     pub objects: Objects,
     /// What the comparison with a newer backup says about keys, and whether that weakens the cluster.
     pub key_notes: Vec<(bool, String)>,
+}
+
+impl Opened {
+    /// What would differ on new machines.
+    pub fn preview(&self) -> Result<Preview, Error> {
+        let mut preview = self.objects.preview(Target::NewMachines)?;
+        for (weakens, text) in &self.key_notes {
+            preview.add("keys", *weakens, text);
+        }
+        Ok(preview)
+    }
 }
 
 fn variable(name: &str) -> Option<String> {

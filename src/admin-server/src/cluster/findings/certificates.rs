@@ -48,7 +48,7 @@ pub fn lines(reports: &[Value], now: Timestamp) -> Vec<String> {
 /// When the first of the masters' CAs and certificates expires.
 pub fn summary(reports: &[Value]) -> Option<String> {
     let days = reports.iter().flat_map(|report| report.list("certificates")).filter_map(|it| it["daysLeft"].as_i64());
-    Some(format!("the masters' are valid for at least {} days", days.min()?))
+    Some(format!("those of the masters are valid for at least {} days", days.min()?))
 }
 
 #[cfg(test)]
