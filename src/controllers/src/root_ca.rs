@@ -116,7 +116,10 @@ mod tests {
     #[test]
     fn other_config_maps_do_not_wake_it() {
         let controller = RootCaController::new(Arc::new(String::new));
-        assert_eq!(controller.woken_by(), ["namespaces", format!("{CONFIG_MAPS}/{NAME}").as_str()]);
+        assert_eq!(
+            controller.woken_by(),
+            ["namespaces", format!("{CONFIG_MAPS}/{NAME}").as_str(), CA_ROTATIONS.resource]
+        );
     }
 
     #[test]
