@@ -15,6 +15,9 @@ use crate::verdict::violation;
 
 const REPAIR_TIMEOUT: Duration = Duration::from_mins(8);
 
+/// Of the commands that findings name, those that nothing else would bring about.
+const REMEDIES: [&str; 2] = ["barque volume move", "barque cluster rotate-ca"];
+
 fn list<'a>(status: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     status[field].as_array().into_iter().flatten()
 }
@@ -53,7 +56,7 @@ async fn act(site: &Site, admin: &str, status: &Value, cancels: &mut bool) -> Ha
             site.run(admin, &format!("timeout 300 {}", command.replace("FILE", &operations::binary(sha256)))).await;
         *cancels ^= outcome.is_err();
     } else if let Some(command) =
-        list(status, "findings").filter_map(command_in).find(|it| it.starts_with("barque volume move"))
+        list(status, "findings").filter_map(command_in).find(|it| REMEDIES.iter().any(|known| it.starts_with(known)))
     {
         site.run(admin, command).await?;
     }

@@ -132,8 +132,15 @@ pub struct NewRecoveryKey {
 pub struct OwnCas {
     /// The fingerprint of the one that signs.
     pub signing: String,
-    /// It has a next CA, which does not sign yet.
-    pub has_next: bool,
+    /// The certificate of its next CA, which does not sign yet.
+    pub next: Option<String>,
+}
+
+/// The CA that a master is to drop. Without one, it only reports.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CancelledCa {
+    pub next: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::backups::{BackupList, MasterBackups, Taken};
 use crate::join::{Admitted, Asked, NodeAsked};
+use crate::messages::CancelledCa;
 use crate::messages::*;
 use crate::network::NetworkStatus;
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
@@ -99,7 +100,7 @@ routes! {
     RotateOwnCa {} body: CaCommand = POST "/cluster/authority/own" => 200 CaState, Master, Always;
 
     /// Has another master drop the next CA.
-    CancelOwnCa { dry_run: bool } = POST "/cluster/authority/own/cancel" => 200 OwnCas, Master, Always;
+    CancelOwnCa {} body: CancelledCa = POST "/cluster/authority/own/cancel" => 200 OwnCas, Master, Always;
     /// Streams a backup at `rate` bytes a second, or unlimited with 0. `format` is the latest that the client reads.
     StreamBackup { rate: u64, format: u64 } = GET "/backup" => 200 Raw, Url, Always;
     /// The backups on all masters, and optionally in the bucket.

@@ -9,6 +9,7 @@ mod newest;
 mod paths;
 pub mod recovery_key;
 mod schedule;
+mod seen;
 mod service;
 mod source;
 

@@ -8,8 +8,6 @@ use barque_admin::findings::{BackupHealth, NewestBackup};
 use barque_backup::{BackupName, Bucket};
 use barque_process::errors::chain;
 use barque_store::Store;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::warn;
@@ -18,32 +16,13 @@ use super::UPLOAD_FAILING;
 use super::basis::Basis;
 use super::directory::Directory;
 use super::error::Error;
+use super::seen::Inspected;
 use super::service::{Backups, open};
 
 /// How much of a backup in the bucket is read: more than its keys, settings and header take.
 const START_BYTES: usize = 4 << 20;
 /// A local backup is expected this soon after a start or a change.
 const DUE_WITHIN: Duration = Duration::from_mins(1);
-
-/// A backup that has been looked into.
-#[derive(Clone)]
-pub struct Inspected {
-    pub name: BackupName,
-    /// The default if it cannot be read.
-    pub basis: Basis,
-}
-
-/// What this process has seen.
-#[derive(Default)]
-pub struct Seen {
-    /// The cluster's basis, and since when.
-    today: Mutex<Option<(Basis, Instant)>>,
-    pub local: Mutex<Option<Inspected>>,
-    /// `None` until the bucket has been listed.
-    pub off_site: Mutex<Option<Option<Inspected>>>,
-    /// Asks for an upload now.
-    pub urgent: Notify,
-}
 
 fn inspected(name: BackupName, read: Result<Basis, barque_backup::FormatError>) -> Inspected {
     let read = read.inspect_err(|error| warn!(backup = %name, error = chain(error), "the newest backup is unreadable"));

@@ -22,7 +22,7 @@ use super::basis::Basis;
 use super::directory::{Directory, LocalFile};
 use super::error::Error;
 use super::failures::{self, Step};
-use super::newest::{Inspected, Seen};
+use super::seen::{Inspected, Seen};
 use super::source::Source;
 use super::{NEWEST, NEWEST_UPLOAD, PIECES_AHEAD, UPLOAD_FAILING, stream};
 

@@ -471,15 +471,20 @@ pub fn take_next(directory: &Path, certificate: &str, key: &str) -> Result<(), P
     Ok(())
 }
 
-/// Undoes [`take_next`], unless there is no next CA.
-pub fn drop_next(directory: &Path) -> Result<(), PkiError> {
-    let Some((certificate, _)) = next_authority(directory) else { return Ok(()) };
+/// Undoes [`take_next`]. A master that has joined meanwhile trusts the next CA without having its files.
+pub fn drop_next(directory: &Path, certificate: &str) -> Result<(), PkiError> {
+    if signs(directory, certificate) {
+        return Err(PkiError::Step("the next CA signs already"));
+    }
     let (trusted, next) = (directory.join("ca.crt"), CertificatePaths::new(directory, "ca-next"));
     let rest = files::read_text(&trusted)?.replace(certificate.trim(), "");
     // First, so that an interrupted call can be repeated.
     files::write(&trusted, format!("{}\n", rest.trim()).as_bytes())?;
-    files::remove(&next.key)?;
-    Ok(files::remove(&next.certificate)?)
+    if next_authority(directory).is_some_and(|(held, _)| held.trim() == certificate.trim()) {
+        files::remove(&next.key)?;
+        files::remove(&next.certificate)?;
+    }
+    Ok(())
 }
 
 /// Lets the next authority sign. The old one is still trusted.

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG};
+use barque_admin::messages::CancelledCa;
 use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, OwnCas, Rotation};
 use barque_admin::operations::Kind;
 use barque_admin::routes::{CancelOwnCa, RotateCa, RotateOwnCa};
@@ -175,47 +176,55 @@ impl ClusterPaths {
         masters.retain(|member| member.role != MemberRole::Witness);
         let mut all = Vec::new();
         for master in &masters {
-            all.push(self.cancel_ca_on(master, true).await.map_err(|error| refused(error.message))?);
+            all.push(self.cancel_ca_on(master, None).await.map_err(|error| refused(error.message))?);
         }
-        let is_prepared = match ca_record::read(&snapshot)? {
-            Some(known) => known.step == AuthorityStep::Prepare,
-            None => all.iter().any(|it| it.has_next),
+        let prepared = match ca_record::read(&snapshot)? {
+            Some(known) => (known.step == AuthorityStep::Prepare).then_some(known.next),
+            None => all.iter().find_map(|it| it.next.clone()),
         };
-        if !is_prepared || all.iter().any(|it| it.signing != all[0].signing) {
+        let is_unused = |next: &String| {
+            let next = inspect::first(next).map(|ca| ca.fingerprint);
+            all.iter().all(|it| it.signing == all[0].signing && Some(&it.signing) != next.as_ref())
+        };
+        let Some(next) = prepared.filter(is_unused) else {
             return Err(refused(
                 "the new CA may have signed certificates, so the rotation cannot be cancelled: \
                  finish it with `barque cluster rotate-ca --all`",
             ));
-        }
+        };
         let unchanged = vec![ca_record::unchanged(&snapshot)];
         self.operations.cancel(Kind::CaRotation, &user.name, unchanged, vec![ca_record::delete()]).await?;
-        for master in &masters {
-            self.cancel_ca_on(master, false).await.map_err(|error| refused(error.message))?;
+        // Those that know the next CA come last, so that an interrupted call can be repeated.
+        let mut order: Vec<(&Member, &OwnCas)> = masters.iter().zip(&all).collect();
+        order.sort_by_key(|(_, own)| own.next.is_some());
+        for (master, _) in order {
+            self.cancel_ca_on(master, Some(next.clone())).await.map_err(|error| refused(error.message))?;
         }
         Ok("the rotation is cancelled, and the new CA is deleted")
     }
 
-    async fn cancel_ca_on(&self, master: &Member, dry_run: bool) -> Result<OwnCas, StatusError> {
+    async fn cancel_ca_on(&self, master: &Member, next: Option<String>) -> Result<OwnCas, StatusError> {
         if master.id == self.store.id() {
-            self.drop_next_ca(dry_run)
+            self.drop_next_ca(next.as_deref())
         } else {
-            self.order(master, CancelOwnCa { dry_run }).await
+            self.order(master, CancelOwnCa { body: CancelledCa { next } }).await
         }
     }
 
     /// Responds to another master.
     pub(super) async fn cancel_own_ca(&self, _: &User, request: CancelOwnCa) -> Result<OwnCas, StatusError> {
-        self.drop_next_ca(request.dry_run)
+        self.drop_next_ca(request.body.next.as_deref())
     }
 
-    fn drop_next_ca(&self, dry_run: bool) -> Result<OwnCas, StatusError> {
+    fn drop_next_ca(&self, cancelled: Option<&str>) -> Result<OwnCas, StatusError> {
         let directory = self.authority_directory()?;
         let signing = inspect::first(&self.certificates.authorities()).map(|ca| ca.fingerprint).unwrap_or_default();
-        let has_next = barque_pki::next_authority(directory).is_some();
-        if !dry_run {
-            barque_pki::drop_next(directory).map_err(|error| refused(chain(&error)))?;
+        let next = barque_pki::next_authority(directory).map(|(certificate, _)| certificate);
+        if let Some(cancelled) = cancelled {
+            inspect::first(cancelled).ok_or_else(|| refused("the new CA has no certificate"))?;
+            barque_pki::drop_next(directory, cancelled).map_err(|error| refused(chain(&error)))?;
         }
-        Ok(OwnCas { signing, has_next })
+        Ok(OwnCas { signing, next })
     }
 
     /// Has late agents and witnesses check their certificates now. Those that miss it do so at their own time.

@@ -144,6 +144,10 @@ impl ClusterPaths {
             }
         }
         add(health, Area::Certificates, "see `barque cluster certs`", certificates::lines(&reports, self.world.now()));
+        if health.operations.iter().all(|it| it.kind != Kind::CaRotation) {
+            let remedy = "run `barque cluster rotate-ca --all`, or with your own PKI give all masters the same CA file";
+            add(health, Area::Certificates, remedy, certificates::disagreement(&reports));
+        }
         health.summary.extend(certificates::summary(&reports).map(|line| (Area::Certificates, line)));
         for (area, line, finding) in backups::of_backups(&backups) {
             health.summary.insert(area, line);
