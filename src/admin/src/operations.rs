@@ -65,7 +65,8 @@ impl Operation {
         let cancel = self.cancel.as_ref().map(|command| format!("to cancel it, run `{command}`"));
         let forget =
             (self.kind == Kind::Upgrade).then(|| "if neither works, `barque cluster cancel upgrade`".to_owned());
-        resume.into_iter().chain(cancel).chain(forget).collect::<Vec<_>>().join("; ")
+        let needs = (self.kind == Kind::CaRotation).then(|| "first start or replace machines that are down".to_owned());
+        resume.into_iter().chain(cancel).chain(forget).chain(needs).collect::<Vec<_>>().join("; ")
     }
 }
 

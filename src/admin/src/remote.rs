@@ -382,7 +382,12 @@ impl Remote {
                 }
                 result => return result,
             };
-            let error = kept.take().filter(|earlier| earlier.rank() > error.rank()).unwrap_or(error);
+            // The message names the first server, so a fallback's silence must not pass for its error.
+            let is_of_fallback = index != 0 && matches!(error, CallError::Http { .. });
+            let is_better = |earlier: &CallError| {
+                earlier.rank() > error.rank() || (earlier.rank() == error.rank() && is_of_fallback)
+            };
+            let error = kept.take().filter(is_better).unwrap_or(error);
             attempts += 1;
             if attempts >= servers.len() {
                 let end = *deadline.get_or_insert_with(|| Instant::now() + options.retry_for.unwrap_or_default());

@@ -52,16 +52,10 @@ pub async fn record(store: &RaftStore, world: &World, step: Step, failure: Optio
 }
 
 /// Lines for the cluster's status.
-pub fn problems(snapshot: &Snapshot, members: &[Member]) -> Vec<String> {
-    let mut found = Vec::new();
-    for member in members {
-        for step in [Step::Write, Step::Upload] {
-            if let Some(why) = step.failure(snapshot, member.id) {
-                found.push(format!("{} fails to {} backups: {why}", member.name, step.verb()));
-            }
-        }
-    }
-    found
+pub fn problems(snapshot: &Snapshot, members: &[Member], step: Step) -> Vec<String> {
+    let line =
+        |it: &Member| Some(format!("{} fails to {} backups: {}", it.name, step.verb(), step.failure(snapshot, it.id)?));
+    members.iter().filter_map(line).collect()
 }
 
 #[cfg(test)]
@@ -75,6 +69,6 @@ mod tests {
             snapshot.stage(&FAILURES.put(&Step::Upload.name(MasterId(id)), &"no bucket".to_owned()));
         }
         let member = Member { id: MasterId(1), name: "m1".to_owned(), ..Member::default() };
-        assert_eq!(problems(&snapshot, &[member]), ["m1 fails to upload backups: no bucket"]);
+        assert_eq!(problems(&snapshot, &[member], Step::Upload), ["m1 fails to upload backups: no bucket"]);
     }
 }

@@ -63,7 +63,8 @@ pub enum Error {
     #[error(
         "cannot get the list of masters from {server}: {reason}; nothing was changed. Check --server. \
              If this node's certificate has expired, replace it (see docs/operate/certificates.md). If its Node was deleted, \
-             add a token from `barque cluster token create --role node`"
+             add a token from `barque cluster token create --role node`. After a restore, see \
+             docs/operate/backup-and-restore.md#if-a-node-has-a-later-ca"
     )]
     NoMasters { server: String, reason: String },
     #[error(

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use barque_tests::ports::PortRange;
 use barque_tests::s3::{CREDENTIALS, S3Server};
@@ -20,12 +21,11 @@ async fn is_well(cluster: &Cluster) -> String {
 }
 
 /// Copies the backup in the bucket that has the highest revision to `newest`.
-async fn fetch_newest(cluster: &Cluster) {
-    let list = until(cluster, "backup list", true, "s3://vault/").await;
-    let keys = list.split_whitespace().filter_map(|word| word.strip_prefix("s3://"));
-    let revision = |key: &&str| key.strip_suffix(".backup")?.rsplit_once("-r")?.1.parse::<u64>().ok();
-    let key = keys.max_by_key(revision).unwrap();
-    fs::copy(cluster.scratch().join("storage").join(key), cluster.scratch().join("newest")).unwrap();
+fn fetch_newest(cluster: &Cluster) {
+    let inside = |directory: PathBuf| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let files = inside(cluster.scratch().join("storage/vault")).flat_map(inside).flat_map(inside);
+    let revision = |path: &PathBuf| path.to_str()?.strip_suffix(".backup")?.rsplit_once("-r")?.1.parse::<u64>().ok();
+    fs::copy(files.max_by_key(revision).unwrap(), cluster.scratch().join("newest")).unwrap();
 }
 
 async fn a_begun_ca_rotation_is_shown_and_cancelled(cluster: &Cluster) {
@@ -78,7 +78,7 @@ async fn operations_know_of_each_other_and_backups_follow_them() {
     let (former_key, former_id) = (former["key"].as_str().unwrap(), former["id"].as_str().unwrap());
     let key = until(&cluster, "recovery-key --rotate", true, "is sealed under it").await;
     is_well(&cluster).await;
-    fetch_newest(&cluster).await;
+    fetch_newest(&cluster);
     until(&cluster, &format!("backup verify newest --recovery-key {}", key.trim()), true, "decrypts them").await;
     until(&cluster, &format!("backup verify newest --recovery-key {former_key}"), false, "wrong recovery key").await;
     assert_eq!(until(&cluster, &format!("recovery-key --id {former_id}"), true, "").await.trim(), former_key);
@@ -87,6 +87,7 @@ async fn operations_know_of_each_other_and_backups_follow_them() {
     fs::rename(storage.join("vault"), storage.join("gone")).unwrap();
     until(&cluster, "recovery-key --rotate", false, "keep the former one").await;
     until(&cluster, "status --check", false, "fails to upload backups").await;
+    until(&cluster, "rotate-ca", true, "no backup with the new keys may be in the bucket").await;
     let checklist = until(&cluster, "survive --production", false, "Production checklist").await;
     assert!(checklist.lines().any(|line| line.contains("off-site") && line.contains("FAIL")), "{checklist}");
 }

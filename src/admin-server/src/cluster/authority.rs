@@ -151,7 +151,7 @@ impl ClusterPaths {
         for step in STEPS.into_iter().filter(|step| *step <= current.step) {
             let late = self.take_step(step, &current.next, &masters, &witnesses).await?;
             if !late.is_empty() {
-                return self.report_ca_step(waiting(step, &late)).await;
+                return self.report_ca_step(waiting(current.step, &late)).await;
             }
         }
         // Nodes trust the CA of the newest off-site backup at every moment, so that it can restore them.

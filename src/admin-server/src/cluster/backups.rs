@@ -8,6 +8,7 @@ use barque_admin::routes::{
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_backup::{RecoveryKey, stored_keys};
+use barque_backup_service::failures::Step;
 use barque_backup_service::{failures, recovery_key};
 use barque_raft::{Member, MemberRole};
 use barque_store::Store;
@@ -30,7 +31,8 @@ impl ClusterPaths {
         let bucket = if request.bucket { self.backups.report_bucket().await } else { None };
         let snapshot = self.store.view().snapshot();
         let recovery_key_id = stored_keys::current(&snapshot)?.map(|key| key.id());
-        Ok(BackupList { recovery_key_id, masters, bucket, problems: failures::problems(&snapshot, &members) })
+        let problems = [Step::Write, Step::Upload].map(|step| failures::problems(&snapshot, &members, step)).concat();
+        Ok(BackupList { recovery_key_id, masters, bucket, problems })
     }
 
     async fn backups_of(&self, master: &Member) -> MasterBackups {

@@ -127,7 +127,10 @@ pub(crate) async fn write_for(
         preview.add(
             "keys",
             true,
-            format!("{} have a later CA than the backup, whose retired one comes back", listed(&foreign)),
+            format!(
+                "the backup's CA was retired since, and comes back; these nodes have the later one: {}",
+                listed(&foreign)
+            ),
         );
     }
     out!("{preview}");
@@ -142,14 +145,14 @@ pub(crate) async fn write_for(
     master::write_configuration_over(place, &config, &settings)?;
 
     outln!("Restored {} objects; {} is the only master", restored.objects, config.name);
+    if !foreign.is_empty() {
+        outln!("First give these nodes a certificate of this CA, and do not reset them: {}.", listed(&foreign));
+        outln!("  See docs/operate/backup-and-restore.md#if-a-node-has-a-later-ca");
+    }
     if !survivors.is_empty() {
         outln!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
         let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
         outln!("  sudo barque install --server {url}");
-    }
-    if !foreign.is_empty() {
-        outln!("Before that, give these a certificate of this CA, and do not reset them: {}.", listed(&foreign));
-        outln!("  See docs/operate/backup-and-restore.md#if-a-node-has-a-later-ca");
     }
     if !unprobed.is_empty() {
         outln!("Dial-out nodes cannot be probed, and count as surviving: {}.", listed(&unprobed));
@@ -158,6 +161,7 @@ pub(crate) async fn write_for(
     if !absent.is_empty() {
         outln!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
         outln!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
+        outln!("  With --delete-absent-nodes, this command does that as its last step.");
     }
     Ok(config)
 }

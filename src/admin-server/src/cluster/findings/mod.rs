@@ -15,7 +15,7 @@ use barque_admin::routes::GetOwnHealth;
 use barque_admin::status::{BrokenLink, ClusterStatus};
 use barque_api::StatusError;
 use barque_apiserver::User;
-use barque_backup_service::failures;
+use barque_backup_service::failures::{self, Step};
 use barque_certificates::renewals::CertificatesPage;
 use barque_raft::{Member, MemberRole};
 use barque_store::tables::DecodeError;
@@ -58,7 +58,9 @@ impl ClusterPaths {
         let exceeded = exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes));
         add(health, Area::Storage, "see docs/operate/datastore-quota.md", exceeded);
         let retry = "remove the cause, and run `barque cluster backup now`";
-        add(health, Area::Backups, retry, failures::problems(&snapshot, &self.store.members()));
+        for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
+            add(health, area, retry, failures::problems(&snapshot, &self.store.members(), step));
+        }
         let log = "see `journalctl -u barque` on the leader";
         add(health, Area::Controllers, log, barque_runtime::loops::problems(&snapshot, Term(status.term)));
         add(health, Area::Controllers, log, barque_releases::problem(&snapshot, status.term));

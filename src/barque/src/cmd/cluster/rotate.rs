@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use barque_admin::authority::OLD_KUBECONFIG;
 use barque_admin::call::{CallError, Reply};
+use barque_admin::findings::{Area, Finding};
 use barque_admin::messages::{Kubeconfig, Rotation};
 use barque_admin::remote::{Remote, RemoteArgs};
-use barque_admin::routes::{GetCa, RotateCa, RotateKeys, Route};
+use barque_admin::routes::{GetCa, GetFullStatus, RotateCa, RotateKeys, Route};
 use barque_operations::{Reporter, in_turn};
 use barque_process::errors::chain;
 use barque_process::outln;
@@ -25,6 +26,8 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(90);
 /// For agents to write a changed ConfigMap into their Pods' volumes.
 const PROJECTION_DELAY: Duration = Duration::from_secs(3);
+/// For the backup that follows a rotation.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 const ROOT_CAS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
 
 /// Asks for one step after another, and returns the last response.
@@ -69,8 +72,23 @@ fn finish(output: Output, reply: &Reply<Rotation>) {
     }
 }
 
+/// A rotation does not wait for a bucket that fails, so the user must hear of it.
+async fn check_off_site(remote: &Remote, output: Output) {
+    let deadline = Instant::now() + UPLOAD_TIMEOUT;
+    while let Ok(status) = remote.call(GetFullStatus { full: true, bucket: false }).await {
+        let mut findings = status.body.health.into_iter().flat_map(|health| health.findings);
+        let Some(finding) = findings.find(|finding| finding.area == Area::OffSite) else { return };
+        if Instant::now() >= deadline {
+            let Finding { problem, remedy, .. } = finding;
+            return output.warn(&format!("no backup with the new keys may be in the bucket: {problem}; {remedy}"));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
 pub async fn keys(remote: &Remote, output: Output, without: &[String]) -> Result<(), Box<dyn Error>> {
     finish(output, &follow(remote, output, |begin| RotateKeys { begin, without: without.join(",") }).await?);
+    check_off_site(remote, output).await;
     Ok(())
 }
 
@@ -82,6 +100,7 @@ async fn ca_step(remote: &Remote, output: Output) -> Result<Reply<Rotation>, Box
 /// One of the three steps.
 pub async fn ca(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
     finish(output, &ca_step(remote, output).await?);
+    check_off_site(remote, output).await;
     Ok(())
 }
 
@@ -97,6 +116,7 @@ pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box
                     "next step: replace the copies of kubeconfigs, grant access again, create new join tokens, and \
                      give ca.crt to load balancers, Prometheus and other clients",
                 );
+                check_off_site(&remote, output).await;
                 return Ok(());
             }
             Ok(_) => {
