@@ -10,6 +10,7 @@ pub mod env_file;
 pub mod expand;
 pub mod files;
 pub(crate) mod history;
+pub(crate) mod image_volumes;
 pub mod logged;
 pub mod messages;
 pub mod model;

@@ -14,7 +14,7 @@ use crate::docker::mounts::populate::populate;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
-use crate::pods::named_user;
+use crate::pods::{image_volumes, named_user};
 use crate::services::variables;
 use crate::volumes::Source;
 use crate::{hosts, resolv, volumes};
@@ -146,6 +146,7 @@ impl Worker {
             return Ok(());
         }
         devices::apply(&grants, body.host_config.get_or_insert_default());
+        self.warn_of_image_volumes(desired, container, &present.id, &path).await;
         let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {
@@ -193,6 +194,17 @@ impl Worker {
             self.hook(desired, &id, container, handler, false);
         }
         Ok(())
+    }
+
+    async fn warn_of_image_volumes(&self, desired: &Desired, container: &Container, image: &str, path: &str) {
+        if image_volumes::is_of_compose(&desired.pod)
+            && let Ok(image) = self.shared.engine.docker.inspect_image(image).await
+        {
+            let declared = image.config.and_then(|config| config.volumes).unwrap_or_default();
+            for warning in image_volumes::warnings(container, declared) {
+                self.tell(desired, "Warning", "ImageVolumeNotKept", &warning, path);
+            }
+        }
     }
 
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {
