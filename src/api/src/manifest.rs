@@ -5,8 +5,20 @@ use serde_json::{Value, json};
 
 /// The route that applies several objects in one transaction.
 pub const APPLY_PATH: &str = "/barque/v1/apply";
+/// The annotation for [`runs_first`].
+pub const RUN_FIRST: &str = "barque.dev/run-first";
 /// Objects in one request to that route.
 pub const MAX_OBJECTS: usize = 500;
+
+/// How many times larger than other requests one to that route may be.
+pub const BODY_FACTOR: usize = 2;
+
+/// Whether an object is to be applied, and a Job to complete, before the rest of its release.
+pub fn runs_first(object: &Value) -> bool {
+    let annotations = &object["metadata"]["annotations"];
+    let mut hooks = annotations["helm.sh/hook"].as_str().unwrap_or_default().split(',');
+    annotations[RUN_FIRST] == "true" || hooks.any(|hook| matches!(hook.trim(), "pre-install" | "pre-upgrade"))
+}
 
 /// The objects of a document: the items of a `List`, at any depth, or else the
 /// document itself. Items of a typed list (`PodList`) inherit its version and kind.

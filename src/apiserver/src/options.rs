@@ -73,6 +73,14 @@ pub struct ServerOptions {
     pub flags: BTreeMap<String, String>,
 }
 
+impl ServerOptions {
+    /// The largest body of a request to this path.
+    pub(crate) fn body_limit(&self, path: &str) -> usize {
+        use barque_api::manifest::{APPLY_PATH, BODY_FACTOR};
+        self.body_limit_bytes.saturating_mul(if path == APPLY_PATH { BODY_FACTOR } else { 1 })
+    }
+}
+
 impl Default for ServerOptions {
     fn default() -> Self {
         Self {

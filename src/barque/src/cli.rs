@@ -18,7 +18,11 @@ use crate::cmd::install::InstallArgs;
 use crate::cmd::join::JoinArgs;
 use crate::cmd::join_node::JoinNodeArgs;
 use crate::cmd::recovery::{RecoverArgs, RestoreArgs};
+use crate::cmd::release::exec::ExecArgs;
 use crate::cmd::release::history::ReleaseHistoryArgs;
+use crate::cmd::release::logs::LogsArgs;
+use crate::cmd::release::ps::PsArgs;
+use crate::cmd::release::remove::RemoveArgs;
 use crate::cmd::release::rollback::ReleaseRollbackArgs;
 use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
@@ -82,6 +86,14 @@ pub enum Command {
     History(ReleaseHistoryArgs),
     /// Undo revisions of a release: all objects in one transaction.
     Rollback(ReleaseRollbackArgs),
+    /// List the workloads and addresses of a release.
+    Ps(PsArgs),
+    /// Print the logs of all containers of a release.
+    Logs(LogsArgs),
+    /// Run a command in a workload of a release, and exit with its code.
+    Exec(ExecArgs),
+    /// Delete the objects of a release, except those that hold data.
+    Remove(RemoveArgs),
     /// Explain and replay scheduling decisions, and rebalance Pods.
     Schedule(Box<ScheduleArgs>),
     /// Inject faults and measure client impact.

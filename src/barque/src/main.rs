@@ -34,6 +34,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<apply::diff::Differs>() => ExitCode::FAILURE,
         Err(error) => {
+            if let Some(release::exec::Exited(code)) = error.downcast_ref() {
+                return ExitCode::from(*code);
+            }
             errln!("barque: {}", errors::chain(&*error));
             failure
         }
@@ -74,6 +77,10 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Diff(args) => runtime()?.block_on(apply::diff::run(*args)),
         Command::History(args) => Ok(runtime()?.block_on(release::history::run(args))?),
         Command::Rollback(args) => Ok(runtime()?.block_on(release::rollback::run(args))?),
+        Command::Ps(args) => Ok(runtime()?.block_on(release::ps::run(args))?),
+        Command::Logs(args) => Ok(runtime()?.block_on(release::logs::run(args))?),
+        Command::Exec(args) => runtime()?.block_on(release::exec::run(args)),
+        Command::Remove(args) => Ok(runtime()?.block_on(release::remove::run(args))?),
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => runtime()?.block_on(drill::run(args)),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),

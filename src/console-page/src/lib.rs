@@ -42,6 +42,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("overview.js", SCRIPT, include_str!("overview.js")),
     ("parts.js", SCRIPT, include_str!("parts.js")),
     ("pods.js", SCRIPT, include_str!("pods.js")),
+    ("releases.js", SCRIPT, include_str!("releases.js")),
     ("resources.js", SCRIPT, include_str!("resources.js")),
     ("services.js", SCRIPT, include_str!("services.js")),
     ("session.js", SCRIPT, include_str!("session.js")),

@@ -54,7 +54,8 @@ function logPanel(state, pod) {
   const text = h("pre", { class: "log", id: "log", tabindex: 0 });
   const problem = h("span", { class: "bad" });
   const choice = h("select", { "aria-label": "Container", onchange: reload }, containers(pod).map(({ name }) => h("option", { value: name }, name)));
-  const hasEnded = () => !containerStatus(state.watch(PODS).get(pod.metadata), choice.value)?.state?.running;
+  const previous = h("input", { type: "checkbox", id: "previous", onchange: reload });
+  const hasEnded = () => previous.checked || !containerStatus(state.watch(PODS).get(pod.metadata), choice.value)?.state?.running;
   let current = new AbortController();
   let retry = 0;
   function close() {
@@ -70,7 +71,7 @@ function logPanel(state, pod) {
     current = new AbortController();
     const { signal } = current;
     try {
-      const query = new URLSearchParams({ container: choice.value, follow: true, tailLines: 500 });
+      const query = new URLSearchParams({ container: choice.value, follow: !previous.checked, previous: previous.checked, tailLines: 500 });
       const chunks = await stream(`${apiPath(PODS, pod.metadata)}/log?${query}`, signal);
       text.textContent = problem.textContent = "";
       for await (const chunk of chunks) {
@@ -90,6 +91,7 @@ function logPanel(state, pod) {
     retry = setTimeout(follow, LOG_RETRY_MS);
   }
   follow();
-  const controls = h("div", { class: "filter" }, h("label", null, "Container ", choice), h("button", { type: "button", onclick: reload }, "Reload"), problem);
+  const controls = h("div", { class: "filter" }, h("label", null, "Container ", choice), h("label", null, previous, " Before its last restart"),
+    h("button", { type: "button", onclick: reload }, "Reload"), problem);
   return Object.assign(h("div", null, controls, text), { close });
 }

@@ -6,6 +6,7 @@ import { nodeList, nodePage } from "./nodes.js";
 import { overview } from "./overview.js";
 import { eventSubject, eventTable, filtered, latestEvents } from "./parts.js";
 import { podList, podPage } from "./pods.js";
+import { releaseList, releasePage } from "./releases.js";
 import { resourceView } from "./resources.js";
 import { ingressList, serviceList, servicePage } from "./services.js";
 import { workloadList, workloadPage } from "./workloads.js";
@@ -16,6 +17,7 @@ const eventList = (state) =>
 export function view(state, [section, ...rest]) {
   switch (section) {
     case "nodes": return rest.length === 1 ? nodePage(state, ...rest) : nodeList(state);
+    case "releases": return rest.length >= 2 ? releasePage(state, ...rest) : releaseList(state);
     case "workloads": return rest.length === 3 ? workloadPage(state, ...rest) : workloadList(state);
     case "pods": return rest.length === 2 ? podPage(state, ...rest) : podList(state);
     case "services": return rest.length === 2 ? servicePage(state, ...rest) : serviceList(state);

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::StatusError;
+use barque_api::{Object, StatusError};
 use barque_apiserver::pipeline::releases::{
-    self, Changed, Health, Member, Phase, RELEASES, Release, Undo, WORKLOADS, health,
+    self, Changed, Health, Member, Phase, RELEASES, Release, Undo, has_health, health,
 };
 use barque_apiserver::{Pipeline, RequestContext, User, is_stale_term};
 use barque_runtime::{DutyContext, Loop, LoopError, Pass};
 use barque_store::tables::DecodeError;
-use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError};
+use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError, View};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -35,6 +36,8 @@ struct Rollout {
     has_changes: bool,
     /// When the first of them was applied, in Unix seconds.
     since: i64,
+    /// The last states of Jobs that are gone.
+    finished: HashMap<Key, Option<Arc<Record>>>,
     judge: Judge,
     rollback: Option<AbortHandle>,
 }
@@ -46,7 +49,9 @@ impl Rollout {
         let mut changes = releases::changes(snapshot, revisions).unwrap_or_default();
         let mut members = BTreeMap::new();
         for member in revisions.iter().flat_map(|release| &release.objects) {
-            if member.applied && WORKLOADS.contains(&member.storage.as_str()) {
+            // A later revision may have pruned it.
+            let remains = || head.objects.iter().any(|it| it.uid == member.uid);
+            if member.applied && has_health(&member.storage) && remains() {
                 members.insert(member.key(), member.clone());
             }
         }
@@ -57,26 +62,51 @@ impl Rollout {
             to: first.revision.saturating_sub(1),
             has_changes: revisions.iter().any(|release| release.changed > 0),
             since: first.created,
+            finished: HashMap::new(),
             judge: Judge::default(),
             rollback: None,
         })
     }
 
-    /// The workloads by name, and the names of those that somebody else has changed since. The health
-    /// of these says nothing about the release.
-    fn live(&self, snapshot: &Snapshot) -> (Vec<(String, Arc<Record>)>, Vec<String>) {
-        let (mut live, mut foreign) = (Vec::new(), Vec::new());
+    /// The workloads by name, and why the health of the others says nothing about the release.
+    fn live(&mut self, view: &View, snapshot: &Snapshot) -> (Vec<(String, Arc<Record>)>, Vec<String>) {
+        let (mut live, mut unjudged) = (Vec::new(), Vec::new());
         for (member, steps) in &self.workloads {
-            let record = snapshot.get(&member.key()).filter(|record| record.uid() == member.uid);
-            let Some(record) = record.filter(|record| !record.object().is_terminating()) else { continue };
-            if matches!(releases::undo(steps, Some(&**record.object())), Undo::Conflict(_)) {
-                foreign.push(member.display.clone());
-            } else {
-                live.push((member.display.clone(), Arc::clone(record)));
+            let (key, name) = (member.key(), &member.display);
+            let present = snapshot.get(&key).filter(|it| it.uid() == member.uid && !it.object().is_terminating());
+            if present.is_none() && member.storage == "jobs.batch" && !self.finished.contains_key(&key) {
+                self.finished.insert(key.clone(), last_state(view, member));
+            }
+            match (present, self.finished.get(&key)) {
+                (Some(record), _) => match foreign_change(steps, record.object()) {
+                    Some(why) => unjudged.push(format!("{name}: {why}")),
+                    None => live.push((name.clone(), Arc::clone(record))),
+                },
+                (None, Some(Some(job))) => live.push((name.clone(), Arc::clone(job))),
+                (None, _) => unjudged.push(format!("{name}: it was deleted or replaced")),
             }
         }
-        (live, foreign)
+        (live, unjudged)
     }
+}
+
+/// A Job that has finished and is gone, as with `ttlSecondsAfterFinished`.
+fn last_state(view: &View, job: &Member) -> Option<Arc<Record>> {
+    let has_finished =
+        |record: &Record| ["Complete", "Failed"].iter().any(|it| record.object().has_condition(it, "True"));
+    let mut versions = view.changes_of(&job.key()).0.into_iter().map(|event| Arc::clone(&event.record));
+    versions.find(|record| record.uid() == job.uid && has_finished(record))
+}
+
+/// What somebody else has done to a workload, so that it no longer runs what the revisions applied.
+fn foreign_change(steps: &[Changed], live: &Object) -> Option<String> {
+    if let Undo::Conflict(why) = releases::undo(steps, Some(live)) {
+        return Some(why);
+    }
+    let applied = &steps.first()?.after.as_ref()?["spec"];
+    let idle = [("paused", json!(true)), ("suspend", json!(true)), ("replicas", json!(0))];
+    let (field, _) = idle.iter().find(|(field, it)| live.get(&["spec", field]) == Some(it) && applied[field] != *it)?;
+    Some(format!("spec.{field} was changed since"))
 }
 
 pub struct Revisions {
@@ -113,7 +143,7 @@ impl Revisions {
             return Ok(());
         }
         let now = context.world.now().as_second();
-        let (live, foreign) = rollout.live(snapshot);
+        let (live, unjudged) = rollout.live(context.store.view(), snapshot);
         let mut states: Vec<(String, Health)> = Vec::new();
         for (name, workload) in &live {
             if head.undoes.is_some() {
@@ -124,10 +154,12 @@ impl Revisions {
         let moment = Moment::new(self.started, head.created, now);
         let reason = match rollout.judge.judge(&states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
+            Verdict::Healthy if unjudged.is_empty() => {
+                return settle(context, head, Phase::Healthy, head.message.clone()).await;
+            }
+            // Nothing is rolled back: the change may be somebody's repair.
             Verdict::Healthy => {
-                let skipped = format!("not checked, because changed since: {}", foreign.join(", "));
-                let message = if foreign.is_empty() { head.message.clone() } else { skipped };
-                return settle(context, head, Phase::Healthy, message).await;
+                return settle(context, head, Phase::Failed, format!("not checked: {}", unjudged.join("; "))).await;
             }
             Verdict::Failed(reason) => reason,
         };

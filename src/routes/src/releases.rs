@@ -20,6 +20,9 @@ crate::routes! {
     /// Undoes the revisions after `to`, provided that `revision` still is the newest.
     RollBack { namespace: String, name: String, revision: u64, to: u64, dry_run: Option<String> } =
         POST "/releases/{namespace}/{name}/rollback" => 200 Applied, PerObject, WithKey;
+    /// Deletes the objects of a release but those that hold data, provided that `revision` still is the newest.
+    Remove { namespace: String, name: String, revision: u64, dry_run: Option<String> } =
+        POST "/releases/{namespace}/{name}/remove" => 200 Applied, PerObject, WithKey;
 }
 
 /// Oldest first.
@@ -77,6 +80,17 @@ pub struct Revision {
     pub kept: Vec<String>,
     #[serde(default)]
     pub workloads: Vec<Workload>,
+    /// Only of a single revision, and not from masters of 0.2.0.
+    pub objects: Option<Vec<Member>>,
+}
+
+/// An object of a release.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Member {
+    /// Its resource: `deployments.apps`.
+    pub storage: String,
+    pub namespace: String,
+    pub name: String,
 }
 
 /// The revision in the response to an apply or a rollback.

@@ -16,6 +16,7 @@ mod tokens;
 mod usage;
 mod witness;
 
+pub use barque_apiserver::pipeline::releases::references;
 pub use barque_certificates::kubeconfigs;
 pub use barque_cluster_settings as cluster_settings;
 pub use barque_master::error::ServerError;

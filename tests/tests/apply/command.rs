@@ -25,10 +25,13 @@ pub async fn manifests(cluster: &Cluster) {
     std::fs::write(directory.join("README.md"), "not: [yaml").unwrap();
     let changed = config_map("a", "2").to_string();
 
-    assert_eq!(
-        run(cluster, "-n cli -f manifests -", &changed).await.fails().trim(),
-        "standard input: configmap/a: already defined in manifests/a.json\nbarque: 1 of 3 objects rejected; nothing was changed"
+    let twice = run(cluster, "-n cli -f manifests - --dry-run -o json", &changed).await;
+    assert!(
+        twice.stderr.contains("standard input: configmap/a: already defined in manifests/a.json"),
+        "{}",
+        twice.stderr
     );
+    assert!(twice.ok().contains(r#""value": "2""#));
     let dry = run(cluster, "-n cli -f manifests --dry-run", "").await.ok();
     assert_eq!(dry.trim(), "configmap/a created (dry run)\nnamespace/cli created (dry run)");
     for (flags, result) in
@@ -41,7 +44,10 @@ pub async fn manifests(cluster: &Cluster) {
     assert!(run(cluster, other, &changed).await.fails().contains("--force-conflicts"));
     run(cluster, &format!("{other} --force-conflicts"), &changed).await.ok();
     assert_eq!(find(&cluster.client(), "cli/configmaps/a").await.unwrap()["data"]["value"], "2");
-    assert!(run(cluster, "-f -", "kind: A\nkind: B").await.fails().contains("line 2: key \"kind\" already set"));
+    let repeated = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\nmetadata: {name: b}";
+    let repeated = run(cluster, "-f - --dry-run", repeated).await;
+    assert!(repeated.stderr.contains("line 4: key \"metadata\" already set"), "{}", repeated.stderr);
+    assert_eq!(repeated.ok().trim(), "configmap/b created (dry run)");
 }
 
 pub async fn compose(cluster: &Cluster) {

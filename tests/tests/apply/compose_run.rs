@@ -88,6 +88,17 @@ async fn a_project_starts_in_order_and_stays_confined() {
     assert_eq!(status(&hosts, "seed", "terminated").await["containerStatuses"][0]["restartCount"], 0);
     assert_eq!(exec(&hosts, "app", "cat /data/rows").await.unwrap(), "row");
 
+    step("the everyday commands");
+    let listed = hosts.barque("h1", &["ps", "shop"]).await.ok();
+    assert!(listed.contains("deployment/shop-db") && listed.contains("job/migrate-"), "{listed}");
+    let barque = barque_tests::process::barque();
+    let script = "'cat; echo marker >/proc/1/fd/1; exit 7'";
+    let ran =
+        hosts.sh("h1", &format!("echo input | '{}' exec shop shop_db -i -- sh -c {script}", barque.display())).await;
+    assert_eq!((ran.stdout.as_str(), ran.status.code()), ("input\n", Some(7)), "{}", ran.stderr);
+    let logs = hosts.barque("h1", &["logs", "shop"]).await.ok();
+    assert!(logs.lines().any(|line| line.starts_with("shop-db-") && line.ends_with(" | marker")), "{logs}");
+
     step("services without a restart policy come back after a power cut");
     hosts.bed().power_off("h2").unwrap();
     hosts.bed().boot("h2").unwrap();

@@ -1,5 +1,6 @@
 //! `barque apply`, `diff`, `history` and `rollback` on two clusters.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use barque_tests::kubectl::Output;
@@ -78,6 +79,63 @@ async fn assert_version(client: &Client, version: &str) {
     assert_eq!(find(client, "default/secrets/login").await.unwrap()["data"]["password"], PASSWORD);
 }
 
+async fn a_migration_runs_first_and_once(shell: &Shell, client: &Client) {
+    let write = |version: &str, exit_code: &str| {
+        let notes = json!({"simulated.barque.io/run-seconds": "0.2", "simulated.barque.io/exit-code": exit_code});
+        let pod =
+            json!({"restartPolicy": "Never", "containers": [{"name": "main", "image": format!("migrate:{version}")}]});
+        let job = json!({"metadata": {"annotations": {"helm.sh/hook": "pre-install,pre-upgrade"}},
+                         "spec": {"backoffLimit": 0, "template": {"metadata": {"annotations": notes}, "spec": pod}}});
+        shell.write("shop.json", &[&shop(version)[..], &[object("batch/v1/Job", "migrate", job)]].concat());
+    };
+    let uid = async || {
+        let job = client.get("/apis/batch/v1/namespaces/default/jobs/migrate").await.unwrap().expect(200).json();
+        job["metadata"]["uid"].clone()
+    };
+    write("4", "1");
+    assert!(shell.run("apply -f shop.json").await.fails().contains("job.batch/migrate has failed"));
+    assert_version(client, "1").await;
+    write("4", "0");
+    assert!(shell.run("diff -f shop.json").await.stdout.contains("runs again first"));
+    shell.run("apply -f shop.json").await.ok();
+    let ran = uid().await;
+    shell.run("apply -f shop.json --wait --stable-for 1s").await.ok();
+    assert_version(client, "4").await;
+    shell.run("rollback shop").await.ok();
+    assert_version(client, "1").await;
+    write("4", "0");
+    shell.run("apply -f shop.json").await.ok();
+    write("5", "0");
+    shell.write("other.json", &[serde_json::from_slice::<Value>(&std::fs::read(shell.directory.join("shop.json")).unwrap()).unwrap()["items"][3].clone()]);
+    assert!(
+        shell.run("apply -f other.json --release other").await.fails().contains("belongs to the release default/shop")
+    );
+    assert_eq!(uid().await, ran);
+}
+
+async fn a_release_is_looked_at_and_removed(shell: &Shell, client: &Client) {
+    let claim = json!({"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}});
+    let service = object("v1/Service", "blog", json!({"spec": {"ports": [{"port": 80}]}}));
+    shell.write("blog.json", &[deployment("blog", 2, "1"), service, object("v1/PersistentVolumeClaim", "blog", claim)]);
+    shell.run("apply -f blog.json --wait --stable-for 1s").await.ok();
+    let listed = shell.run("ps blog").await.ok();
+    assert!(listed.contains("deployment/blog  2/2") && listed.contains("blog:80"), "{listed}");
+    let logs = shell.run("logs blog").await.ok();
+    assert_eq!(logs.lines().filter_map(|line| Some(line.split_once(" | ")?.0)).collect::<BTreeSet<_>>().len(), 2);
+    assert!(shell.run("logs blog web").await.fails().contains("it has: deployment/blog"));
+
+    shell.write("both.json", &[deployment("blog", 2, "2"), deployment("web", 1, "2")]);
+    assert!(shell.run("apply -f both.json --release both").await.fails().contains("belongs to the release default/"));
+    assert!(shell.run("rollback blog").await.fails().contains("`barque remove`"));
+    assert!(shell.run("rollback blog --to 0").await.fails().contains("an application that has served"));
+    assert_eq!(shell.run("remove blog").await.ok(), "deployment.apps/blog pruned\nservice/blog pruned\n");
+    assert!(
+        find(client, "default/persistentvolumeclaims/blog").await.unwrap()["metadata"]["deletionTimestamp"].is_null()
+    );
+    shell.run("rollback blog --wait").await.ok();
+    assert!(find(client, "default/services/blog").await.is_some());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_release_goes_to_two_clusters() {
     let start = || Cluster::start(Options { masters: 1, ..Options::simulated(2) });
@@ -132,6 +190,9 @@ async fn one_release_goes_to_two_clusters() {
     assert_version(&us, "1").await;
     assert_eq!(shell.phases("eu").await, ["Healthy", "RolledBack", "Healthy", "RolledBack", "Healthy"]);
     assert_eq!(shell.phases("us").await, ["Healthy", "RolledBack", "Healthy"]);
+
+    a_migration_runs_first_and_once(&shell, &eu).await;
+    a_release_is_looked_at_and_removed(&shell, &eu).await;
 
     // Each apply meets the rollouts of the one before.
     for (version, result) in [("1", " created"), ("2", " configured"), ("3", " configured")] {

@@ -16,6 +16,7 @@ async fn a_bad_release_is_undone() {
     let namespace = &cluster.namespace("releases").await;
     let mut suite = Suite::new();
     suite.case("failover", failover(&cluster, namespace)).await;
+    suite.case("verdicts", verdicts(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("annotation", annotation(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("namespace deletion", namespace_deletion(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.finish();
@@ -135,6 +136,33 @@ async fn failover(cluster: &Cluster, namespace: &str) {
 
     let stale = client.request(Method::POST, &format!("{history}/rollback?revision=2&to=1"));
     stale.send().await.unwrap().expect_reason(409, "Conflict");
+}
+
+/// Keeps out "healthy" for a workload that was not seen so, and "not checked" for a Job that cleans up after itself.
+async fn verdicts(client: &Client, namespace: &str) {
+    let history = |name: &str| format!("/barque/v1/releases/{namespace}/{name}");
+    let watched = |name: &str| format!("{namespace}&release={name}&rollbackOnFailure=true&stableFor=0");
+    for name in ["deleted", "idle"] {
+        send(client, name, &watched(name), &[deployment(name, 1, "closed")]).await;
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments/{name}");
+        if name == "idle" {
+            patch(client, &path, json!({"spec": {"replicas": 0}})).await;
+        } else {
+            let _ = client.delete(&path).await.unwrap().expect(200);
+        }
+        let found = expect(client, &history(name), "/items/0/phase", json!("Failed")).await;
+        let message = found["items"][0]["message"].as_str().unwrap();
+        assert!(message.starts_with(&format!("not checked: deployment.apps/{name}: ")), "{message}");
+    }
+    let mut crashing = deployment("bare", 2, "")["spec"]["template"].take();
+    crashing["spec"]["restartPolicy"] = json!("Never");
+    send(client, "bare", &format!("{namespace}&release=bare"), &[object("v1/Pod", "bare", crashing)]).await;
+    expect(client, &history("bare"), "/items/0/phase", json!("Failed")).await;
+    let pod = json!({"metadata": {"annotations": {"simulated.barque.io/run-seconds": "0.1"}},
+                     "spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": "task"}]}});
+    let job = object("batch/v1/Job", "brief", json!({"spec": {"ttlSecondsAfterFinished": 0, "template": pod}}));
+    send(client, "brief", &watched("brief"), &[job]).await;
+    expect(client, &history("brief"), "/items/0/phase", json!("Healthy")).await;
 }
 
 async fn annotation(client: &Client, namespace: &str) {

@@ -46,6 +46,8 @@ impl Repairs<'_> {
             self.roll_back(plural, kind).await;
             done(&format!("rollback of a {kind}"));
         }
+        self.roll_back_a_release().await;
+        done("release");
         self.back_up().await;
         done("backup");
     }
@@ -223,6 +225,25 @@ impl Repairs<'_> {
         perform(browser, "[data-revision='1']", "Roll back").await;
         browser.await_text("[data-revision='4']", &["current"]).await;
         assert_eq!(self.read(&path).await["spec"]["template"], original);
+    }
+
+    async fn roll_back_a_release(&self) {
+        let name = format!("{}-release", self.name);
+        for version in ["first", "second"] {
+            let object =
+                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"text": version}});
+            let path = format!("/barque/v1/apply?fieldManager=test&namespace={}&release={name}", self.namespace);
+            eventually("a revision is applied", || async {
+                let response = self.client.post(&path, &object).await.map_err(|error| error.to_string())?;
+                if response.status == 200 { Ok(()) } else { Err(response.text()) }
+            })
+            .await;
+        }
+        visit(self.browser, "releases", &[&name]).await;
+        visit(self.browser, &format!("releases/{}/{name}", self.namespace), &["-   text: first", "+   text: second"])
+            .await;
+        perform(self.browser, "main", "Roll back to revision 1").await;
+        self.browser.await_text("main", &["Changes of revision 3", "+   text: first"]).await;
     }
 
     async fn back_up(&self) {

@@ -14,6 +14,7 @@ mod entries;
 mod merge;
 mod prune;
 mod set;
+mod takeover;
 mod validate;
 mod versions;
 
@@ -31,6 +32,7 @@ use crate::world::format_time;
 use compare::{Changes, compare, field_set};
 use entries::{Entry, Operation, decode, encode};
 use prune::prune;
+pub use takeover::{drop_duplicates, restore_duplicates, take_over_client_side};
 use versions::Other;
 
 /// The most entries of plain updates kept; older ones are merged.

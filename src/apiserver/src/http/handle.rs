@@ -315,7 +315,7 @@ impl Api {
         if body.is_end_stream() {
             return Ok((Bytes::new(), memory));
         }
-        let (limit, timeout) = (self.options.body_limit_bytes, self.options.body_timeout);
+        let (limit, timeout) = (self.options.body_limit(parts.uri.path()), self.options.body_timeout);
         let upload = self.body_memory.uploads.reservation(user);
         match body::read(&parts.headers, std::mem::take(body), limit, timeout, upload).await {
             Ok(bytes) if memory.grow(bytes.len()) => Ok((bytes, memory)),
@@ -476,7 +476,7 @@ impl Call {
         if !utf16_yaml && std::str::from_utf8(&self.body).is_err() {
             return Err(StatusError::bad_request("the body of the request is not valid UTF-8"));
         }
-        let limits = Limits { max_bytes: api.options.body_limit_bytes, ..Limits::default() };
+        let limits = Limits { max_bytes: api.options.body_limit(self.uri.path()), ..Limits::default() };
         match format {
             BodyFormat::Json | BodyFormat::Protobuf => decode_json_within(&self.body, limits, &budget),
             BodyFormat::Yaml => decode_yaml_within(&self.body, limits, &budget),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use barque_api::patch;
 use barque_api::resource::split_api_version;
 use barque_api::schema::TypeDef;
-use barque_api::{FieldError, Object, StatusError};
-use barque_store::{Record, Snapshot};
+use barque_api::{FieldError, Object, StatusError, managed};
+use barque_store::Snapshot;
 use serde_json::{Value, json};
 
 use super::execute::Planned;
@@ -73,7 +73,7 @@ impl Pipeline {
         let storage = self.storage_target(target);
         let written = self
             .execute(context, &storage, &mut |snapshot, notes| {
-                self.plan_intent(context, target, door, snapshot, notes, &intent, is_named)
+                self.plan_intent(context, target, door, snapshot, notes, &intent, Manner::Plain { is_named })
             })
             .await;
         let mut written = written.map_err(|error| error.after_warnings(&warnings))?;
@@ -91,17 +91,19 @@ impl Pipeline {
         snapshot: &Snapshot,
         notes: &Notes,
         intent: &Object,
-        is_named: bool,
+        manner: Manner<'_>,
     ) -> Result<Planned, StatusError> {
         let storage = self.storage_target(target);
         match snapshot.get(&storage.key()) {
             Some(record) => {
                 meta::check_patch_lock(context, target, intent, record)?;
-                self.plan_apply(context, target, &storage, door, snapshot, notes, record, intent)
+                let old = Self::current(context, &storage.resource, record)?;
+                let new = self.merged(context, target, door, Some(&as_named(target, &old)), intent, manner)?;
+                self.plan_change_as(context, &storage, door, snapshot, notes, record, &old, new, Ownership::Settled)
             }
             None if door == Door::Main => {
                 self.authorize_target(context, "create", target, "")?;
-                if !is_named {
+                if matches!(manner, Manner::Plain { is_named: false }) {
                     // Only what is there has a name that need not be said.
                     return Err(meta::unnamed(target));
                 }
@@ -111,31 +113,45 @@ impl Pipeline {
                         intent.uid()
                     )));
                 }
-                let new = model::apply(context, &target.resource, None, intent, door, context.memo.now(&self.world))?;
-                let new = stored(&target.resource, new);
+                let new = self.merged(context, target, door, None, intent, manner)?;
                 self.plan_create(context, &storage, snapshot, notes, new, Ownership::Settled)
             }
             None => Err(target.not_found()),
         }
     }
 
-    fn plan_apply(
+    /// The result of an apply, as it is stored.
+    fn merged(
         &self,
         context: &RequestContext,
         target: &Target,
-        storage: &Target,
         door: Door,
-        snapshot: &Snapshot,
-        notes: &Notes,
-        record: &Record,
+        live: Option<&Object>,
         intent: &Object,
-    ) -> Result<Planned, StatusError> {
-        let old = Self::current(context, &storage.resource, record)?;
-        let current = as_named(target, &old);
-        let new = model::apply(context, &target.resource, Some(&current), intent, door, context.memo.now(&self.world))?;
-        let new = stored(&target.resource, new);
-        self.plan_change_as(context, storage, door, snapshot, notes, record, &old, new, Ownership::Settled)
+        manner: Manner<'_>,
+    ) -> Result<Object, StatusError> {
+        let (row, now) = (&target.resource, context.memo.now(&self.world));
+        let Manner::LikeKubectl { with_duplicates } = manner else {
+            return Ok(stored(row, model::apply(context, row, live, intent, door, now)?));
+        };
+        let taken = live.and_then(|live| managed::take_over_client_side(live, &context.field_manager));
+        let mut new = model::apply(context, row, taken.as_ref().or(live), intent, door, now)?;
+        if let Some((whole, shape)) = with_duplicates.zip(crate::shape::shape(row)) {
+            managed::restore_duplicates(&mut new, whole, shape);
+            model::check(context, row, &mut new)?;
+        }
+        Ok(stored(row, new))
     }
+}
+
+/// Which kind of server-side apply.
+#[derive(Clone, Copy)]
+pub(super) enum Manner<'a> {
+    /// As the API defines it. `is_named`: the body has the object's name.
+    Plain { is_named: bool },
+    /// It takes over from client-side apply, and accepts the same. `with_duplicates` is the whole configuration,
+    /// if its lists had to lose elements.
+    LikeKubectl { with_duplicates: Option<&'a Object> },
 }
 
 /// Applies a patch other than server-side apply. As upstream, a strategic merge patch

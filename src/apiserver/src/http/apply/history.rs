@@ -1,7 +1,7 @@
 //! `GET /barque/v1/releases/NAMESPACE[/NAME]`: the revisions of releases.
 //!
 //! The route needs no permission of its own. It shows a revision to whoever applied it or may
-//! read all of its objects, and never shows their contents.
+//! read all of its objects.
 
 use axum::body::Body;
 use barque_api::{Reason, StatusError};
@@ -9,11 +9,12 @@ use barque_store::Snapshot;
 use http::Response;
 use serde_json::{Value, json};
 
+use super::options::switch;
 use crate::auth::User;
 use crate::http::Api;
 use crate::http::handle::Call;
 use crate::pipeline::Consistency;
-use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, WORKLOADS, health};
+use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, has_health, health};
 
 impl Api {
     pub(super) async fn release_history(
@@ -41,6 +42,16 @@ impl Api {
             }
             if wanted.is_some() {
                 item["workloads"] = json!(workloads(&snapshot, release, self.pipeline.world().now().as_second()));
+                item["objects"] = json!(release.objects);
+                if switch(&call.query, "changes")? {
+                    let contents = release.contents(&snapshot).ok_or_else(|| {
+                        StatusError::expired(format!(
+                            "the changes of revision {} are not in the history",
+                            release.revision
+                        ))
+                    })?;
+                    item["changes"] = json!(self.release_changes(&call.user, release, contents).await);
+                }
                 return self.plain_document(call, &item);
             }
             items.push(item);
@@ -98,6 +109,6 @@ fn workloads(snapshot: &Snapshot, release: &Release, now: i64) -> Vec<Value> {
         };
         json!({"name": member.display, "state": state, "message": message})
     };
-    let is_watched = |member: &&Member| member.applied && WORKLOADS.contains(&member.storage.as_str());
+    let is_watched = |member: &&Member| member.applied && has_health(&member.storage);
     release.objects.iter().filter(is_watched).map(state).collect()
 }

@@ -3,6 +3,7 @@
 //! The routes need no permission of their own and grant none: each object is
 //! authorized and audited as if it were applied alone.
 
+mod changes;
 mod history;
 mod options;
 mod rollback;
@@ -12,12 +13,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::budget::{Budget, no_memory};
-use barque_api::manifest::{self, MAX_OBJECTS};
+use barque_api::manifest::{self, APPLY_PATH, MAX_OBJECTS};
 use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
 use barque_api::{Reason, StatusError};
-use barque_routes::releases::{self, Apply, ListReleases, ListRevisions, RollBack};
+use barque_routes::releases::{self, Apply, ListReleases, ListRevisions, Remove, RollBack};
 use barque_routes::{Right, Route as _, Spec};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
@@ -31,12 +32,13 @@ use super::respond::json_response;
 use crate::audit::{self, Trail};
 use crate::auth::{Attributes, User, impersonate};
 use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded};
+use crate::pipeline::releases::Asked;
 use crate::pipeline::{Consistency, Permission, RequestContext};
 use options::{ReleaseOptions, refuse_unknown};
 use trails::Trails;
 
 /// A misspelt `dryRun` must not commit, so other parameters are refused.
-const PARAMETERS: [&str; 12] = [
+const PARAMETERS: [&str; 14] = [
     "fieldManager",
     "namespace",
     "dryRun",
@@ -45,6 +47,8 @@ const PARAMETERS: [&str; 12] = [
     "timeout",
     "pretty",
     "release",
+    "releaseNamespace",
+    "defaultName",
     "rollbackOnFailure",
     "prune",
     "healthTimeout",
@@ -76,6 +80,10 @@ impl Api {
             let RollBack { namespace, name, .. } = RollBack::decode(&parameters, &call.body)?;
             return self.roll_back(call, caller, &namespace, &name).await;
         }
+        if let Some(parameters) = matches(Remove::SPEC) {
+            let Remove { namespace, name, .. } = Remove::decode(&parameters, &call.body)?;
+            return self.remove(call, caller, &namespace, &name).await;
+        }
         let parameters = matches(ListRevisions::SPEC).or_else(|| matches(ListReleases::SPEC));
         let ListRevisions { namespace, name } =
             ListRevisions::decode(&parameters.ok_or_else(method_not_allowed)?, &call.body)?;
@@ -103,8 +111,11 @@ impl Api {
             items.push(item);
         }
         let mut intent = None;
-        if let Some(ReleaseOptions { name, policy, waits, prune }) = release {
-            let intent = intent.insert(Intent::new(&request, &items, namespace, &name, policy, waits));
+        if let Some(ReleaseOptions { name, namespace: home, is_default, policy, waits, prune }) = release {
+            let mut asked = Asked::default();
+            (asked.name, asked.is_default, asked.namespace, asked.context) =
+                (&name, is_default, home.as_deref(), namespace);
+            let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?);
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }
@@ -166,7 +177,7 @@ impl Api {
             "application/json" => (vec![call.decode(BodyFormat::Json, self)?], true),
             "" | "application/yaml" | "application/apply-patch+yaml" => {
                 let reserve = |bytes: usize| call.memory.grow(bytes);
-                let limits = Limits { max_bytes: self.options.body_limit_bytes, ..Limits::default() };
+                let limits = Limits { max_bytes: self.options.body_limit(APPLY_PATH), ..Limits::default() };
                 (decode_yaml_documents_within(&call.body, limits, &Budget::pooled(&reserve))?, false)
             }
             _ => return Err(unsupported("application/json, application/yaml")),

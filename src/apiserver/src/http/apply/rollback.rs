@@ -1,4 +1,4 @@
-//! `POST /barque/v1/releases/NAMESPACE/NAME/rollback`: undoes revisions in one transaction.
+//! `POST /barque/v1/releases/NAMESPACE/NAME/rollback` and `/remove`, each in one transaction.
 
 use axum::body::Body;
 use barque_api::StatusError;
@@ -13,7 +13,28 @@ use crate::pipeline::Consistency;
 
 const PARAMETERS: [&str; 5] = ["revision", "to", "dryRun", "timeout", "pretty"];
 
+fn revision(call: &Call, parameter: &str) -> Result<u64, StatusError> {
+    number(&call.query, parameter, 0..=u64::from(u32::MAX))?
+        .ok_or_else(|| StatusError::bad_request(format!("the query parameter {parameter} is required")))
+}
+
 impl Api {
+    pub(super) async fn remove(
+        &self,
+        call: &Call,
+        caller: &Caller,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Response<Body>, StatusError> {
+        refuse_unknown(&call.query, &["revision", "dryRun", "timeout", "pretty"])?;
+        let latest = revision(call, "revision")?;
+        let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
+        let request = call.writer("PatchOptions", true)?;
+        self.pipeline.snapshot(Consistency::Linearizable).await?;
+        let (items, intent) = self.pipeline.prepare_removal(&request, namespace, name, latest).await?;
+        self.commit_items(call, caller, &accepted, &request, items, Some(&intent)).await
+    }
+
     pub(super) async fn roll_back(
         &self,
         call: &Call,
@@ -22,11 +43,7 @@ impl Api {
         name: &str,
     ) -> Result<Response<Body>, StatusError> {
         refuse_unknown(&call.query, &PARAMETERS)?;
-        let revision = |parameter: &str| {
-            number(&call.query, parameter, 0..=u64::from(u32::MAX))?
-                .ok_or_else(|| StatusError::bad_request(format!("the query parameter {parameter} is required")))
-        };
-        let (latest, to) = (revision("revision")?, revision("to")?);
+        let (latest, to) = (revision(call, "revision")?, revision(call, "to")?);
         let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
         let request = call.writer("PatchOptions", true)?;
         self.pipeline.snapshot(Consistency::Linearizable).await?;

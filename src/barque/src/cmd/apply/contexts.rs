@@ -10,6 +10,7 @@ use barque_process::{err, out};
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
+use super::first::First;
 use super::request::{Request, Watch};
 use super::sources::{Manifests, Sources};
 use crate::cmd::output::Output;
@@ -56,6 +57,7 @@ impl State {
             ApplyError::Release(ReleaseError::Failed { .. }) if changed => Self::NotRolledBack,
             ApplyError::Release(ReleaseError::Failed { .. } | ReleaseError::Unsupported)
             | ApplyError::Rejected { .. }
+            | ApplyError::FirstJob { .. }
             | ApplyError::Unsupported
             | ApplyError::Call(CallError::Http { .. } | CallError::Refused { code: 400..500 | 503 | 507, .. }) => {
                 Self::NotApplied
@@ -119,11 +121,13 @@ async fn roll_out(steps: &mut [Step<'_>], request: Request<'_>) -> Result<(), Ap
 impl<'a> Step<'a> {
     async fn check(cluster: &'a Cluster, sources: &mut Sources, request: Request<'_>) -> Result<Self, ApplyError> {
         let manifests = sources.manifests(Some(&cluster.remote)).await?;
-        let preview = Request { dry_run: true, ..request }.apply(cluster, &manifests).await?;
+        let checkable = First { cluster, manifests: &manifests, request }.checkable().await?;
+        let preview = Request { dry_run: true, ..request }.apply(cluster, &checkable).await?;
         Ok(Self { cluster, manifests, preview, state: State::NotApplied, changed: None })
     }
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
+        First { cluster: self.cluster, manifests: &self.manifests, request }.run().await?;
         let applied = request.apply(self.cluster, &self.manifests).await?;
         err!("{}", applied.lines(&self.cluster.prefix));
         let changes = !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged");
@@ -165,12 +169,15 @@ impl<'a> Step<'a> {
             return None;
         }
         if let Some(id) = self.changed.as_ref().filter(|_| self.state != State::Superseded) {
+            if id.revision == 1 {
+                return Some(self.cluster.command(&["remove", &id.name, "-n", &id.namespace]));
+            }
             let to = id.revision.saturating_sub(1).to_string();
             return Some(self.cluster.command(&["rollback", &id.name, "-n", &id.namespace, "--to", &to]));
         }
         let mut words = vec!["history", request.release(&self.manifests)];
         if let Some(recorded) = &self.preview.release {
-            words.extend(["-n", recorded.id.namespace.as_str()]);
+            words = vec!["history", &recorded.id.name, "-n", &recorded.id.namespace];
         }
         Some(self.cluster.command(&words))
     }

@@ -12,6 +12,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use similar::TextDiff;
 
+use super::first::First;
 use super::request::{Request, RequestArgs, Watch};
 use super::sources::{SourceArgs, Sources};
 use crate::cmd::release::cluster::Cluster;
@@ -49,6 +50,7 @@ pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
     let mut output = String::new();
     for cluster in &clusters {
         let manifests = sources.manifests(Some(&cluster.remote)).await?;
+        let manifests = First { cluster, manifests: &manifests, request }.checkable().await?;
         let applied = request.apply(cluster, &manifests).await?;
         for item in applied.items {
             output.push_str(&diff(&cluster.prefix, item));

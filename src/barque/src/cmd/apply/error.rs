@@ -46,6 +46,8 @@ pub enum ApplyError {
     Unrecorded,
     #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]
     UnknownOutcome { key: String },
+    #[error("{job} {outcome}. The rest of the release was not applied; see `{logs}`")]
+    FirstJob { job: String, outcome: String, logs: String },
     #[error("no cluster was changed: {context}")]
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]

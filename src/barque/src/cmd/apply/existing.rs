@@ -1,10 +1,11 @@
 //! Reads what a cluster holds of a Compose project, so that applying it again keeps its data and repeats no Job.
 
+use barque_admin::call::Options;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_compose::{Conversion, Existing, PER_NODE_VOLUMES, holds_data};
 use barque_process::errln;
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Makes no request for a project without claims, host paths and Jobs.
 pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, RemoteError> {
@@ -23,6 +24,22 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, 
         existing.jobs = staying.filter_map(|job| job["name"].as_str()).map(str::to_owned).collect();
     }
     Ok(existing)
+}
+
+/// Whether the user may not apply a Namespace that exists, as its own administrator may not.
+pub async fn is_given(remote: &Remote, namespace: &str) -> Result<bool, RemoteError> {
+    let attributes = json!({"verb": "patch", "resource": "namespaces", "name": namespace, "namespace": namespace});
+    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+                        "spec": {"resourceAttributes": attributes}});
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    let review = remote.json_with(Method::POST, path, Some(&review), Options::DEFAULT.repeatable()).await;
+    if !review.is_ok_and(|review| review["status"]["allowed"] == false) {
+        return Ok(false);
+    }
+    match remote.json(Method::GET, &format!("/api/v1/namespaces/{namespace}"), None).await {
+        Err(RemoteError::Refused { code: 403 | 404, .. }) => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 async fn read_data(

@@ -6,6 +6,7 @@ pub mod diff;
 mod error;
 mod existing;
 mod files;
+mod first;
 mod project;
 mod request;
 mod sources;
@@ -22,6 +23,7 @@ use crate::cmd::output::Output;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::wait;
 use error::ApplyError;
+use first::First;
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
 
@@ -43,7 +45,7 @@ pub struct ApplyArgs {
     /// Show the rollout's progress, and fail unless the release becomes healthy. Implied by --context A,B.
     #[arg(long)]
     wait: bool,
-    /// How long the workloads may take to become healthy [default: 5m].
+    /// How long the workloads may take to become healthy, and the Jobs that run first to complete [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     timeout: Option<u64>,
     /// How long they must stay healthy [default: 15s].
@@ -115,7 +117,13 @@ async fn apply(
     request: Request<'_>,
     format: Format,
 ) -> Result<(), ApplyError> {
-    let mut response = request.send(cluster, manifests).await?;
+    let first = First { cluster, manifests, request };
+    let mut response = if request.dry_run {
+        request.send(cluster, &first.checkable().await?).await?
+    } else {
+        first.run().await?;
+        request.send(cluster, manifests).await?
+    };
     if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
         diff::mask_previous(json);
         outln!("{json:#}");

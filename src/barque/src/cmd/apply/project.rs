@@ -90,7 +90,12 @@ impl Project {
         if let Some(remote) = remote {
             options.existing = existing::read(remote, &self.draft).await?;
         }
-        let conversion = convert_with(&self.input, &self.directory, &options)?;
+        let mut conversion = convert_with(&self.input, &self.directory, &options)?;
+        if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
+            && existing::is_given(remote, &conversion.converted.namespace).await?
+        {
+            conversion.converted.objects.retain(|object| object["kind"] != "Namespace");
+        }
         for warning in &conversion.converted.warnings {
             if self.warned.insert(warning.clone()) {
                 errln!("Warning: {warning}");

@@ -1,5 +1,7 @@
 //! One request to `/barque/v1/apply`.
 
+use std::time::Duration;
+
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::routes::releases::{Applied, Apply};
 use barque_process::errln;
@@ -19,18 +21,25 @@ const DEFAULT_TIMEOUT_SECONDS: u64 = 300;
 /// How the objects are applied.
 #[derive(Debug, Default, Args)]
 pub struct RequestArgs {
-    /// Take over fields that another field manager owns.
+    /// Take over fields that another field manager owns, and objects of another release.
     #[arg(long)]
     force_conflicts: bool,
     /// Field manager of the applied fields. The default does not conflict with kubectl apply.
     #[arg(long, default_value = "kubectl", value_name = "NAME")]
     field_manager: String,
-    /// Name of the release [default: the Compose project's, or that of the first file or directory].
-    #[arg(long, value_name = "NAME", value_parser = dns_label)]
-    release: Option<String>,
+    /// Name of the release, unless one has these objects [default: the Compose project's, or that of the first file or directory].
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = release_name)]
+    release: Option<(Option<String>, String)>,
     /// Delete the release's objects that the files no longer have, except those that hold data.
     #[arg(long)]
     prune: bool,
+}
+
+fn release_name(text: &str) -> Result<(Option<String>, String), &'static str> {
+    match text.split_once('/') {
+        Some((namespace, name)) => Ok((Some(dns_label(namespace)?), dns_label(name)?)),
+        None => Ok((None, dns_label(text)?)),
+    }
 }
 
 /// How the leader watches the release.
@@ -40,6 +49,12 @@ pub struct Watch {
     pub wait: bool,
     pub timeout_seconds: Option<u64>,
     pub stable_seconds: Option<u64>,
+}
+
+impl Watch {
+    pub fn timeout(self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).min(u32::MAX.into()))
+    }
 }
 
 /// What all requests of a command have in common.
@@ -57,7 +72,12 @@ pub type Response = Result<Reply<Applied>, CallError>;
 
 impl Request<'_> {
     pub fn release<'a>(&'a self, manifests: &'a Manifests) -> &'a str {
-        self.args.release.as_deref().or(manifests.project.as_deref()).unwrap_or(&manifests.stem)
+        self.args
+            .release
+            .as_ref()
+            .map(|(_, name)| name.as_str())
+            .or(manifests.project.as_deref())
+            .unwrap_or(&manifests.stem)
     }
 
     /// The parameters that masters without releases refuse.
@@ -75,7 +95,7 @@ impl Request<'_> {
             parameters.push(("healthTimeout", watch.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).to_string()));
             let stable = watch.stable_seconds.or(manifests.rollback);
             parameters.extend(stable.map(|seconds| ("stableFor", seconds.to_string())));
-        } else if watch.timeout_seconds.is_some() || watch.stable_seconds.is_some() {
+        } else if (watch.timeout_seconds.is_some() && !manifests.has_first_jobs()) || watch.stable_seconds.is_some() {
             return Err(ApplyError::NothingToTime);
         }
         Ok(parameters)
@@ -83,7 +103,28 @@ impl Request<'_> {
 
     /// Sends it. A cluster that has no releases gets a plain apply, unless the user relies on them.
     pub async fn send(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
-        let response = self.post(cluster, manifests, &self.release_parameters(manifests)?).await?;
+        let mut parameters = self.release_parameters(manifests)?;
+        if let Some((Some(namespace), _)) = &self.args.release {
+            parameters.push(("releaseNamespace", namespace.clone()));
+        } else if self.args.release.is_none() && manifests.project.is_none() {
+            let response = self
+                .post(cluster, manifests, &[&parameters[..], &[("defaultName", "true".to_owned())]].concat())
+                .await?;
+            // Masters of 0.2.0 go by the name alone.
+            if !matches!(response, Err(CallError::TooOld { code: 400, .. })) {
+                return self.fall_back(cluster, manifests, response).await;
+            }
+        }
+        let response = self.post(cluster, manifests, &parameters).await?;
+        self.fall_back(cluster, manifests, response).await
+    }
+
+    async fn fall_back(
+        &self,
+        cluster: &Cluster,
+        manifests: &Manifests,
+        response: Response,
+    ) -> Result<Response, ApplyError> {
         let is_old = matches!(response, Err(CallError::TooOld { code: 400, .. }));
         let is_unwatched =
             matches!(&response, Err(CallError::Refused { code: 409, message, .. }) if message.starts_with(UNWATCHED));
@@ -106,7 +147,8 @@ impl Request<'_> {
         read(self.send(cluster, manifests).await?, cluster, manifests)
     }
 
-    async fn post(
+    /// With these parameters about its release; without any it is not recorded.
+    pub async fn post(
         &self,
         cluster: &Cluster,
         manifests: &Manifests,
@@ -124,7 +166,9 @@ impl Request<'_> {
         options.extend(release.iter().map(|(name, value)| (*name, value.as_str())));
         let options = options.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let body = json!({"apiVersion": "v1", "kind": "List", "items": manifests.objects});
-        match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(self.key)).await {
+        // Two contexts may be one cluster.
+        let key = cluster.position.map_or(self.key.to_owned(), |position| format!("{}-{position}", self.key));
+        match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(&key)).await {
             Err(error) if error.is_outcome_unknown() && !self.dry_run => {
                 errln!("warning: {}", barque_process::errors::chain(&error));
                 Err(ApplyError::UnknownOutcome { key: self.key.to_owned() })

@@ -1,10 +1,11 @@
 //! Reads the files of `barque apply`: manifests as they are, Compose files converted.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use barque_admin::remote::Remote;
-use barque_api::manifest;
+use barque_api::manifest::{self, RUN_FIRST};
 use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
 use barque_compose::is_compose;
@@ -18,6 +19,7 @@ use super::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_bounded};
 use super::project::{ComposeArgs, Project};
 
 const MAX_NAME_CHARS: usize = 63;
+const TTL: &str = "ttlSecondsAfterFinished";
 
 /// Which objects.
 #[derive(Debug, Args)]
@@ -51,7 +53,68 @@ pub struct Manifests {
     pub stem: String,
 }
 
+/// Whether it is a Job that completes before the rest is applied.
+pub fn is_first_job(object: &Value) -> bool {
+    object["apiVersion"] == "batch/v1" && object["kind"] == "Job" && manifest::runs_first(object)
+}
+
 impl Manifests {
+    pub fn has_first_jobs(&self) -> bool {
+        self.objects.iter().any(is_first_job)
+    }
+
+    /// With the objects at some positions.
+    pub fn only(&self, stays: impl Fn(usize) -> bool) -> Self {
+        let all = self.objects.iter().zip(&self.origins).enumerate().filter(|(index, _)| stays(*index));
+        let (objects, origins) = all.map(|(_, (object, origin))| (object.clone(), origin.clone())).unzip();
+        let Self { namespace, project, rollback, stem, .. } = self;
+        Self {
+            objects,
+            origins,
+            namespace: namespace.clone(),
+            project: project.clone(),
+            rollback: *rollback,
+            stem: stem.clone(),
+        }
+    }
+
+    /// Helm's hooks for deletions, rollbacks and tests must not run at an apply.
+    fn without_other_hooks(&self) -> Self {
+        self.only(|index| {
+            let (object, file) = (&self.objects[index], &self.origins[index]);
+            let Some(hooks) = object["metadata"]["annotations"]["helm.sh/hook"].as_str() else { return true };
+            let applies =
+                hooks.split(',').any(|hook| ["-install", "-upgrade"].iter().any(|end| hook.trim().ends_with(end)));
+            if !applies {
+                errln!(
+                    "Warning: {file}: {} is left out, because it is a hook for {hooks:?}",
+                    object["metadata"]["name"]
+                );
+            }
+            applies
+        })
+    }
+
+    /// Of an object that the files have twice, the later one counts, as with kubectl.
+    fn without_repeats(&self, context: &str) -> Self {
+        let (mut last, mut repeats) = (BTreeMap::new(), Vec::new());
+        for (index, object) in self.objects.iter().enumerate() {
+            let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).filter(|it| !it.is_empty());
+            let (Some(version), Some(kind), Some(name)) = (text("/apiVersion"), text("/kind"), text("/metadata/name"))
+            else {
+                continue;
+            };
+            let name = manifest::describe(version, kind, name);
+            let namespace = text("/metadata/namespace").or(self.namespace.as_deref()).unwrap_or(context);
+            if let Some(earlier) = last.insert((namespace, name.clone()), index) {
+                let (file, other) = (&self.origins[index], &self.origins[earlier]);
+                errln!("Warning: {file}: {name}: already defined in {other}; the later one is applied");
+                repeats.push(earlier);
+            }
+        }
+        self.only(|index| !repeats.contains(&index))
+    }
+
     fn add(&mut self, origin: &str, objects: Vec<Value>) {
         self.objects.extend(objects);
         self.origins.resize(self.objects.len(), origin.to_owned());
@@ -67,6 +130,7 @@ pub struct Sources {
 impl Sources {
     pub fn read(args: &SourceArgs) -> Result<Self, ApplyError> {
         let (mut manifests, compose) = read_files(args)?;
+        manifests = manifests.without_other_hooks();
         let project = Project::convert(&args.compose, args.namespace.clone(), &compose)?;
         if manifests.objects.is_empty() && project.is_none() {
             return Err(ApplyError::Empty);
@@ -80,7 +144,25 @@ impl Sources {
             }
         }
         manifests.namespace.clone_from(&args.namespace);
-        manifests.stem = release_name(args.filename.first().map_or(Path::new(STDIN), PathBuf::as_path));
+        manifests.stem = args.filename.iter().map(|path| release_name(path)).min().unwrap_or_default();
+        for (object, path) in manifests.objects.iter_mut().zip(&manifests.origins) {
+            if object["metadata"]["annotations"].get(RUN_FIRST).is_some_and(|value| value != "true" && value != "false")
+            {
+                return Err(ApplyError::File {
+                    path: path.clone(),
+                    problem: format!("{RUN_FIRST} must be \"true\" or \"false\""),
+                });
+            }
+            if object["kind"] == "Pod" && manifest::runs_first(object) {
+                return Err(ApplyError::File {
+                    path: path.clone(),
+                    problem: "a Pod cannot run first; make it a Job".to_owned(),
+                });
+            }
+            if is_first_job(object) && object["spec"].as_object_mut().and_then(|it| it.remove(TTL)).is_some() {
+                errln!("Warning: {path}: {TTL} is left out, because a Job that is gone would run again");
+            }
+        }
         Ok(Self { manifests, project })
     }
 
@@ -91,7 +173,7 @@ impl Sources {
 
     /// The objects for a cluster. Those of a Compose project depend on where its data is.
     pub async fn manifests(&mut self, remote: Option<&Remote>) -> Result<Manifests, ApplyError> {
-        let mut manifests = self.manifests.clone();
+        let mut manifests = self.manifests.without_repeats(remote.map_or("", Remote::namespace));
         if let Some(project) = &mut self.project {
             let conversion = project.convert_for(remote).await?;
             manifests.add(&project.origin, conversion.converted.objects);
@@ -142,8 +224,8 @@ fn read_files(args: &SourceArgs) -> Result<(Manifests, Vec<(PathBuf, String)>), 
                 continue;
             }
             for (document, number) in documents.into_iter().zip(1_usize..) {
-                if let Some(duplicate) = document.duplicates.first() {
-                    return Err(unreadable(&path, duplicate));
+                for duplicate in &document.duplicates {
+                    errln!("Warning: {}: {duplicate}; the later value counts", label(&path));
                 }
                 if !document.value["kind"].is_string() {
                     let why =

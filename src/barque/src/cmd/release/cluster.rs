@@ -10,6 +10,8 @@ pub struct Cluster {
     pub remote: Remote,
     /// `CONTEXT: ` if the command has several clusters, and otherwise empty.
     pub prefix: String,
+    /// Among several.
+    pub position: Option<usize>,
     args: RemoteArgs,
 }
 
@@ -26,7 +28,7 @@ pub enum ContextsError {
 
 impl Cluster {
     pub fn open(args: &RemoteArgs) -> Result<Self, RemoteError> {
-        Ok(Self { remote: Remote::open(args)?, prefix: String::new(), args: args.clone() })
+        Ok(Self { remote: Remote::open(args)?, prefix: String::new(), position: None, args: args.clone() })
     }
 
     /// The clusters of `--context a,b,c`; at least one. If a context has that whole name, it is the only one.
@@ -44,7 +46,7 @@ impl Cluster {
                 return Err(ContextsError::Duplicate(name.to_owned()));
             }
             let cluster = Self::open(&RemoteArgs { context: Some(name.to_owned()), ..args.clone() })?;
-            clusters.push(Self { prefix: format!("{name}: "), ..cluster });
+            clusters.push(Self { prefix: format!("{name}: "), position: Some(clusters.len()), ..cluster });
         }
         Ok(clusters)
     }

@@ -13,6 +13,18 @@ pub enum ReleaseError {
     Unsupported,
     #[error("namespace {namespace} has no release {name} that you may read; pass -n, or see `barque history`")]
     NoRelease { namespace: String, name: String },
+    #[error("this master is too old for this command; upgrade all masters")]
+    TooOld,
+    #[error("the release has no workload {name}; it has: {known}")]
+    NoWorkload { name: String, known: String },
+    #[error("{0} logs could not be read")]
+    Unread(usize),
+    #[error("no response: either all objects were removed or none; see `barque history`")]
+    UnknownRemoval,
+    #[error(
+        "revision 1 is the first: `--to 0` restores what it took over, and `barque remove` deletes the application"
+    )]
+    OnlyRevision,
     #[error("no revision in the history changed anything")]
     NothingToUndo,
     #[error("the newest revision is {newest}; --to must be lower")]

@@ -1,8 +1,13 @@
-//! `barque history` and `barque rollback`, and what `barque apply` shares with them.
+//! The commands about a release, and what `barque apply` shares with them.
 
 pub mod api;
 pub mod cluster;
 pub mod error;
+pub mod exec;
 pub mod history;
+pub mod logs;
+mod objects;
+pub mod ps;
+pub mod remove;
 pub mod rollback;
 pub mod wait;

@@ -63,6 +63,7 @@ fn choose(revisions: &[Revision], to: Option<u64>) -> Result<(&RevisionId, u64),
     let last = last.ok_or(ReleaseError::NothingToUndo)?;
     match last.undoes {
         Some(undone) => Err(ReleaseError::AlreadyUndone { revision: last.id.revision, undone }),
+        None if last.id.revision == 1 => Err(ReleaseError::OnlyRevision),
         None => Ok((newest, last.id.revision.saturating_sub(1))),
     }
 }
@@ -84,7 +85,7 @@ mod tests {
     #[test]
     fn the_newest_change_is_undone_unless_it_is_a_rollback() {
         assert_eq!(chosen(&[(3, None), (1, None), (0, None)], None).unwrap(), (3, 1));
-        assert_eq!(chosen(&[(3, None)], None).unwrap(), (1, 0));
+        assert!(matches!(chosen(&[(3, None), (0, None)], None), Err(ReleaseError::OnlyRevision)));
         assert!(matches!(chosen(&[(0, None)], None), Err(ReleaseError::NothingToUndo)));
         let undone = [(3, None), (1, None), (1, Some(2))];
         assert!(matches!(chosen(&undone, None), Err(ReleaseError::AlreadyUndone { revision: 3, undone: 2 })));

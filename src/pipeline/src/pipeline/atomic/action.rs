@@ -1,7 +1,7 @@
 //! Items that no client sent: deletions by pruning, and the objects of a rollback. They are decided
 //! while planning, so each attempt sees the object that its precondition names.
 
-use barque_api::{Object, StatusError};
+use barque_api::{Object, StatusError, crd};
 use serde_json::json;
 
 use super::stage::Stage;
@@ -87,18 +87,28 @@ impl Pipeline {
         let record = snapshot.get(key);
         let live = record.map(|record| Self::current(context, &target.resource, record)).transpose()?;
         let mut restored = match undo(steps, live.as_deref()) {
-            Undo::Nothing => return Ok(Plan::default()),
+            Undo::Nothing => {
+                // The history has only the name of a CRD.
+                if &*key.resource == crd::STORAGE && !was_created(steps) {
+                    *kept = protect::against_writing(&key.resource, &Object::default()).map(str::to_owned);
+                }
+                return Ok(Plan::default());
+            }
             Undo::Conflict(why) => {
                 *kept = Some(why);
                 return Ok(Plan::default());
             }
             Undo::Delete => {
+                *kept = live.and_then(|live| protect::against_undoing(&key.resource, &live)).map(str::to_owned);
+                if kept.is_some() {
+                    return Ok(Plan::default());
+                }
                 let uid = record.map_or("", |record| record.uid());
                 return self.plan_prune(context, address, stage, notes, uid, kept);
             }
             Undo::Write(value) => Object::from_value(value).unwrap_or_default(),
         };
-        if let Some(why) = protect::against_writing(&key.resource) {
+        if let Some(why) = protect::against_writing(&key.resource, &restored) {
             *kept = Some(why.to_owned());
             return Ok(Plan::default());
         }

@@ -11,16 +11,18 @@
 mod action;
 mod hold;
 mod order;
+mod ownership;
 mod recording;
 mod resolve;
 mod rollback;
+mod sparing;
 mod stage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use barque_api::quota::QUOTAS;
-use barque_api::{Object, Reason, Resource, StatusError, manifest};
+use barque_api::{Object, Reason, Resource, StatusError, managed, manifest};
 use barque_faults::Place;
 use barque_store::{EventKind, Key, Record, RememberedOutcome, RequestId, Revision, Txn, TxnOutcome};
 use serde_json::{Value, json};
@@ -32,7 +34,7 @@ pub use resolve::{Address, resolve};
 pub(crate) use stage::uncommitted;
 
 use super::execute::{Attempts, Plan, Planned, fenced, remaining};
-use super::patch::read_intent;
+use super::patch::{Manner, read_intent};
 use super::{Door, Fingerprint, Notes, Pipeline, RequestContext, Target, model, shown};
 use crate::admission::{ACCOUNTS, DEFAULT_ACCOUNT};
 use action::Action;
@@ -41,7 +43,10 @@ use stage::{Stage, holds};
 
 /// The stored size of all objects of a request. With their keys and conditions
 /// they stay below the limit of a Raft proposal.
-const MAX_STORED_BYTES: usize = 6 << 20;
+const MAX_STORED_BYTES: usize = 7 << 20;
+
+/// Of an error that is stored with a revision.
+const MAX_REASON_CHARS: usize = 300;
 
 /// What a request did to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +72,8 @@ pub struct Item {
     /// Of the latest plan.
     pub report: Report,
     action: Action,
+    /// Why it is not deleted after all.
+    spared: Option<String>,
 }
 
 /// What planning an object came to.
@@ -91,6 +98,7 @@ impl Item {
             context: request.for_one_operation(),
             report: Report::default(),
             action: Action::Apply,
+            spared: None,
         }
     }
 
@@ -182,6 +190,12 @@ impl Pipeline {
             }
             let mut stage = self.stage_all(items, &mut accounts, &mut deadline).await?;
             let is_rejected = items.iter().any(|item| item.error().is_some());
+            if let Some(intent) = intent.filter(|_| !is_rejected) {
+                let head = super::releases::read_head(&stage.base, &intent.namespace, &intent.name)?;
+                if sparing::spare(items, intent, head.as_ref(), &stage) {
+                    continue;
+                }
+            }
             let recorded = match intent {
                 Some(intent) if !is_rejected => self.record_release(request, items, intent, &mut stage).await,
                 _ => Ok(Recorded::default()),
@@ -293,8 +307,9 @@ impl Pipeline {
     ) -> Result<Plan, StatusError> {
         loop {
             let notes = Notes::default();
-            let mut kept = None;
+            let mut kept = item.spared.clone();
             let plan = match &item.action {
+                _ if kept.is_some() => Ok(Plan::default()),
                 Action::Apply => self.plan_item(item, address, stage, &notes),
                 Action::Prune { uid } => self.plan_prune(&item.context, address, stage, &notes, uid, &mut kept),
                 Action::Undo(steps) => self.plan_undo(&item.context, address, stage, &notes, steps, &mut kept),
@@ -312,7 +327,15 @@ impl Pipeline {
             }
             let questions = item.context.memo.take_open();
             if questions.is_empty() {
-                return plan;
+                return match plan {
+                    // An immutable field, or a webhook's objection, must not keep the rest from going back.
+                    Err(error) if matches!(item.action, Action::Undo(_)) && matches!(error.code(), 400 | 422) => {
+                        let why: String = error.message.chars().take(MAX_REASON_CHARS).collect();
+                        item.report.kept = Some(format!("it cannot go back: {why}"));
+                        Ok(Plan::default())
+                    }
+                    other => other,
+                };
             }
             let started = Instant::now();
             item.context.memo.resolve(&*self.caller, questions).await?;
@@ -331,11 +354,14 @@ impl Pipeline {
             notes.annotate("k8s.io/deprecated", "true");
         }
         let mut intent = read_intent(context, &target, &item.document)?;
+        let (whole, shape) = (intent.clone(), crate::shape::shape(row));
+        let has_duplicates = shape.is_some_and(|shape| managed::drop_duplicates(&mut intent, shape));
         notes.warn_all(model::check_intent(context, row, &mut intent)?);
         if !matches!(intent.resource_version(), "" | "0") && stage.snapshot.get(key).is_none() {
             return Err(target.conflict("metadata.resourceVersion is set, but the object does not exist"));
         }
-        match self.plan_intent(context, &target, Door::Main, &stage.snapshot, notes, &intent, true)? {
+        let manner = Manner::LikeKubectl { with_duplicates: has_duplicates.then_some(&whole) };
+        match self.plan_intent(context, &target, Door::Main, &stage.snapshot, notes, &intent, manner)? {
             Planned::Write(plan) => self.check_size(&plan).map(|()| plan),
             Planned::Unchanged(_) => Err(StatusError::internal("an apply was planned without a precondition")),
         }

@@ -1,15 +1,21 @@
 //! Adds the next revision of a release to a staged transaction, and finds what to prune.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
-use barque_api::{Reason, StatusError};
-use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId};
+use barque_api::{Object, Reason, StatusError, crd, managed, manifest};
+use barque_store::tables::DecodeError;
+use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId, Snapshot};
+use serde_json::json;
 
 use super::action::Action;
+use super::ownership::{Handover, Touched};
 use super::stage::Stage;
 use super::{Change, Item, MAX_STORED_BYTES, addresses};
 use crate::admission::NAMESPACES;
-use crate::pipeline::releases::protect::Protected;
+use crate::pipeline::releases::health::{Health, health, is_available};
+use crate::pipeline::releases::identity::{Asked, Identity, identify};
+use crate::pipeline::releases::protect::{JOBS, Protected, against_removing, is_lasting};
 use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, revert};
 use crate::pipeline::{Pipeline, RequestContext};
 
@@ -34,15 +40,23 @@ pub struct Intent {
     pub(super) based_on: Option<u64>,
     /// Objects that got no item, each with the reason.
     pub(super) kept: Vec<String>,
+    /// The same objects.
+    pub(super) held: Vec<Key>,
     pub(super) undoing: Option<Undoing>,
+    /// The request has only some objects of the release, and the others stay as they were applied.
+    pub(super) is_partial: bool,
+    /// Why it is not known which release is meant.
+    pub(super) ambiguity: Option<String>,
+    /// It prunes all objects.
+    pub(super) is_removal: bool,
+    /// The revision's first message.
+    pub(super) message: String,
 }
 
 /// What only a rollback records.
 #[derive(Debug)]
 pub(super) struct Undoing {
-    /// The revision that it returns to.
-    pub to: u64,
-    /// The members of that revision.
+    /// The members of the revision that it returns to.
     pub members: Vec<Member>,
     /// For the message of the revision that is undone.
     pub reason: String,
@@ -50,6 +64,7 @@ pub(super) struct Undoing {
 
 impl Intent {
     /// The release lives in the request's namespace if an object does, else in the first object's, else in `default`.
+    #[deprecated(since = "0.3.0", note = "depends on the order of the objects; use `Pipeline::intent`")]
     pub fn new(
         request: &RequestContext,
         items: &[Item],
@@ -69,6 +84,12 @@ impl Intent {
             waits,
             ..Self::default()
         }
+    }
+
+    /// Leaves an object alone without an item.
+    pub(super) fn keep(&mut self, member: &Member, why: &str) {
+        self.kept.push(format!("{}: {why}", member.display));
+        self.held.push(member.key());
     }
 
     pub(super) fn needs_watcher(&self) -> bool {
@@ -102,6 +123,49 @@ pub(super) fn forbidden(release: &Release) -> StatusError {
 }
 
 impl Pipeline {
+    /// The revision that an apply is to record. The caller has passed a read barrier.
+    pub fn intent(
+        &self,
+        request: &RequestContext,
+        items: &[Item],
+        asked: Asked<'_>,
+        policy: Policy,
+        waits: bool,
+    ) -> Result<Intent, StatusError> {
+        let keys: Vec<Key> = addresses(items).map(|address| address.key.clone()).collect();
+        let intent = Intent { field_manager: request.field_manager.to_string(), policy, waits, ..Intent::default() };
+        Ok(match identify(asked, &keys, &heads(&self.store.view().snapshot())?) {
+            Ok(Identity { namespace, name, is_partial }) => Intent { namespace, name, is_partial, ..intent },
+            Err(why) => Intent { ambiguity: Some(why), ..intent },
+        })
+    }
+
+    /// The items that delete all objects of a release but those that hold data, as a revision after `latest`.
+    pub async fn prepare_removal(
+        &self,
+        request: &RequestContext,
+        namespace: &str,
+        name: &str,
+        latest: u64,
+    ) -> Result<(Vec<Item>, Intent), StatusError> {
+        let Some(head) = releases::read_head(&self.store.view().snapshot(), namespace, name)? else {
+            return Err(StatusError::new(Reason::NotFound, format!("namespace {namespace:?} has no release {name:?}")));
+        };
+        let Release { namespace, name, field_manager, .. } = head;
+        let mut intent = Intent {
+            namespace,
+            name,
+            field_manager,
+            is_removal: true,
+            message: "removal".to_owned(),
+            ..Intent::default()
+        };
+        let mut items = Vec::new();
+        self.prune(request, &mut items, &mut intent).await?;
+        intent.based_on = Some(latest);
+        Ok((items, intent))
+    }
+
     /// Adds items that delete the release's earlier objects that the request lacks.
     pub async fn prune(
         &self,
@@ -127,8 +191,9 @@ impl Pipeline {
                 Some(protected) => protected,
                 none => none.insert(Protected::new(&snapshot, &self.registry(), &head.namespace, &head.name)?),
             };
-            match protected.reason(live) {
-                Some(why) => intent.kept.push(format!("{}: {why}", member.display)),
+            let has_run = || against_removing(&key.resource, &live.object_once()).filter(|_| intent.is_removal);
+            match protected.reason(live).or_else(has_run) {
+                Some(why) => intent.keep(member, why),
                 None => items.extend(self.item_for(request, member, Action::Prune { uid: member.uid.clone() })),
             }
         }
@@ -149,6 +214,12 @@ impl Pipeline {
             let why = format!("the newest revision of release {:?} is now {newest}; nothing was changed", intent.name);
             return Err(StatusError::new(Reason::Conflict, why));
         }
+        let contents: Vec<Changed> =
+            items.iter().filter_map(|item| changed(item, stage, &intent.field_manager)).collect();
+        let handover = handover(items, &contents, intent, head.as_ref(), stage, request.force)?;
+        if let Some(why) = &intent.ambiguity {
+            return intent.unrecorded(StatusError::new(Reason::Conflict, why.clone()));
+        }
         if let Some(head) = &head
             && !self.may_all(&request.user, "patch", head).await
         {
@@ -157,8 +228,6 @@ impl Pipeline {
         let Some(namespace) = stage.preview(&Key::new(NAMESPACES, "", intent.namespace.as_str())).1 else {
             return intent.unrecorded(StatusError::not_found("", NAMESPACES, &intent.namespace));
         };
-        let contents: Vec<Changed> =
-            items.iter().filter_map(|item| changed(item, stage, &intent.field_manager)).collect();
         let kept = items.iter().filter_map(|item| Some(format!("{}: {}", item.display(), item.report.kept.as_ref()?)));
         let is_deleted = |item: &&Item| item.report.plan.as_ref().is_some_and(|plan| !plan.ops.is_empty());
         let release = Release {
@@ -166,7 +235,7 @@ impl Pipeline {
             namespace_uid: namespace.uid().to_owned(),
             name: intent.name.clone(),
             field_manager: intent.field_manager.clone(),
-            message: intent.undoing.as_ref().map(|it| format!("rollback to revision {}", it.to)).unwrap_or_default(),
+            message: intent.message.clone(),
             revision: newest + 1,
             created: self.world.now().as_second(),
             user: Applier::from(&*request.user),
@@ -179,7 +248,20 @@ impl Pipeline {
             kept: intent.kept.iter().cloned().chain(kept).take(MAX_KEPT).collect(),
             pruned: items.iter().filter(|item| item.is_pruned()).filter(is_deleted).map(Item::display).collect(),
         };
-        stage_revision(intent, head, release, &contents, stage)
+        let mut recorded = stage_revision(intent, head, release, &contents, stage)?;
+        if recorded.created {
+            handover.stage(stage);
+            recorded.warnings.extend(handover.warnings);
+        }
+        let is_early = |item: &&Item| {
+            let is_new = |at: &super::Address| &*at.key.resource == JOBS && stage.base.get(&at.key).is_none();
+            !request.dry_run && manifest::runs_first(&item.document) && item.address.as_ref().is_ok_and(is_new)
+        };
+        let early = items.iter().filter(is_early).map(Item::display);
+        recorded
+            .warnings
+            .extend(early.map(|job| format!("{job} starts with the rest: only `barque apply` runs it first")));
+        Ok(recorded)
     }
 
     /// What a committed request recorded, according to the store: another copy of it may be the one that committed.
@@ -245,6 +327,8 @@ fn stage_revision(
                 warnings
                     .push(format!("revision {} was still being watched, and will not be rolled back", head.revision));
             }
+            // A failure of the next revision then goes back to this one, and no further.
+            head.policy.rollback &= !is_serving(&stage.base, &head, release.created);
             head.phase = Phase::Superseded;
             head.message = format!("superseded by revision {}", release.revision);
         }
@@ -278,6 +362,41 @@ fn stage_revision(
     Ok(Recorded { release: Some(release), created: true, warnings })
 }
 
+fn handover(
+    items: &[Item],
+    contents: &[Changed],
+    intent: &Intent,
+    head: Option<&Release>,
+    stage: &Stage,
+    force: bool,
+) -> Result<Handover, StatusError> {
+    let applied = items.iter().filter(|item| matches!(item.action, Action::Apply));
+    let live = applied.filter_map(|item| stage.base.get(&item.address.as_ref().ok()?.key));
+    let changed: HashSet<Key> = contents.iter().map(|it| it.member.key()).collect();
+    // An apply that is not recorded becomes no owner of what it leaves as it is.
+    let live = live.filter(|record| intent.ambiguity.is_none() || changed.contains(record.key()));
+    let applied: HashSet<&str> = live.map(|record| record.uid()).collect();
+    let mut others = if applied.is_empty() { Vec::new() } else { heads(&stage.base)? };
+    others.retain(|other| other.namespace != intent.namespace || other.name != intent.name);
+    Handover::new(&Touched { applied, changed }, head, others, force)
+}
+
+fn heads(snapshot: &Snapshot) -> Result<Vec<Release>, DecodeError> {
+    releases::read_heads(snapshot).into_iter().collect()
+}
+
+/// Whether a revision's application is up. Only with the first can no available Pod be an earlier one's.
+fn is_serving(snapshot: &Snapshot, head: &Release, now: i64) -> bool {
+    let members = head.objects.iter().filter(|member| member.applied && is_lasting(&member.storage));
+    let serves = |member: &Member| {
+        snapshot.get(&member.key()).is_some_and(|workload| {
+            matches!(health(snapshot, workload, head.created, now), Health::Healthy { .. })
+                || (head.revision == 1 && is_available(workload))
+        })
+    };
+    members.clone().next().is_some() && members.clone().all(serves)
+}
+
 /// Whether two revisions applied the same object. Unrelated applications often share a Namespace.
 fn shares_objects(one: &Release, other: &Release) -> bool {
     let counts = |member: &&Member| member.applied && member.storage != NAMESPACES;
@@ -306,15 +425,21 @@ fn changed(item: &Item, stage: &Stage, manager: &str) -> Option<Changed> {
         return None;
     }
     let new = Some(record.object_once()).filter(|new| change != Change::Deleted && !new.is_terminating());
-    let (before, after) = (old.as_deref().map(revert::content), new.as_deref().map(revert::content));
-    let fields = old.map(|old| revert::fields(&old, manager, after.is_none()));
-    (before != after).then(|| Changed {
-        member: member(item, key, record.uid()),
-        before,
-        after,
-        manager: manager.to_owned(),
-        fields,
-    })
+    let (mut before, mut after) = (old.as_deref().map(revert::content), new.as_deref().map(revert::content));
+    if before == after {
+        return None;
+    }
+    let owned = |old: Arc<Object>| {
+        let taken = managed::take_over_client_side(&old, manager);
+        revert::fields(taken.as_ref().unwrap_or(&old), manager, after.is_none())
+    };
+    let mut fields = old.map(owned);
+    // It is never restored, and may be most of a release.
+    if &*key.resource == crd::STORAGE {
+        let stub = |_| json!({"metadata": {"name": &*key.object.name}});
+        (before, after, fields) = (before.map(stub), after.map(stub), None);
+    }
+    Some(Changed { member: member(item, key, record.uid()), before, after, manager: manager.to_owned(), fields })
 }
 
 /// The objects of the request or of the revision that it returns to, and earlier members that still exist.
@@ -333,7 +458,9 @@ fn members(items: &[Item], intent: &Intent, head: Option<&Release>, stage: &Stag
     let restored = intent.undoing.iter().flat_map(|undoing| undoing.members.iter().cloned());
     let earlier = head.into_iter().flat_map(|head| &head.objects);
     let known: HashSet<&str> = earlier.clone().map(|member| member.uid.as_str()).collect();
-    for member in restored.chain(earlier.map(|member| Member { applied: false, ..member.clone() })) {
+    for member in
+        restored.chain(earlier.map(|member| Member { applied: member.applied && intent.is_partial, ..member.clone() }))
+    {
         let Some((change, uid)) = uid_after(&member.key()) else { continue };
         // A rollback, this one or an earlier one, gives a pruned object a new uid.
         let is_ours = uid == member.uid || change == Change::Created || known.contains(uid.as_str());

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::action::{Action, was_created};
 use super::recording::{Intent, Undoing, forbidden};
 use super::{Item, Outcome};
-use crate::pipeline::releases::protect::{self, Protected};
-use crate::pipeline::releases::{self, Changed, Member, Policy, Release, Undo, WORKLOADS, undo};
+use crate::pipeline::releases::protect::{Protected, is_lasting};
+use crate::pipeline::releases::{self, Changed, Health, Member, Phase, Policy, Release, health};
 use crate::pipeline::{Permission, Pipeline, RequestContext, judge};
 
 impl Pipeline {
@@ -53,62 +53,54 @@ impl Pipeline {
             None if to == 0 => Vec::new(),
             None => former_members(head, &changes),
         };
-        let (items, kept) = self.undo_items(request, &snapshot, head, changes)?;
-        let intent = Intent {
+        if removes_application(&snapshot, undone, &changes, &members, self.world.now().as_second()) {
+            let why = format!(
+                "going back to revision {to} would remove an application that has served; \
+                 `barque remove {name} -n {namespace}` does that"
+            );
+            return Err(StatusError::new(Reason::Invalid, why));
+        }
+        let mut intent = Intent {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             field_manager: head.field_manager.clone(),
             policy: Policy { rollback: false, ..head.policy },
-            waits: false,
             based_on: Some(latest),
-            kept,
-            undoing: Some(Undoing { to, members, reason: reason.to_owned() }),
+            undoing: Some(Undoing { members, reason: reason.to_owned() }),
+            message: format!("rollback to revision {to}"),
+            ..Intent::default()
         };
+        let items = self.undo_items(request, &snapshot, undone, changes, &mut intent)?;
         Ok((items, intent))
     }
 
-    /// An item for each object, except for those that must not be deleted, which come with the reason.
+    /// An item for each object, except for those that are protected.
     fn undo_items(
         &self,
         request: &RequestContext,
         snapshot: &Snapshot,
-        head: &Release,
+        undone: &[Release],
         changes: BTreeMap<Key, Vec<Changed>>,
-    ) -> Result<(Vec<Item>, Vec<String>), StatusError> {
-        let deletes = changes.values().any(|steps| was_created(steps));
-        let protected =
-            deletes.then(|| Protected::new(snapshot, &self.registry(), &head.namespace, &head.name)).transpose()?;
-        let protection = |live: &Record| protected.as_ref().and_then(|protected| protected.reason(live));
-        // Workloads that stay as they are, and still need what was created for them.
-        let mut staying = Vec::new();
-        for (key, steps) in changes.iter().filter(|(key, _)| WORKLOADS.contains(&&*key.resource)) {
-            let Some(live) = snapshot.get(key) else { continue };
-            let object = live.object_once();
-            let conflicts = matches!(undo(steps, Some(&*object)), Undo::Conflict(_));
-            if conflicts || (was_created(steps) && protection(live).is_some()) {
-                staying.push(object);
-            }
-        }
-        let (mut items, mut kept) = (Vec::new(), Vec::new());
+        intent: &mut Intent,
+    ) -> Result<Vec<Item>, StatusError> {
+        let protected = Protected::new(snapshot, &self.registry(), &intent.namespace, &intent.name)?;
+        let mut items = Vec::new();
         for (key, steps) in changes {
             let Some(member) = steps.first().map(|newest| newest.member.clone()) else { continue };
-            let is_used = staying.iter().any(|workload| {
-                let template = workload.get(&["spec", "template", "spec"]);
-                workload.namespace() == member.namespace
-                    && workload.uid() != member.uid
-                    && template.is_some_and(|template| protect::mentions(template, &member.name))
+            let has_it = |release: &Release| release.objects.iter().any(|it| it.applied && it.uid == member.uid);
+            let since = undone.first().filter(|_| undone.last().is_some_and(has_it)).map(|first| first.created);
+            let why = snapshot.get(&key).and_then(|live| {
+                if was_created(&steps) { protected.reason(live) } else { protected.against_changing(live, since) }
             });
-            let doomed = snapshot.get(&key).filter(|_| was_created(&steps));
-            let why = doomed.and_then(|live| protection(live).or(is_used.then_some("a workload that is kept uses it")));
             if let Some(why) = why {
-                kept.push(format!("{}: {why}", member.display));
+                intent.keep(&member, why);
             } else if let Some(item) = self.item_for(request, &member, Action::Undo(steps)) {
                 items.push(item);
             } else {
-                kept.push(format!("{}: its kind is no longer served", member.display));
+                intent.keep(&member, "its kind is no longer served");
             }
         }
-        Ok((items, kept))
+        Ok(items)
     }
 
     /// Rolls a release back for the leader, with the rights of the request's user. What that user may
@@ -133,6 +125,7 @@ impl Pipeline {
                 }
                 Err(_) if item.deletes() => {
                     intent.kept.push(format!("{}: the applier may not delete it", item.display()));
+                    intent.held.push(item.address?.key);
                 }
                 Err(error) => return Err(error),
             }
@@ -170,6 +163,26 @@ impl Pipeline {
         let Outcome::Applied(results) = outcome else { return Ok(None) };
         Ok(results.into_iter().find_map(|applied| applied.record).map(|record| record.object_once()))
     }
+}
+
+/// Whether undoing some revisions leaves no workload of an application that has served. Only one whose every
+/// revision was armed, and never healthy, has not. `members` are those of the revision before them.
+fn removes_application(
+    snapshot: &Snapshot,
+    undone: &[Release],
+    changes: &BTreeMap<Key, Vec<Changed>>,
+    members: &[Member],
+    now: i64,
+) -> bool {
+    let runs = |members: &[Member]| members.iter().any(|it| it.applied && is_lasting(&it.storage));
+    let workloads = || changes.iter().filter(|(key, _)| is_lasting(&key.resource));
+    if runs(members) || workloads().any(|(_, steps)| !was_created(steps)) {
+        return false;
+    }
+    let doomed: Vec<_> = workloads().filter_map(|(key, _)| snapshot.get(key)).collect();
+    let has_served = |it: &Release| runs(&it.objects) && (it.phase == Phase::Healthy || !it.policy.rollback);
+    let is_up = |workload: &&Arc<Record>| matches!(health(snapshot, workload, now, now), Health::Healthy { .. });
+    !doomed.is_empty() && (undone.iter().any(has_served) || doomed.iter().all(is_up))
 }
 
 /// The members before some changes, for when the record of that revision has expired.

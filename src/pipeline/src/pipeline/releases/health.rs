@@ -21,6 +21,7 @@ use self::pods::{Pod, explain};
 const DEPLOYMENTS: &str = "deployments.apps";
 const STATEFUL_SETS: &str = "statefulsets.apps";
 const DAEMON_SETS: &str = "daemonsets.apps";
+const PODS: &str = "pods";
 const JOBS: &str = "jobs.batch";
 /// Storage names of the resources whose health is watched.
 pub const WORKLOADS: [&str; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS];
@@ -42,13 +43,21 @@ pub enum Health {
     Failed(String),
 }
 
-/// The health of one of the [`WORKLOADS`]; any other object is healthy.
+/// Whether [`health`] can judge the objects of a resource.
+pub fn has_health(storage: &str) -> bool {
+    storage == PODS || WORKLOADS.contains(&storage)
+}
+
+/// The health of a Pod or of one of the [`WORKLOADS`]; any other object is healthy.
 ///
 /// `since` is the start of the rollout and `now` the present, in Unix seconds. An older Pod or
 /// progress deadline can keep a rollout waiting, but does not fail it.
 pub fn health(snapshot: &Snapshot, workload: &Record, since: i64, now: i64) -> Health {
     let resource: &str = &workload.key().resource;
     let object: &Object = workload.object();
+    if resource == PODS {
+        return bare_pod(snapshot, workload, now);
+    }
     let spec = object.at("spec");
     if !WORKLOADS.contains(&resource) || spec.flag("paused") || spec.flag("suspend") || is_on_delete(object) {
         return Health::Healthy { restarts: 0 };
@@ -77,6 +86,12 @@ pub fn health(snapshot: &Snapshot, workload: &Record, since: i64, now: i64) -> H
         progressing.text("reason") == "ProgressDeadlineExceeded" && updated.is_ok_and(|time| time.as_second() >= since)
     });
     if has_timed_out { Health::Failed(format!("ProgressDeadlineExceeded: {text}")) } else { Health::Waiting(text) }
+}
+
+/// Whether some Pod of a Deployment, StatefulSet or DaemonSet is available.
+pub(in crate::pipeline) fn is_available(workload: &Record) -> bool {
+    let count = |field: &str| workload.object().integer(&["status", field]).unwrap_or(0);
+    count("availableReplicas") + count("numberAvailable") > 0
 }
 
 /// A StatefulSet's unready Pods of an outdated revision. Its controller waits for them forever,
@@ -161,6 +176,20 @@ impl Rollout {
         }
         // To the controller a completed Pod is unavailable, so it keeps the old one.
         (self.old > 0 && completed == 0).then(|| format!("old Pods left: {}", self.old))
+    }
+}
+
+fn bare_pod(snapshot: &Snapshot, record: &Record, now: i64) -> Health {
+    let Some(pod) = snapshot.get(record.key()).and_then(Pod::of) else {
+        return Health::Waiting("it is gone".to_owned());
+    };
+    match record.object().text(&["status", "phase"]) {
+        "Succeeded" => Health::Healthy { restarts: 0 },
+        "Failed" => Health::Failed(with_cause("it has failed".to_owned(), pod.obstacle())),
+        _ if pod.is_ready() => Health::Healthy { restarts: pod.restarts() },
+        _ => pod
+            .failure("", now)
+            .map_or_else(|| Health::Waiting(with_cause("not ready".to_owned(), pod.obstacle())), Health::Failed),
     }
 }
 

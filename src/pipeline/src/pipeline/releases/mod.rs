@@ -6,13 +6,17 @@
 
 mod access;
 pub mod health;
+pub(super) mod identity;
+pub(super) mod needs;
 pub(super) mod protect;
 mod record;
 mod retention;
 pub(super) mod revert;
 mod watcher;
 
-pub use health::{Health, WORKLOADS, health, previous_template, stuck_pods};
+pub use health::{Health, WORKLOADS, has_health, health, previous_template, stuck_pods};
+pub use identity::Asked;
+pub use needs::references;
 pub use record::{
     Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, read_head, read_heads, read_list,
     undecided,

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use barque_api::manifest::runs_first;
 use barque_api::resource::split_api_version;
 use barque_api::{Object, Registry, crd};
 use barque_store::tables::DecodeError;
@@ -12,26 +13,61 @@ use serde_json::Value;
 use super::record::read_heads;
 use crate::admission::NAMESPACES;
 
-const CLAIMS: &str = "persistentvolumeclaims";
+pub const JOBS: &str = "jobs.batch";
+pub const CLAIMS: &str = "persistentvolumeclaims";
 const STATEFUL_SETS: &str = "statefulsets.apps";
 const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
 
-/// Why an object must not be written by a rollback, if so.
-pub fn against_writing(storage: &str) -> Option<&'static str> {
-    matches!(storage, CLAIMS | "persistentvolumes").then_some("it holds data")
+const SHARED: &str = "another release has applied it";
+
+/// Whether a resource's objects run until they are removed.
+pub fn is_lasting(storage: &str) -> bool {
+    matches!(storage, "deployments.apps" | STATEFUL_SETS | "daemonsets.apps")
+}
+
+/// Of a Job.
+pub fn has_finished(job: &Object) -> bool {
+    job.has_condition("Complete", "True") || job.has_condition("Failed", "True")
+}
+
+/// Why a rollback must not update an object, or create it again, if so.
+pub fn against_writing(storage: &str, restored: &Object) -> Option<&'static str> {
+    match storage {
+        CLAIMS | "persistentvolumes" => Some("it holds data"),
+        crd::STORAGE => Some("an earlier schema would drop fields of its objects"),
+        JOBS => Some("a rollback runs no Job again"),
+        "pods" if matches!(restored.text(&["spec", "restartPolicy"]), "Never" | "OnFailure") => {
+            Some("a rollback runs no task again")
+        }
+        _ => None,
+    }
+}
+
+/// Why a rollback must not delete what a revision has created, beyond [`against_deleting`].
+pub fn against_undoing(storage: &str, live: &Object) -> Option<&'static str> {
+    let has_started = live.get(&["status", "startTime"]).is_some() && !live.has_condition("Failed", "True");
+    (storage == JOBS && has_started).then_some("it has started, and must not run twice")
+}
+
+/// Why the removal of a whole release must not delete an object, beyond [`against_deleting`].
+pub fn against_removing(storage: &str, live: &Object) -> Option<&'static str> {
+    let has_run =
+        storage == JOBS && live.has_condition("Complete", "True") && runs_first(&Value::Object(live.0.clone()));
+    has_run.then_some("it has run on the data that stays, and must not run again")
 }
 
 /// Why an object must not be deleted, as far as the object itself shows.
 pub fn against_deleting(storage: &str, object: &Object) -> Option<&'static str> {
     match storage {
         NAMESPACES | crd::STORAGE => Some("it holds other objects"),
-        "volumesnapshots.snapshot.storage.k8s.io" | "volumesnapshotcontents.snapshot.storage.k8s.io" => {
-            Some("it holds data")
-        }
+        CLAIMS
+        | "persistentvolumes"
+        | "volumesnapshots.snapshot.storage.k8s.io"
+        | "volumesnapshotcontents.snapshot.storage.k8s.io" => Some("it holds data"),
         STATEFUL_SETS if object.text(&["spec", RETENTION, "whenDeleted"]) == "Delete" => {
             Some("its claims would be deleted with it")
         }
-        _ => against_writing(storage),
+        _ => None,
     }
 }
 
@@ -65,8 +101,13 @@ pub fn mentions(value: &Value, name: &str) -> bool {
     }
 }
 
-/// The objects that other objects protect from deletion: reasons by uid.
-pub struct Protected(HashMap<String, String>);
+/// The objects that other objects protect, by uid.
+pub struct Protected {
+    /// From deletion.
+    reasons: HashMap<String, String>,
+    /// When another release last applied each, in Unix seconds.
+    shared: HashMap<String, i64>,
+}
 
 impl Protected {
     /// For the release of this namespace and name. It reads all claims and releases.
@@ -90,18 +131,28 @@ impl Protected {
             }
         }
         let heads = read_heads(snapshot).into_iter().collect::<Result<Vec<_>, _>>()?;
-        for other in heads.into_iter().filter(|other| other.namespace != namespace || other.name != name) {
+        let others = heads.into_iter().filter(|other| other.namespace != namespace || other.name != name);
+        let mut shared = HashMap::new();
+        for other in others {
             for member in other.objects.into_iter().filter(|member| member.applied) {
-                reasons.entry(member.uid).or_insert_with(|| "another release has applied it".to_owned());
+                let time = shared.entry(member.uid).or_insert(other.created);
+                *time = other.created.max(*time);
             }
         }
-        Ok(Self(reasons))
+        Ok(Self { reasons, shared })
+    }
+
+    /// Why a change to an object must not be undone, if so. `since` is the time of that change, if the release still
+    /// has the object: one that applied it only earlier does not rely on the change.
+    pub fn against_changing(&self, record: &Record, since: Option<i64>) -> Option<&'static str> {
+        self.shared.get(record.uid()).filter(|time| Some(**time) >= since).map(|_| SHARED)
     }
 
     /// Why an object must not be deleted, if so.
     pub fn reason(&self, record: &Record) -> Option<&str> {
         against_deleting(&record.key().resource, &record.object_once())
-            .or_else(|| self.0.get(record.uid()).map(String::as_str))
+            .or_else(|| self.reasons.get(record.uid()).map(String::as_str))
+            .or_else(|| self.against_changing(record, None))
     }
 }
 

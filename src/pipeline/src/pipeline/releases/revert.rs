@@ -123,7 +123,8 @@ fn restore_managers(steps: &[Changed], object: &mut Object) {
     }
 }
 
-/// `live` without the change from `before` to `after`, or the path of a conflict. Lists are atomic.
+/// `live` without the change from `before` to `after`, or the path of a conflict. Lists are atomic,
+/// unless their elements have names.
 fn revert(
     path: &str,
     before: Option<&Value>,
@@ -140,6 +141,9 @@ fn revert(
         return Ok(live.cloned());
     }
     let versions = [before, after, live];
+    if let [Some(before), Some(after), Some(live)] = versions.map(|list| list.map_or(Some(Vec::new()), named)) {
+        return revert_named(path, &before, &after, &live);
+    }
     if versions.into_iter().flatten().any(|value| !value.is_object()) {
         return Err(path.to_owned());
     }
@@ -155,15 +159,66 @@ fn revert(
     Ok((!merged.is_empty() || before.is_some()).then_some(Value::Object(merged)))
 }
 
+/// The elements of a list by their names, if each has its own.
+fn named(list: &Value) -> Option<Vec<(&str, &Value)>> {
+    let all: Vec<_> =
+        list.as_array()?.iter().map(|item| Some((item["name"].as_str()?, item))).collect::<Option<_>>()?;
+    (all.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() == all.len()).then_some(all)
+}
+
+fn element<'a>(list: &[(&str, &'a Value)], name: &str) -> Option<&'a Value> {
+    list.iter().find(|(own, _)| *own == name).map(|(_, item)| *item)
+}
+
+/// As [`revert`], for containers, variables and the like.
+fn revert_named(
+    path: &str,
+    before: &[(&str, &Value)],
+    after: &[(&str, &Value)],
+    live: &[(&str, &Value)],
+) -> Result<Option<Value>, String> {
+    let order = |list: &[(&str, &Value)], other: &[(&str, &Value)]| -> Vec<String> {
+        list.iter().filter(|(name, _)| element(other, name).is_some()).map(|(name, _)| (*name).to_owned()).collect()
+    };
+    if order(before, after) != order(after, before) {
+        return Err(path.to_owned());
+    }
+    let mut names: Vec<&str> = live.iter().map(|(name, _)| *name).collect();
+    for (index, (name, _)) in before.iter().enumerate().filter(|(_, (name, _))| element(live, name).is_none()) {
+        names.insert(index.min(names.len()), name);
+    }
+    let mut merged = Vec::new();
+    for name in names {
+        let (path, versions) = (format!("{path}[{name}]"), [before, after, live].map(|list| element(list, name)));
+        let [before, after, live] = versions;
+        // Half an element is of no use.
+        if versions.contains(&None) && before != after && live != before && live != after {
+            return Err(path);
+        }
+        merged.extend(revert(&path, before, after, live)?);
+    }
+    Ok((!merged.is_empty()).then_some(Value::Array(merged)))
+}
+
 /// The path of a change to a created object. Controllers add to metadata and specs, which is none.
 fn first_change(path: &str, created: &Value, live: &Value) -> Option<String> {
-    if created == live || path == REPLICAS || path == ".metadata.finalizers" {
+    if created == live
+        || path == REPLICAS
+        || path == ".metadata.finalizers"
+        || path.rsplit('.').next() == Some("caBundle")
+    {
         return None;
+    }
+    let may_grow = [".metadata", ".spec", ".webhooks"].iter().any(|start| path.starts_with(start));
+    if let Some((created, live)) = named(created).zip(named(live)).filter(|_| may_grow) {
+        let changed = |(name, item): &(&str, &Value)| {
+            first_change(&format!("{path}[{name}]"), item, element(&live, name).unwrap_or(&Value::Null))
+        };
+        return created.iter().find_map(changed);
     }
     let (Some(fields), Some(live_fields)) = (created.as_object(), live.as_object()) else {
         return Some(path.to_owned());
     };
-    let may_grow = path.starts_with(".metadata") || path.starts_with(".spec");
     let added = live_fields.keys().find(|key| !may_grow && !fields.contains_key(key.as_str()));
     added.map(|key| format!("{path}.{key}")).or_else(|| {
         fields.iter().find_map(|(key, value)| first_change(&format!("{path}.{key}"), value, &live[key.as_str()]))
@@ -240,6 +295,21 @@ mod tests {
         }
         assert_eq!(undo(&steps, None), conflict("it was deleted since"));
         assert_eq!(undo(&steps, Some(&object(json!({}), "2"))), conflict("it was created again since"));
+    }
+
+    #[test]
+    fn what_a_controller_adds_to_a_container_survives() {
+        let pod =
+            |image: &str, env: Value| json!({"spec": {"containers": [{"name": "c", "image": image, "env": env}]}});
+        let [a, b, hash] = ["a", "b", "hash"].map(|name| json!({"name": name, "value": "1"}));
+        let steps = [step(pod("old", json!([a])), pod("new", json!([b])))];
+        let undone = |live: Value| undo(&steps, Some(&object(live, "1")));
+        assert_eq!(undone(pod("new", json!([b, hash]))), written(pod("old", json!([a, hash]))));
+        assert_eq!(undone(pod("fix", json!([b]))), conflict("spec.containers[c].image was changed since"));
+        let edited = json!([{"name": "b", "value": "2"}]);
+        assert_eq!(undone(pod("new", edited)), conflict("spec.containers[c].env[b] was changed since"));
+        let created = [step(Value::Null, pod("new", json!([b])))];
+        assert_eq!(undo(&created, Some(&object(pod("new", json!([b, hash])), "1"))), Undo::Delete);
     }
 
     #[test]

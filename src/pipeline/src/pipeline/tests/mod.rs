@@ -6,6 +6,7 @@ mod history;
 mod lifecycle;
 mod pod_status;
 mod pods;
+mod releases;
 mod services;
 mod template;
 mod twins;

@@ -28,9 +28,13 @@ impl Pod {
             if !outline.metadata.owner_references.iter().flatten().any(|it| it.uid == owner.uid()) {
                 return None;
             }
-            let status = record.excerpt(|part, _| part == "status").object.remove(&["status"]).unwrap_or_default();
-            Some(Self { record: Arc::clone(record), outline, status })
+            Self::of(record)
         })
+    }
+
+    pub fn of(record: &Arc<Record>) -> Option<Self> {
+        let status = record.excerpt(|part, _| part == "status").object.remove(&["status"]).unwrap_or_default();
+        Some(Self { record: Arc::clone(record), outline: Outline::of(record)?, status })
     }
 
     pub fn into_record(self) -> Arc<Record> {

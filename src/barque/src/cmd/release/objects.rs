@@ -1,0 +1,120 @@
+//! The live objects of a release, for the everyday commands.
+
+use std::collections::BTreeSet;
+
+use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::releases::{GetRevision, Member, Revision};
+use barque_api::selector::LabelSelector;
+use clap::Args;
+use reqwest::Method;
+use serde_json::{Map, Value};
+
+use super::api::{self, dns_label};
+use super::error::ReleaseError;
+
+const WORKLOADS: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch"];
+
+/// Which release.
+#[derive(Debug, Args)]
+pub struct ReleaseArgs {
+    /// The release or Compose project.
+    #[arg(value_parser = dns_label)]
+    name: String,
+    /// Namespace of the release [default: the context's namespace, or NAME].
+    #[arg(long, short, value_parser = dns_label)]
+    namespace: Option<String>,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// The newest revision of a release.
+pub struct Release {
+    pub remote: Remote,
+    pub head: Revision,
+    members: Vec<Member>,
+}
+
+/// A text in an object; empty if there is none.
+pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// A list in an object.
+pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
+    object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+/// As kubectl accepts it: `deployment/web`.
+pub fn title(object: &Value) -> String {
+    format!("{}/{}", text(object, "/kind").to_lowercase(), text(object, "/metadata/name"))
+}
+
+pub fn pod_path(pod: &Value) -> String {
+    format!("/api/v1/namespaces/{}/pods/{}", text(pod, "/metadata/namespace"), text(pod, "/metadata/name"))
+}
+
+pub fn selects(workload: &Value, pod: &Value) -> bool {
+    let (selector, none) = (LabelSelector::from_json(&workload["spec"]["selector"]), Map::new());
+    workload["metadata"]["namespace"] == pod["metadata"]["namespace"]
+        && selector.is_ok_and(|it| it.matches(pod["metadata"]["labels"].as_object().unwrap_or(&none)))
+}
+
+impl Release {
+    pub async fn open(args: &ReleaseArgs) -> Result<Self, ReleaseError> {
+        let remote = Remote::open(&args.remote)?;
+        let history = api::history(&remote, args.namespace.as_deref(), Some(&args.name)).await?.body.items;
+        let id = history.last().ok_or(ReleaseError::NothingToUndo)?.id.clone();
+        let mut head =
+            remote.call(GetRevision { namespace: id.namespace, name: id.name, revision: id.revision }).await?.body;
+        let members = head.objects.take().ok_or(ReleaseError::TooOld)?;
+        Ok(Self { remote, head, members })
+    }
+
+    /// Its objects of some resources. One that has been deleted is `Err`, with its name.
+    pub async fn objects(&self, resources: &[&str]) -> Result<Vec<Result<Value, String>>, ReleaseError> {
+        let mut found = Vec::new();
+        for Member { storage, namespace, name } in self.members.iter().filter(|it| resources.contains(&&*it.storage)) {
+            let path = match storage.split_once('.') {
+                Some((plural, group)) => format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"),
+                None => format!("/api/v1/namespaces/{namespace}/{storage}/{name}"),
+            };
+            found.push(match self.remote.json(Method::GET, &path, None).await {
+                Err(RemoteError::Refused { code: 404, .. }) => Err(format!("{storage}/{name}")),
+                object => Ok(object?),
+            });
+        }
+        Ok(found)
+    }
+
+    pub async fn all_workloads(&self) -> Result<Vec<Result<Value, String>>, ReleaseError> {
+        self.objects(&WORKLOADS).await
+    }
+
+    /// All, or those with these names: `web`, `deployment/web`, or that of a Compose service.
+    pub async fn workloads(&self, names: &[String]) -> Result<Vec<Value>, ReleaseError> {
+        let mut all: Vec<Value> = self.all_workloads().await?.into_iter().flatten().collect();
+        let is_called = |workload: &Value, name: &str| {
+            let name = name.to_lowercase().replace('_', "-");
+            let service = text(workload, "/spec/template/metadata/labels/app.kubernetes.io~1name");
+            title(workload) == name
+                || text(workload, "/metadata/name") == name
+                || (workload["kind"] == "Job" && service == name)
+        };
+        if let Some(name) = names.iter().find(|name| !all.iter().any(|it| is_called(it, name))) {
+            let known = all.iter().map(title).collect::<Vec<_>>().join(", ");
+            return Err(ReleaseError::NoWorkload { name: name.clone(), known });
+        }
+        all.retain(|it| names.is_empty() || names.iter().any(|name| is_called(it, name)));
+        Ok(all)
+    }
+
+    /// The Pods of some workloads.
+    pub async fn pods(&self, workloads: &[Value]) -> Result<Vec<Value>, RemoteError> {
+        let mut pods = Vec::new();
+        for namespace in workloads.iter().map(|it| text(it, "/metadata/namespace")).collect::<BTreeSet<_>>() {
+            let all = self.remote.json(Method::GET, &format!("/api/v1/namespaces/{namespace}/pods"), None).await?;
+            pods.extend(list(&all, "/items").iter().filter(|pod| workloads.iter().any(|it| selects(it, pod))).cloned());
+        }
+        Ok(pods)
+    }
+}

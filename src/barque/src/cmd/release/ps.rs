@@ -1,0 +1,118 @@
+//! `barque ps`.
+
+use barque_admin::routes::releases::RevisionId;
+use barque_process::out;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::error::ReleaseError;
+use super::objects::{Release, ReleaseArgs, list, selects, text, title};
+use crate::cmd::cluster::members::table;
+use crate::cmd::output::Output;
+
+/// Arguments of `barque ps`.
+#[derive(Debug, Args)]
+pub struct PsArgs {
+    #[command(flatten)]
+    release: ReleaseArgs,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+}
+
+fn joined(items: impl IntoIterator<Item = String>) -> String {
+    let mut all: Vec<String> = items.into_iter().filter(|item| !item.is_empty()).collect();
+    all.sort();
+    all.dedup();
+    if all.is_empty() { "-".to_owned() } else { all.join(",") }
+}
+
+fn workload(object: &Value, pods: &[Value], head: &[barque_admin::routes::releases::Workload]) -> Value {
+    let count = |pointer: &str| object.pointer(pointer).and_then(Value::as_u64);
+    let (ready, wanted) = match text(object, "/kind") {
+        "DaemonSet" => (count("/status/numberReady"), count("/status/desiredNumberScheduled")),
+        "Job" => (count("/status/succeeded"), count("/spec/completions")),
+        _ => (count("/status/readyReplicas"), count("/spec/replicas")),
+    };
+    let own = || pods.iter().filter(|pod| selects(object, pod));
+    let restarts: u64 =
+        own().flat_map(|pod| list(pod, "/status/containerStatuses")).filter_map(|it| it["restartCount"].as_u64()).sum();
+    let name = barque_api::manifest::describe(
+        text(object, "/apiVersion"),
+        text(object, "/kind"),
+        text(object, "/metadata/name"),
+    );
+    let state = match head.iter().find(|it| it.name == name) {
+        Some(known) if known.message.is_empty() => known.state.to_lowercase(),
+        Some(known) => known.message.clone(),
+        None => "no longer in the files".to_owned(),
+    };
+    json!({
+        "name": title(object), "ready": format!("{}/{}", ready.unwrap_or(0), wanted.unwrap_or(1)),
+        "restarts": restarts.to_string(), "nodes": joined(own().map(|pod| text(pod, "/spec/nodeName").to_owned())),
+        "images": joined(list(object, "/spec/template/spec/containers").iter().map(|it| text(it, "/image").to_owned())),
+        "state": state,
+    })
+}
+
+fn addresses(object: &Value) -> Value {
+    let name = text(object, "/metadata/name");
+    let balancers = list(object, "/status/loadBalancer/ingress").iter();
+    let balancers: Vec<&str> = balancers.filter_map(|it| it["ip"].as_str().or(it["hostname"].as_str())).collect();
+    let (mut inside, mut outside) = (Vec::new(), Vec::new());
+    for rule in list(object, "/spec/rules") {
+        let host = rule["host"].as_str().or(balancers.first().copied()).unwrap_or("ANY-NODE");
+        let has_tls = list(object, "/spec/tls").iter().any(|tls| list(tls, "/hosts").contains(&rule["host"]));
+        let scheme = if has_tls { "https" } else { "http" };
+        outside.extend(list(rule, "/http/paths").iter().map(|it| format!("{scheme}://{host}{}", text(it, "/path"))));
+    }
+    for port in list(object, "/spec/ports") {
+        let protocol = if port["protocol"] == "TCP" {
+            String::new()
+        } else {
+            format!("/{}", text(port, "/protocol").to_lowercase())
+        };
+        inside.push(format!("{name}:{}{protocol}", port["port"]));
+        let hosts =
+            balancers.iter().map(|host| if host.contains(':') { format!("[{host}]") } else { (*host).to_owned() });
+        outside.extend(hosts.map(|host| format!("{host}:{}{protocol}", port["port"])));
+        if balancers.is_empty() {
+            outside.extend(port["nodePort"].as_u64().map(|port| format!("ANY-NODE:{port}{protocol}")));
+        }
+    }
+    inside.extend((object["kind"] == "Service" && inside.is_empty()).then(|| name.to_owned()));
+    json!({"name": title(object), "inside": joined(inside), "outside": joined(outside)})
+}
+
+fn columns(rows: &[Value], fields: &[&str]) -> String {
+    let cell = |row: &Value, field: &str| row[field].as_str().unwrap_or("-").replace(char::is_control, " ");
+    let header = fields.iter().map(|field| field.to_uppercase()).collect();
+    let rows = rows.iter().map(|row| fields.iter().map(|field| cell(row, field)).collect());
+    table(&std::iter::once(header).chain(rows).collect::<Vec<Vec<String>>>())
+}
+
+/// Runs the command.
+pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
+    let release = Release::open(&args.release).await?;
+    let found = release.all_workloads().await?;
+    let pods = release.pods(&found.iter().flatten().cloned().collect::<Vec<_>>()).await?;
+    let row = |found: &Result<Value, String>| match found {
+        Ok(object) => workload(object, &pods, &release.head.workloads),
+        Err(name) => json!({"name": name, "state": "deleted"}),
+    };
+    let workloads: Vec<Value> = found.iter().map(row).collect();
+    let routes = release.objects(&["services", "ingresses.networking.k8s.io"]).await?;
+    let routes: Vec<Value> = routes.iter().flatten().map(addresses).collect();
+    let RevisionId { namespace, name, revision } = &release.head.id;
+    if args.output == Output::Json {
+        let all = json!({"namespace": namespace, "name": name, "revision": revision, "workloads": workloads, "addresses": routes});
+        out!("{all:#}\n");
+        return Ok(());
+    }
+    out!("Release {namespace}/{name}, revision {revision}.\n\n");
+    out!("{}", columns(&workloads, &["name", "ready", "restarts", "nodes", "images", "state"]));
+    if !routes.is_empty() {
+        out!("\n{}", columns(&routes, &["name", "inside", "outside"]));
+    }
+    Ok(())
+}
