@@ -91,7 +91,9 @@ pub fn restore_duplicates(merged: &mut Object, config: &Object, typedef: &TypeDe
             (Atom::Struct(def), Value::Object(merged), Value::Object(config)) => in_fields(merged, config, def),
             (kind @ Atom::Keyed(_, items), Value::Array(merged), Value::Array(config)) => {
                 let mut given: BTreeMap<Option<String>, Vec<&Value>> = BTreeMap::new();
-                config.iter().for_each(|item| given.entry(element(&kind, item)).or_default().push(item));
+                for item in config {
+                    given.entry(element(&kind, item)).or_default().push(item);
+                }
                 for item in merged.iter_mut() {
                     if let Some([only]) = given.get(&element(&kind, item)).map(Vec::as_slice) {
                         walk(item, only, items);
