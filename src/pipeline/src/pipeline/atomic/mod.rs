@@ -74,6 +74,8 @@ pub struct Item {
     action: Action,
     /// Why it is not deleted after all.
     spared: Option<String>,
+    /// If it is invalid, it is left alone and the others go on.
+    is_optional: bool,
 }
 
 /// What planning an object came to.
@@ -99,6 +101,7 @@ impl Item {
             report: Report::default(),
             action: Action::Apply,
             spared: None,
+            is_optional: false,
         }
     }
 
@@ -329,7 +332,7 @@ impl Pipeline {
             if questions.is_empty() {
                 return match plan {
                     // An immutable field, or a webhook's objection, must not keep the rest from going back.
-                    Err(error) if matches!(item.action, Action::Undo(_)) && matches!(error.code(), 400 | 422) => {
+                    Err(error) if item.is_optional && matches!(error.code(), 400 | 422) => {
                         let why: String = error.message.chars().take(MAX_REASON_CHARS).collect();
                         item.report.kept = Some(format!("it cannot go back: {why}"));
                         Ok(Plan::default())

@@ -95,7 +95,7 @@ impl Pipeline {
             if let Some(why) = why {
                 intent.keep(&member, why);
             } else if let Some(item) = self.item_for(request, &member, Action::Undo(steps)) {
-                items.push(item);
+                items.push(Item { is_optional: true, ..item });
             } else {
                 intent.keep(&member, "its kind is no longer served");
             }

@@ -246,6 +246,15 @@ async fn what_cannot_go_back_is_named_and_the_rest_goes_back() {
 }
 
 #[tokio::test]
+async fn a_template_that_cannot_be_restored_is_an_error() {
+    let cluster = start().await;
+    let workload = cluster.create(DEPLOYMENTS, web("web", 1, "a")).await.unwrap().record;
+    let mut template = web("web", 2, "a")["spec"]["template"].take();
+    template["metadata"]["labels"] = json!({"app": "other"});
+    assert_eq!(cluster.pipeline.restore_template(&context(), &workload, &template).await.unwrap_err().code(), 422);
+}
+
+#[tokio::test]
 async fn a_whole_application_may_get_another_release_but_no_part_of_it() {
     let cluster = start().await;
     let files = |version: u8| vec![settings("a", version), web("web", version, "a")];
