@@ -76,7 +76,11 @@ fn logs_of(pod: &Value, previous: bool) -> Vec<Log> {
 
 /// Prints the lines after `last`, and moves that on. So a stream that broke can be opened again.
 async fn print(remote: &Remote, log: &Log, query: &str, last: &mut Option<Timestamp>) -> Result<(), RemoteError> {
-    let (mut response, seen) = (remote.download(&format!("{}{query}", log.path)).await?, *last);
+    let (mut response, seen) = match remote.download(&format!("{}{query}", log.path)).await {
+        // A rollout has deleted the Pod meanwhile.
+        Err(RemoteError::Refused { code: 404, message }) if message.starts_with("pods ") => return Ok(()),
+        response => (response?, *last),
+    };
     let mut show = |line: &[u8]| {
         let line = String::from_utf8_lossy(line);
         let stamped = line.split_once(' ').and_then(|(time, rest)| Some((time.parse::<Timestamp>().ok()?, rest)));

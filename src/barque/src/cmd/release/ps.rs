@@ -43,6 +43,7 @@ fn workload(object: &Value, pods: &[Value], head: &[barque_admin::routes::releas
         text(object, "/metadata/name"),
     );
     let state = match head.iter().find(|it| it.name == name) {
+        Some(known) if known.state == "Deleted" => "replaced since this revision".to_owned(),
         Some(known) if known.message.is_empty() => known.state.to_lowercase(),
         Some(known) => known.message.clone(),
         None => "no longer in the files".to_owned(),
