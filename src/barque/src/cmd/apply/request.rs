@@ -129,6 +129,9 @@ impl Request<'_> {
         let is_unwatched =
             matches!(&response, Err(CallError::Refused { code: 409, message, .. }) if message.starts_with(UNWATCHED));
         let is_required = self.args.release.is_some() || self.args.prune || self.watch.rollback || self.watch.wait;
+        if is_old && matches!(self.args.release, Some((Some(_), _))) {
+            return Err(ReleaseError::TooOld.into());
+        }
         if is_old && is_required {
             return Err(ReleaseError::Unsupported.into());
         }

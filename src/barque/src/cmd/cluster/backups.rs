@@ -4,7 +4,9 @@ use barque_admin::backups::{BackupFile, BackupList};
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::messages::NewRecoveryKey;
 use barque_admin::remote::Remote;
-use barque_admin::routes::{ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, RotateRecoveryKey, TakeBackup};
+use barque_admin::routes::{
+    ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, ListOperations, RotateRecoveryKey, TakeBackup,
+};
 use barque_backup::RecoveryKey;
 use barque_process::errln;
 use barque_process::errors::chain;
@@ -47,7 +49,8 @@ pub async fn recovery_key(remote: &Remote, output: Output, id: Option<String>) -
 
 /// `barque cluster recovery-key --rotate`. The key is printed before it seals anything.
 pub async fn rotate_recovery_key(remote: &Remote, output: Output) -> Result<(), Error> {
-    // Shows that the user may do this, before a key is printed that would then be of no use.
+    // These show that the master can do this and the user may, before a key is printed that would be of no use.
+    remote.call(ListOperations {}).await?;
     let former = remote.call(ExportRecoveryKey {}).await?.body.id;
     let key = RecoveryKey::generate();
     output.print(&json!({"key": key.reveal(), "id": key.id(), "formerId": former}), key.reveal());
