@@ -26,7 +26,8 @@ impl S3Server {
         let mut command = Command::new(rclone()?);
         command.args(["serve", "s3", "--config", "/dev/null", "--auth-key", "barque-test,barque-test-secret"]);
         // Tests change the files behind its back.
-        command.args(["--dir-cache-time", "0s", "--addr"]).arg(address.to_string()).arg(directory);
+        // With 0s, the server keeps a core busy and stalls its own requests.
+        command.args(["--dir-cache-time", "250ms", "--addr"]).arg(address.to_string()).arg(directory);
         let server = Self(command.kill_on_drop(true).spawn().expect("rclone starts"));
         eventually("rclone listens", || async { TcpStream::connect(address).await.map_err(|error| error.to_string()) })
             .await;
