@@ -135,30 +135,32 @@ impl First<'_> {
         }
     }
 
-    /// The Jobs that exist, but have failed or do another task. A Job cannot be changed, so they are replaced.
-    async fn outdated(&self) -> Result<Vec<usize>, ApplyError> {
-        let mut found = Vec::new();
+    /// The live Jobs that have failed or do another task, by position. A Job cannot be changed, so they are replaced.
+    async fn outdated(&self) -> Result<BTreeMap<usize, Value>, ApplyError> {
+        let mut found = BTreeMap::new();
         for (index, job) in self.manifests.objects.iter().enumerate().filter(|(_, it)| is_first_job(it)) {
             let Some(live) = self.live(job).await? else { continue };
             let alone = self.manifests.only(|at| at == index);
             let response = Request { dry_run: true, ..self.request }.post(self.cluster, &alone, &[]).await?;
             let differs = matches!(&response, Err(CallError::Refused { code: 422, message, .. }) if message.contains("immutable"));
-            found.extend((differs || condition(&live, "Failed").is_some()).then_some(index));
+            found.extend((differs || condition(&live, "Failed").is_some()).then_some((index, live)));
         }
         Ok(found)
     }
 
     /// The manifests for a dry run, which cannot replace a Job. So an outdated one keeps its spec.
     pub async fn checkable(&self) -> Result<Manifests, ApplyError> {
+        Ok(self.with_specs_of(&self.outdated().await?))
+    }
+
+    fn with_specs_of(&self, outdated: &BTreeMap<usize, Value>) -> Manifests {
         let mut manifests = self.manifests.clone();
-        for index in self.outdated().await? {
+        for (&index, live) in outdated {
             let job = &mut manifests.objects[index];
-            if let Some(mut live) = self.live(job).await? {
-                job["spec"] = live["spec"].take();
-                job["metadata"]["annotations"][REPLACED] = json!("it has changed or failed, and runs again first");
-            }
+            job["spec"] = live["spec"].clone();
+            job["metadata"]["annotations"][REPLACED] = json!("it has changed or failed, and runs again first");
         }
-        Ok(manifests)
+        manifests
     }
 
     /// Waits until a Job has finished or is gone, and returns it.
@@ -198,15 +200,16 @@ impl First<'_> {
             return Ok(());
         }
         let (cluster, objects) = (self.cluster, &self.manifests.objects);
+        let outdated = self.outdated().await?;
         let check = Request { dry_run: true, ..self.request };
-        let preview: Applied = match check.send(cluster, &self.checkable().await?).await? {
+        let preview: Applied = match check.send(cluster, &self.with_specs_of(&outdated)).await? {
             Ok(reply) => reply.body,
             refusal => return super::request::read(refusal, cluster, self.manifests).map(drop),
         };
         let is_new = |index: usize| preview.items.get(index).is_some_and(|item| item.result == "created");
-        let (outdated, deadline) = (self.outdated().await?, Instant::now() + self.request.watch.timeout());
+        let deadline = Instant::now() + self.request.watch.timeout();
         for group in groups(self.manifests, self.namespace(), is_new)? {
-            for index in group.iter().filter(|index| outdated.contains(index)) {
+            for index in group.iter().filter(|index| outdated.contains_key(index)) {
                 self.retire(&objects[*index], deadline).await?;
             }
             let (part, key) =
