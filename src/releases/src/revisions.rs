@@ -92,10 +92,8 @@ impl Rollout {
 
 /// A Job that has finished and is gone, as with `ttlSecondsAfterFinished`.
 fn last_state(view: &View, job: &Member) -> Option<Arc<Record>> {
-    let has_finished =
-        |record: &Record| ["Complete", "Failed"].iter().any(|it| record.object().has_condition(it, "True"));
     let mut versions = view.changes_of(&job.key()).0.into_iter().map(|event| Arc::clone(&event.record));
-    versions.find(|record| record.uid() == job.uid && has_finished(record))
+    versions.find(|record| record.uid() == job.uid && releases::has_finished(record.object()))
 }
 
 /// What somebody else has done to a workload, so that it no longer runs what the revisions applied.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use barque_api::{Object, Reason, StatusError, crd, managed, manifest};
-use barque_store::tables::DecodeError;
 use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId, Snapshot};
 use serde_json::json;
 
@@ -13,9 +12,9 @@ use super::ownership::{Handover, Touched};
 use super::stage::Stage;
 use super::{Change, Item, MAX_STORED_BYTES, addresses};
 use crate::admission::NAMESPACES;
-use crate::pipeline::releases::health::{Health, health, is_available};
+use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
 use crate::pipeline::releases::identity::{Asked, Identity, identify};
-use crate::pipeline::releases::protect::{JOBS, Protected, against_removing, is_lasting};
+use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
 use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, revert};
 use crate::pipeline::{Pipeline, RequestContext};
 
@@ -134,7 +133,7 @@ impl Pipeline {
     ) -> Result<Intent, StatusError> {
         let keys: Vec<Key> = addresses(items).map(|address| address.key.clone()).collect();
         let intent = Intent { field_manager: request.field_manager.to_string(), policy, waits, ..Intent::default() };
-        Ok(match identify(asked, &keys, &heads(&self.store.view().snapshot())?) {
+        Ok(match identify(asked, &keys, &releases::all_heads(&self.store.view().snapshot())?) {
             Ok(Identity { namespace, name, is_partial }) => Intent { namespace, name, is_partial, ..intent },
             Err(why) => Intent { ambiguity: Some(why), ..intent },
         })
@@ -376,13 +375,9 @@ fn handover(
     // An apply that is not recorded becomes no owner of what it leaves as it is.
     let live = live.filter(|record| intent.ambiguity.is_none() || changed.contains(record.key()));
     let applied: HashSet<&str> = live.map(|record| record.uid()).collect();
-    let mut others = if applied.is_empty() { Vec::new() } else { heads(&stage.base)? };
+    let mut others = if applied.is_empty() { Vec::new() } else { releases::all_heads(&stage.base)? };
     others.retain(|other| other.namespace != intent.namespace || other.name != intent.name);
     Handover::new(&Touched { applied, changed }, head, others, force)
-}
-
-fn heads(snapshot: &Snapshot) -> Result<Vec<Release>, DecodeError> {
-    releases::read_heads(snapshot).into_iter().collect()
 }
 
 /// Whether a revision's application is up. Only with the first can no available Pod be an earlier one's.

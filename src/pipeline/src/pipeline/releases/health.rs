@@ -22,7 +22,7 @@ const DEPLOYMENTS: &str = "deployments.apps";
 const STATEFUL_SETS: &str = "statefulsets.apps";
 const DAEMON_SETS: &str = "daemonsets.apps";
 const PODS: &str = "pods";
-const JOBS: &str = "jobs.batch";
+pub(crate) const JOBS: &str = "jobs.batch";
 /// Storage names of the resources whose health is watched.
 pub const WORKLOADS: [&str; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS];
 

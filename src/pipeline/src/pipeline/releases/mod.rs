@@ -17,6 +17,8 @@ mod watcher;
 pub use health::{Health, WORKLOADS, has_health, health, previous_template, stuck_pods};
 pub use identity::Asked;
 pub use needs::references;
+pub use protect::has_finished;
+pub(crate) use record::all_heads;
 pub use record::{
     Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, read_head, read_heads, read_list,
     undecided,

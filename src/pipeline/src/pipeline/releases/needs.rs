@@ -8,7 +8,8 @@ use barque_api::{Object, crd};
 use barque_store::Key;
 use serde_json::Value;
 
-use super::protect::{CLAIMS, JOBS, has_finished, mentions};
+use super::health::JOBS;
+use super::protect::{CLAIMS, has_finished, mentions};
 use crate::admission::ACCOUNTS;
 
 pub const SERVICES: &str = "services";

@@ -10,10 +10,10 @@ use barque_store::tables::DecodeError;
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
-use super::record::read_heads;
+use super::health::JOBS;
+use super::record::all_heads;
 use crate::admission::NAMESPACES;
 
-pub const JOBS: &str = "jobs.batch";
 pub const CLAIMS: &str = "persistentvolumeclaims";
 const STATEFUL_SETS: &str = "statefulsets.apps";
 const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
@@ -25,7 +25,7 @@ pub fn is_lasting(storage: &str) -> bool {
     matches!(storage, "deployments.apps" | STATEFUL_SETS | "daemonsets.apps")
 }
 
-/// Of a Job.
+/// Whether a Job has completed or failed.
 pub fn has_finished(job: &Object) -> bool {
     job.has_condition("Complete", "True") || job.has_condition("Failed", "True")
 }
@@ -130,7 +130,7 @@ impl Protected {
                 reasons.insert(owner.uid, "it owns a claim or a namespace".to_owned());
             }
         }
-        let heads = read_heads(snapshot).into_iter().collect::<Result<Vec<_>, _>>()?;
+        let heads = all_heads(snapshot)?;
         let others = heads.into_iter().filter(|other| other.namespace != namespace || other.name != name);
         let mut shared = HashMap::new();
         for other in others {

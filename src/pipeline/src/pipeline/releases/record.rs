@@ -256,6 +256,11 @@ pub fn head(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Release>
     read_head(snapshot, namespace, name).ok()?
 }
 
+/// As [`read_heads`], but fails if one cannot be decoded.
+pub(crate) fn all_heads(snapshot: &Snapshot) -> Result<Vec<Release>, DecodeError> {
+    read_heads(snapshot).into_iter().collect()
+}
+
 /// See [`read_heads`].
 #[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_heads`")]
 pub fn heads(snapshot: &Snapshot) -> Vec<Release> {
