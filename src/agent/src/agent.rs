@@ -174,6 +174,7 @@ async fn run_docker(
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
     named_user::offer(&mut object);
+    crate::pods::compose::offer(&mut object);
     hugepages::advertise(&mut object, &hugepages::pools(Path::new(hugepages::SYSFS)));
     node::keep_headroom(&mut object, options, &machine);
     let own_names = proxy::check().await.is_ok().then(|| IpAddr::V4(dns::address_for(&options.data_dir)));
@@ -309,7 +310,8 @@ async fn run_simulated(
             hostname: name.clone(),
         };
         let zone = (!options.zones.is_empty()).then(|| options.zones[index % options.zones.len()].as_str());
-        let object = node::node(options, name, zone, &machine, port, world.now());
+        let mut object = node::node(options, name, zone, &machine, port, world.now());
+        crate::pods::compose::offer(&mut object);
         let outbox = Arc::new(Outbox::default());
         runtime.add_node(name, Arc::clone(&outbox), address.clone());
         let (state, held) = kept(simulated.keep_state, &options.data_dir, name)?;

@@ -45,9 +45,11 @@ pub async fn prepare(
     desired: &Desired,
     ips: &[String],
     domain: &str,
+    other_names: &[String],
 ) -> std::io::Result<Option<PathBuf>> {
     let text = if !desired.host_network() {
-        content(desired, ips, domain)
+        let others = ips.iter().flat_map(|ip| other_names.iter().map(move |name| format!("{ip}\t{name}\n")));
+        content(desired, ips, domain) + &others.collect::<String>()
     } else if desired.spec().host_aliases.as_ref().is_none_or(Vec::is_empty) {
         return Ok(None);
     } else {
@@ -121,8 +123,8 @@ mod tests {
         std::fs::write(&file, "10.0.0.5 database").unwrap();
         let text = host_network_content(&pod, &file).await.unwrap();
         assert_eq!(text, format!("{HOST_NETWORK_HEADER}10.0.0.5 database{aliases}"));
-        assert!(prepare(directory.path(), &pod, &[], "cluster.local").await.unwrap().is_some());
+        assert!(prepare(directory.path(), &pod, &[], "cluster.local", &[]).await.unwrap().is_some());
         let plain = desired(json!({"hostNetwork": true, "containers": [], "hostAliases": []}));
-        assert_eq!(prepare(directory.path(), &plain, &[], "cluster.local").await.unwrap(), None);
+        assert_eq!(prepare(directory.path(), &plain, &[], "cluster.local", &[]).await.unwrap(), None);
     }
 }

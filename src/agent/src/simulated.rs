@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_api::compose::INSPECT;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::typed::Encode;
 use barque_api::world::World;
 use barque_proto::v1::{LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodUsage};
+use bollard::models::ImageConfig;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -24,6 +26,7 @@ use crate::assignments::PodChange;
 use crate::options::SimulatedOptions;
 use crate::outbox::Outbox;
 use crate::pods::backoff::CRASH;
+use crate::pods::compose;
 use crate::pods::decide::{Action, Decision, already_terminal, decide};
 use crate::pods::logged::logged;
 use crate::pods::model::*;
@@ -412,6 +415,10 @@ impl SimulatedPod {
             return;
         }
         self.memory.pulls.remove(name);
+        if compose::annotation(&desired.pod, INSPECT).is_some() {
+            compose::report(&mut self.memory, name, &compose::describe(container, ImageConfig::default()), now);
+            return;
+        }
         let id = self.chance.id();
         let delay = self.chance.between(options.start_delay_min_ms, options.start_delay_max_ms);
         let starts_at = now + Duration::from_millis(delay);

@@ -38,7 +38,7 @@ pub mod validation;
 pub mod volume_move;
 pub mod yaml;
 
-pub use barque_model::{budget, hex, json, member, names, networks, object, quantity, schema, status, typed, world};
+pub use barque_model::{budget, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world};
 pub use k8s_openapi;
 pub use object::Object;
 pub use resource::{Registry, Resource};

@@ -7,19 +7,19 @@ use serde_json::{Value, json};
 
 use crate::dotenv::EnvFile;
 use crate::node::Node;
+use crate::private::{Private, mark};
 use crate::project::{Project, object_name, secret};
-use crate::{Error, Variables, build};
-
-/// Docker's default interval and timeout of a health check.
-const HEALTH_SECONDS: u64 = 30;
+use crate::{Error, Variables, build, health};
 
 /// The container, without ports and mounts. A Secret that it reads is also added to `inputs`.
+/// The flag says that its probe [has variables](health::Probe::has_variables).
 pub fn convert(
     project: &mut Project<'_>,
     name: &str,
     service: &Node<'_>,
+    is_job: bool,
     inputs: &mut Vec<Value>,
-) -> Result<Value, Error> {
+) -> Result<(Value, bool), Error> {
     let image = build::image(project, name, service)?;
     let pull = service.get("pull_policy");
     let pull = match pull.text()? {
@@ -47,13 +47,20 @@ pub fn convert(
         }
         both => both,
     };
-    let mut env = Vec::new();
+    let mut private = Private::of(project, name);
     for (variable, value) in service.get("environment").entries()? {
-        match value.text()?.or(project.variables.get(variable).map(String::as_str)) {
-            Some(text) => env.push(json!({"name": variable, "value": literal(text)})),
+        match value.text()?.map(str::to_owned).or(project.variables.get(variable).map(|text| mark(variable, text))) {
+            Some(text) => private.set(variable, &text),
             None => value.warn("not carried over: it has no value here or in the environment"),
         }
     }
+    let command = command.map(|words| private.words("BARQUE_ENTRYPOINT", &words));
+    let args = args.map(|words| private.words("BARQUE_COMMAND", &words));
+    // A Job's name follows from its spec, which must not change with what is known of the image.
+    let declared = project.images.image(name).filter(|_| !is_job);
+    let probe = health::probe(&service.get("healthcheck"), declared, &mut private)?;
+    let env = std::mem::take(&mut private.env);
+    inputs.extend(private.finish(project, service)?);
     let from_files = env_files(project, service)?;
     let mut env_from = Vec::new();
     if !from_files.is_empty() {
@@ -61,21 +68,17 @@ pub fn convert(
         inputs.push(object.clone());
         env_from.push(json!({"secretRef": {"name": project.add(service, &format!("{name}-env"), object)?}}));
     }
-    Ok(json!({
+    let container = json!({
         "name": object_name(name), "image": image, "imagePullPolicy": pull,
         "command": command, "args": args, "env": env, "envFrom": env_from,
         "workingDir": service.get("working_dir").text()?,
         "stdin": service.get("stdin_open").flag()?,
         "tty": service.get("tty").flag()?,
-        "readinessProbe": probe(&service.get("healthcheck"))?,
+        "readinessProbe": probe.value,
         "resources": resources(service)?,
         "securityContext": security(service)?,
-    }))
-}
-
-/// Protects a text from Kubernetes, which expands `$(NAME)` and turns `$$` into `$`.
-fn literal(text: &str) -> String {
-    if text.contains("$(") || text.contains("$$") { text.replace('$', "$$") } else { text.to_owned() }
+    });
+    Ok((container, probe.has_variables))
 }
 
 fn words(node: &Node<'_>) -> Result<Option<Vec<String>>, Error> {
@@ -84,9 +87,9 @@ fn words(node: &Node<'_>) -> Result<Option<Vec<String>>, Error> {
         Value::String(line) => {
             // shlex would start a comment at `#`; Compose does not. No argument can hold a NUL.
             let words = shlex::split(&line.replace('#', "\0")).ok_or_else(|| node.error("a quote is not closed"))?;
-            Ok(Some(words.iter().map(|word| literal(&word.replace('\0', "#"))).collect()))
+            Ok(Some(words.iter().map(|word| word.replace('\0', "#")).collect()))
         }
-        _ => Ok(Some(node.texts()?.into_iter().map(literal).collect())),
+        _ => Ok(Some(node.texts()?.into_iter().map(str::to_owned).collect())),
     }
 }
 
@@ -101,39 +104,6 @@ fn env_files(project: &Project<'_>, service: &Node<'_>) -> Result<Variables, Err
         file.read(project.files, project.variables, &mut found, service.log).map_err(|error| item.error(error))?;
     }
     Ok(found)
-}
-
-/// A readiness probe only: Compose does not restart an unhealthy container either.
-fn probe(check: &Node<'_>) -> Result<Value, Error> {
-    let test = check.get("test");
-    let words = test.texts()?;
-    if check.get("disable").flag()? == Some(true) || words == ["NONE"] {
-        check.ignore();
-        return Ok(Value::Null);
-    }
-    let shell = |script: &str| vec!["/bin/sh".to_owned(), "-c".to_owned(), literal(script)];
-    let command = match words.as_slice() {
-        [] if !check.value.is_object() => return Ok(Value::Null),
-        [] => {
-            check.skip("it has no test, and the image's HEALTHCHECK is not used");
-            return Ok(Value::Null);
-        }
-        [script] if test.value.is_string() => shell(script),
-        ["CMD-SHELL", script, rest @ ..] => {
-            shell(script).into_iter().chain(rest.iter().copied().map(literal)).collect()
-        }
-        ["CMD", command @ ..] if !command.is_empty() => command.iter().copied().map(literal).collect(),
-        _ => return Err(test.error("expected CMD or CMD-SHELL with a command, or NONE")),
-    };
-    // A container is not ready until its first success, however long that takes.
-    check.get("start_period").seconds()?;
-    let or_default = |seconds: Option<u64>| seconds.filter(|seconds| *seconds > 0).unwrap_or(HEALTH_SECONDS);
-    Ok(json!({
-        "exec": {"command": command},
-        "periodSeconds": or_default(check.get("interval").seconds()?),
-        "timeoutSeconds": or_default(check.get("timeout").seconds()?),
-        "failureThreshold": check.get("retries").number::<u32>()?.filter(|retries| *retries > 0),
-    }))
 }
 
 fn resources(service: &Node<'_>) -> Result<Value, Error> {

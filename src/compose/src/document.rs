@@ -42,7 +42,7 @@ impl Document {
 
     /// Interpolates and normalizes it. Its relative paths start at `directory`.
     pub fn prepare(&mut self, directory: &str, variables: &Variables, log: &Log) -> Result<(), Error> {
-        Interpolator { scopes: &[variables], log }.document(&mut self.value, "")?;
+        Interpolator { scopes: &[variables], log }.document(&mut self.value, "", &[])?;
         for (name, service) in paths::entries(&mut self.value, "services") {
             merge::normalize(name, service)?;
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
+use crate::private::mark;
 use crate::node::{Log, Node};
 use crate::{Error, Variables, paths};
 
@@ -79,7 +80,8 @@ impl Include {
         let fill = |mapping: &mut Value, key: &str| {
             for (name, value) in paths::entries(mapping, key) {
                 if value.is_null() {
-                    *value = json!(variables.get(name));
+                    let marked = |text: &String| if key == "environment" { mark(name, text) } else { text.clone() };
+                    *value = json!(variables.get(name).map(marked));
                 }
             }
         };
@@ -94,7 +96,7 @@ impl Include {
         }
         for section in ["secrets", "configs"] {
             for (_, definition) in paths::entries(project, section) {
-                if let Some(text) = definition["environment"].as_str().and_then(|name| variables.get(name))
+                if let Some(text) = definition["environment"].as_str().and_then(|name| Some(mark(name, variables.get(name)?)))
                     && let Some(definition) = definition.as_object_mut()
                 {
                     definition.remove("environment");

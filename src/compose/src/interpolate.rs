@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::node::{Log, join};
-use crate::{Error, Variables};
+use crate::{Error, Variables, private};
 
 /// Nesting of `${A:-${B}}`.
 const MAX_DEPTH: usize = 32;
@@ -34,17 +34,17 @@ fn closing_brace(text: &str) -> Option<usize> {
 
 impl Interpolator<'_> {
     /// Interpolates all values of a document, but no keys.
-    pub fn document(&self, value: &mut Value, path: &str) -> Result<(), Error> {
+    pub fn document(&self, value: &mut Value, path: &str, keys: &[&str]) -> Result<(), Error> {
         match value {
-            Value::String(text) => *text = self.text(text, path)?,
+            Value::String(text) => *text = self.expand(text, path, private::is_marked_below(keys), 0)?,
             Value::Array(items) => {
                 for (index, item) in items.iter_mut().enumerate() {
-                    self.document(item, &format!("{path}[{index}]"))?;
+                    self.document(item, &format!("{path}[{index}]"), keys)?;
                 }
             }
             Value::Object(map) => {
                 for (key, item) in map {
-                    self.document(item, &join(path, key))?;
+                    self.document(item, &join(path, key), &[keys, &[key.as_str()]].concat())?;
                 }
             }
             _ => {}
@@ -53,10 +53,10 @@ impl Interpolator<'_> {
     }
 
     pub fn text(&self, text: &str, location: &str) -> Result<String, Error> {
-        self.expand(text, location, 0)
+        self.expand(text, location, false, 0)
     }
 
-    fn expand(&self, mut text: &str, location: &str, depth: usize) -> Result<String, Error> {
+    fn expand(&self, mut text: &str, location: &str, marks: bool, depth: usize) -> Result<String, Error> {
         let mut result = String::new();
         while let Some((before, after)) = text.split_once('$') {
             if depth > MAX_DEPTH || result.len() > MAX_BYTES {
@@ -69,13 +69,13 @@ impl Interpolator<'_> {
             let (name, rest) = split_name(after);
             if let Some(inner) = after.strip_prefix('{') {
                 let end = closing_brace(inner).ok_or_else(|| malformed(location))?;
-                result.push_str(&self.substitute(&inner[..end], location, depth)?);
+                result.push_str(&self.substitute(&inner[..end], location, marks, depth)?);
                 text = &inner[end + 1..];
             } else if name.is_empty() {
                 result.push('$');
                 text = after.strip_prefix('$').unwrap_or(after);
             } else {
-                result.push_str(&self.substitute(name, location, depth)?);
+                result.push_str(&self.substitute(name, location, marks, depth)?);
                 text = rest;
             }
         }
@@ -83,28 +83,30 @@ impl Interpolator<'_> {
         Ok(result)
     }
 
-    fn substitute(&self, expression: &str, location: &str, depth: usize) -> Result<String, Error> {
+    fn substitute(&self, expression: &str, location: &str, marks: bool, depth: usize) -> Result<String, Error> {
         let (name, modifier) = split_name(expression);
         if name.is_empty() {
             return Err(malformed(location));
         }
         let value = self.scopes.iter().find_map(|scope| scope.get(name));
+        let inserted = |value: &String| if marks { private::mark(name, value) } else { value.clone() };
         if modifier.is_empty() {
             if value.is_none() {
                 self.log.warn(location, format!("the variable {name} is not set; using an empty string"));
             }
-            return Ok(value.cloned().unwrap_or_default());
+            return Ok(value.map(inserted).unwrap_or_default());
         }
         let (value, modifier) = match modifier.strip_prefix(':') {
             Some(rest) => (value.filter(|value| !value.is_empty()), rest),
             None => (value, modifier),
         };
         match (modifier.split_at_checked(1), value) {
-            (Some(("-" | "?", _)), Some(value)) => Ok(value.clone()),
-            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, location, depth + 1),
+            (Some(("-" | "?", _)), Some(value)) => Ok(inserted(value)),
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, location, marks, depth + 1),
             (Some(("+", _)), None) => Ok(String::new()),
             (Some(("?", word)), None) => {
-                let message = format!("the variable {name} is required: {}", self.expand(word, location, depth + 1)?);
+                let why = self.expand(word, location, false, depth + 1)?;
+                let message = format!("the variable {name} is required: {why}");
                 Err(Error::new(location, message.trim_end_matches([':', ' '])))
             }
             _ => Err(malformed(location)),

@@ -15,6 +15,8 @@ mod document;
 mod dotenv;
 mod existing;
 mod extends;
+mod health;
+mod images;
 mod include;
 mod ingress;
 mod interpolate;
@@ -28,6 +30,7 @@ mod node;
 mod order;
 mod paths;
 mod pins;
+mod private;
 mod project;
 mod restart;
 mod rule;
@@ -39,7 +42,7 @@ mod tests;
 mod traefik;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
@@ -47,6 +50,7 @@ use serde_json::Value;
 
 pub use build::Build;
 pub use existing::{Existing, holds_data};
+pub use images::{Images, Inspection};
 pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
 
@@ -164,27 +168,60 @@ pub fn convert(input: &Input, files: &dyn Files) -> Result<Converted, Error> {
     Ok(convert_with(input, files, &Options::default())?.converted)
 }
 
-/// Converts a project.
+/// Converts a project without knowing what its images declare.
 ///
 /// # Errors
 /// When a file is missing or malformed, a service could not run at all, or a key that is not waived cannot be
 /// dropped safely.
 pub fn convert_with(input: &Input, files: &dyn Files, options: &Options) -> Result<Conversion, Error> {
+    convert_with_images(input, files, options, &Images::default())
+}
+
+/// Converts a project.
+///
+/// # Errors
+/// As [`convert_with`].
+pub fn convert_with_images(
+    input: &Input,
+    files: &dyn Files,
+    options: &Options,
+    images: &Images,
+) -> Result<Conversion, Error> {
     let log = node::Log::new(&options.waived);
     let (document, variables) = load::load(input, files, &log)?;
     let root = node::Node::root(&document, &log);
-    let mut project = project::Project::new(root.clone(), input, &variables, files, options)?;
-    let plan = workload::Plan::of(&project)?;
-    for (name, service) in root.get("services").entries()? {
-        if project.is_active(&service)? {
-            workload::convert(&mut project, &plan, name, &service)?;
-        } else {
-            service.skip("none of its profiles is active; see --profile");
-        }
+    let mut project = project::Project::new(root.clone(), input, &variables, files, options, images)?;
+    if !options.existing.jobs.is_empty() {
+        // A Job that the cluster has in its earlier form keeps that: under a new name it would run a second time.
+        let (unread, none) = (node::Log::new(&options.waived), Images::default());
+        let root = node::Node::root(&document, &unread);
+        let mut earlier = project::Project::new(root, input, &variables, files, options, &none)?;
+        earlier.earlier_form = earlier.services()?.iter().map(|(name, _)| project::object_name(name)).collect();
+        convert_services(&mut earlier)?;
+        project.earlier_form = services_of_jobs(&earlier.objects, &options.existing.jobs);
     }
+    convert_services(&mut project)?;
     root.get("version").ignore();
     root.report_unused();
     log.check_refusals()?;
     let converted = Converted { namespace: project.namespace, objects: project.objects, warnings: log.warnings() };
     Ok(Conversion { converted, project: project.name, rollback: project.rollback, builds: project.builds })
+}
+
+fn convert_services(project: &mut project::Project<'_>) -> Result<(), Error> {
+    let plan = workload::Plan::of(project)?;
+    for (name, service) in project.root.get("services").entries()? {
+        if project.is_active(&service)? {
+            workload::convert(project, &plan, name, &service)?;
+        } else {
+            service.skip("none of its profiles is active; see --profile");
+        }
+    }
+    Ok(())
+}
+
+fn services_of_jobs(objects: &[Value], names: &BTreeSet<String>) -> BTreeSet<String> {
+    let jobs = objects.iter().filter(|object| object["kind"] == "Job");
+    let named = jobs.filter(|job| job["metadata"]["name"].as_str().is_some_and(|name| names.contains(name)));
+    named.filter_map(|job| job["spec"]["template"]["spec"]["containers"][0]["name"].as_str()).map(str::to_owned).collect()
 }

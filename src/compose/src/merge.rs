@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value, json};
 
 use crate::Error;
+use crate::private::{MARK, unmark};
 
 /// Mappings of a service that may be written as lists of `key=value`.
 const LISTED_MAPPINGS: [&str; 9] = [
@@ -38,8 +39,13 @@ pub fn normalize(name: &str, service: &mut Value) -> Result<(), Error> {
                 let location = format!("services.{name}{}[{index}]", pointer.replace('/', "."));
                 Error::new(location, "expected NAME or NAME=value; quote it if it contains \": \"")
             })?;
-            let (key, value) = text.split_once('=').map_or((text, Value::Null), |(key, value)| (key, value.into()));
-            map.insert(key.to_owned(), value);
+            let (key, value) = match text.split_once('=') {
+                // One variable may hold the whole entry.
+                Some((key, value)) if key.contains(MARK) => (key, json!(format!("{MARK}{value}"))),
+                Some((key, value)) => (key, json!(value)),
+                None => (text, Value::Null),
+            };
+            map.insert(unmark(key), value);
         }
         *value = Value::Object(map);
     }

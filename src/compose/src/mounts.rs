@@ -1,6 +1,7 @@
 //! The `volumes` and `volumes_from` of a service, parsed.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::Error;
 use crate::node::Node;
@@ -33,12 +34,14 @@ pub struct Mount<'a> {
     pub no_copy: bool,
     /// Whether it comes from `volumes_from`.
     pub is_inherited: bool,
+    /// The service whose image declares it, unless the file does.
+    pub of_image: Option<String>,
 }
 
 /// The mounts of a service. Of two at one target the later counts, and its own come last.
 /// They keep the file's order, which is part of the Pod's checksum and so of a Job's name.
 pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Error> {
-    let all = collect(&project.root.get("services"), service, &mut BTreeSet::from([service.to_owned()]), 0)?;
+    let all = collect(project, service, &mut BTreeSet::from([service.to_owned()]), 0)?;
     let mut targets = BTreeSet::new();
     let mut last: Vec<Mount<'a>> =
         all.into_iter().rev().filter(|mount| targets.insert(mount.target.trim_end_matches('/'))).collect();
@@ -47,12 +50,14 @@ pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Er
 }
 
 fn collect<'a>(
-    services: &Node<'a>,
+    project: &Project<'a>,
     name: &str,
     seen: &mut BTreeSet<String>,
     depth: usize,
 ) -> Result<Vec<Mount<'a>>, Error> {
-    let (service, mut mounts) = (services.get(name), Vec::new());
+    let services = project.root.get("services");
+    let service = services.get(name);
+    let mut mounts = of_image(project, name, &service)?;
     for item in service.get("volumes_from").items() {
         let text = item.required()?;
         let (other, mode) = text.split_once(':').unwrap_or((text, "rw"));
@@ -69,7 +74,7 @@ fn collect<'a>(
         if !seen.insert(other.to_owned()) {
             continue;
         }
-        for mount in collect(services, other, seen, depth + 1)? {
+        for mount in collect(project, other, seen, depth + 1)? {
             if !matches!(mount.source, Source::Tmpfs) {
                 mounts.push(Mount { read_only: mount.read_only || mode == "ro", is_inherited: true, ..mount });
             }
@@ -79,6 +84,30 @@ fn collect<'a>(
         mounts.push(parse(name, item)?);
     }
     Ok(mounts)
+}
+
+/// The `VOLUME`s of a service's image, as anonymous volumes.
+fn of_image<'a>(project: &Project<'a>, name: &str, service: &Node<'a>) -> Result<Vec<Mount<'a>>, Error> {
+    if service.get("x-image-volumes").flag()? == Some(false) {
+        return Ok(Vec::new());
+    }
+    let tmpfs = service.get("tmpfs").texts()?;
+    let is_tmpfs = |path: &str| tmpfs.iter().any(|it| it.split(':').next().map(Path::new) == Some(Path::new(path)));
+    let mount = |target: &'a str| Mount {
+        item: service.get("image"),
+        source: Source::Anonymous(anonymous_name(name, target)),
+        target,
+        read_only: false,
+        no_copy: false,
+        is_inherited: false,
+        of_image: Some(name.to_owned()),
+    };
+    Ok(project.images.volumes(name).filter(|path| !is_tmpfs(path)).map(mount).collect())
+}
+
+/// The name of the claim for an anonymous volume.
+pub fn anonymous_name(service: &str, target: &str) -> String {
+    name_for(&format!("{service}:{}", target.trim_end_matches('/')))
 }
 
 fn parse<'a>(service: &str, item: Node<'a>) -> Result<Mount<'a>, Error> {
@@ -97,14 +126,14 @@ fn parse<'a>(service: &str, item: Node<'a>) -> Result<Mount<'a>, Error> {
     }
     let source = match (kind, source) {
         ("tmpfs", _) => Source::Tmpfs,
-        ("volume", "") => Source::Anonymous(name_for(&format!("{service}:{}", target.trim_end_matches('/')))),
+        ("volume", "") => Source::Anonymous(anonymous_name(service, target)),
         ("volume", _) => Source::Named(source),
         ("bind", "") => return Err(item.error("a bind mount needs a source")),
         ("bind", _) if source.starts_with('/') => Source::Host(source),
         ("bind", _) => Source::Project(source),
         _ => Source::Unknown(kind),
     };
-    Ok(Mount { item, source, target, read_only, no_copy, is_inherited: false })
+    Ok(Mount { item, source, target, read_only, no_copy, is_inherited: false, of_image: None })
 }
 
 /// Type, source, target, and the options `ro` and `nocopy`.

@@ -1,22 +1,55 @@
 //! Ports and Services. Compose services reach each other by name on any port,
-//! declared or not, so each has a headless Service.
+//! declared or not, so each has a headless Service. Its names resolve to the cluster IP of a second
+//! Service, which forwards all ports: a proxy that has looked a name up once must survive an update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use barque_api::compose::{ADDRESS_OF, ALL_PORTS, DNS_NAMES, SINGLE};
+use barque_api::names::dns_1035_label;
 use serde_json::{Value, json};
 
 use crate::Error;
+use crate::mounts::name_for;
+use crate::names::Names;
 use crate::node::Node;
-use crate::project::Project;
+use crate::project::{Project, object_name};
 
-/// Further names of a Service. Even when empty, it makes the Service resolve while no Pod is ready.
-const DNS_NAMES: &str = "barque.dev/dns-names";
 /// The workload behind a Service. Dependents name only the Service, so that a Job's new name does not restart them.
 const WORKLOAD: &str = "barque.dev/workload";
 /// Ports in one range.
 const MAX_RANGE: usize = 1_000;
+/// A Service with a cluster IP must name a port. This one is `discard`.
+const UNUSED_PORT: u16 = 9;
+
+/// The virtual address of a service.
+pub struct Address {
+    /// The Service that has it.
+    name: String,
+    is_single: bool,
+}
+
+impl Address {
+    /// `None` for a service whose names resolve to its Pods.
+    pub fn of(
+        project: &Project<'_>,
+        names: &BTreeMap<String, Names>,
+        service: &str,
+        deploy: &Node<'_>,
+        is_single: bool,
+    ) -> Result<Option<Self>, Error> {
+        let mode = deploy.get("endpoint_mode").parse("vip or dnsrr", |it| matches!(it, "vip" | "dnsrr").then_some(it))?;
+        if mode == Some("dnsrr") {
+            return Ok(None);
+        }
+        let plain = format!("{}-vip", object_name(service));
+        let is_taken = project.services()?.iter().any(|(other, _)| object_name(other) == plain)
+            || names.values().any(|names| names.services.contains(&plain) || names.listed.contains(&plain));
+        let name = if is_taken || !dns_1035_label(&plain).is_empty() { name_for(&plain) } else { plain };
+        Ok(Some(Self { name, is_single }))
+    }
+}
 
 /// One entry of `ports` or `expose`, as written.
 struct Mapping<'a> {
@@ -142,25 +175,34 @@ impl Ports {
     }
 
     /// Adds the Services of a Compose service that runs as `workload`, such as `deployment/web`.
-    /// Each of the `aliases` becomes a Service; the `listed` names are only in DNS.
     pub fn add_services(
         self,
         project: &mut Project<'_>,
         name: &str,
         service: &Node<'_>,
-        aliases: &[String],
-        listed: &[String],
+        names: &Names,
+        address: Option<Address>,
         workload: &str,
     ) -> Result<(), Error> {
         let selector = project.selector(name);
         let ports = service_ports(self.container.keys().map(|port| (*port, port.0)));
-        let headless = |annotations: Value| {
+        let headless = |mut annotations: Value| {
+            if let Some(address) = &address {
+                annotations[ADDRESS_OF] = json!(address.name);
+                annotations[SINGLE] = json!(address.is_single.then_some("true"));
+            }
             let spec = json!({"clusterIP": "None", "selector": selector, "ports": ports});
             json!({"apiVersion": "v1", "kind": "Service", "metadata": {"annotations": annotations}, "spec": spec})
         };
-        project.add(service, name, headless(json!({DNS_NAMES: listed.join(","), WORKLOAD: workload})))?;
-        for alias in aliases {
+        project.add(service, name, headless(json!({DNS_NAMES: names.listed.join(","), WORKLOAD: workload})))?;
+        for alias in &names.services {
             project.add(service, alias, headless(json!({DNS_NAMES: ""})))?;
+        }
+        if let Some(address) = &address {
+            let spec = json!({"selector": selector, "ports": [{"name": "all", "port": UNUSED_PORT}]});
+            let metadata = json!({"annotations": {ALL_PORTS: "true"}});
+            let object = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
+            project.add(service, &address.name, object)?;
         }
         let outside = [("published", "LoadBalancer", self.published), ("nodeport", "NodePort", self.random)];
         for (suffix, kind, targets) in outside {

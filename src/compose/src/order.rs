@@ -19,7 +19,7 @@ pub fn dependencies(project: &Project<'_>) -> Result<BTreeMap<String, String>, E
     let services: BTreeMap<&str, Node<'_>> = project.services()?.into_iter().collect();
     let mut all = BTreeMap::new();
     for (name, service) in &services {
-        all.insert(*name, conditions(service, &services)?);
+        all.insert(*name, conditions(project, service, &services)?);
     }
     if let Some(cycle) = find_cycle(&all) {
         let why = format!("services depend on each other: {}", cycle.join(" -> "));
@@ -44,7 +44,7 @@ pub fn link(text: &str) -> (&str, &str) {
     text.split_once(':').unwrap_or((text, text))
 }
 
-fn conditions<'a>(service: &Node<'a>, services: &BTreeMap<&str, Node<'_>>) -> Result<Conditions<'a>, Error> {
+fn conditions<'a>(project: &Project<'_>, service: &Node<'a>, services: &BTreeMap<&str, Node<'_>>) -> Result<Conditions<'a>, Error> {
     let (mut found, depends_on) = (Conditions::new(), service.get("depends_on"));
     if depends_on.is_waived() {
         depends_on.skip("the service starts at once");
@@ -79,9 +79,10 @@ fn conditions<'a>(service: &Node<'a>, services: &BTreeMap<&str, Node<'_>>) -> Re
                 "started"
             }
             Some("service_healthy") => {
-                if other.value["healthcheck"]["test"].is_null() {
+                let is_inherited = project.images.image(name).is_some_and(|image| image.healthcheck.is_some());
+                if other.value["healthcheck"]["test"].is_null() && !is_inherited {
                     condition.warn(format!(
-                        "{name:?} has no healthcheck.test, and an image's HEALTHCHECK is not used: it counts as healthy once it runs"
+                        "{name:?} has no healthcheck.test, and its image no known HEALTHCHECK: it counts as healthy once it runs"
                     ));
                 }
                 "healthy"

@@ -1,7 +1,7 @@
 //! What the services of a project share: its name, variables, and the objects
 //! made so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::load::PROJECT_NAME;
 use crate::node::Node;
-use crate::{Build, Error, Files, Input, Options, Variables};
+use crate::{Build, Error, Files, Images, Input, Options, Variables};
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
@@ -24,6 +24,9 @@ pub struct Project<'a> {
     pub objects: Vec<Value>,
     pub name: String,
     pub options: &'a Options,
+    pub images: &'a Images,
+    /// Services that keep the form which earlier releases gave them, by their Kubernetes names.
+    pub earlier_form: BTreeSet<String>,
     pub builds: Vec<Build>,
     /// The seconds for which a release must stay healthy, if a service asks for a rollback.
     pub rollback: Option<u64>,
@@ -72,6 +75,7 @@ impl<'a> Project<'a> {
         variables: &'a Variables,
         files: &'a dyn Files,
         options: &'a Options,
+        images: &'a Images,
     ) -> Result<Self, Error> {
         root.get("name").text()?;
         let given = variables.get(PROJECT_NAME).map_or("", String::as_str);
@@ -98,6 +102,8 @@ impl<'a> Project<'a> {
             objects,
             name,
             options,
+            images,
+            earlier_form: BTreeSet::new(),
             builds: Vec::new(),
             rollback: None,
             profiles,
@@ -108,6 +114,11 @@ impl<'a> Project<'a> {
     pub fn is_active(&self, service: &Node<'_>) -> Result<bool, Error> {
         let profiles = service.get("profiles").texts()?;
         Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
+    }
+
+    /// Whether the values of variables stay in a service's workload, because moving them would restart it and do harm.
+    pub fn keeps_earlier_form(&self, service: &str) -> bool {
+        self.earlier_form.contains(&object_name(service)) || self.images.is_unsafe_to_restart(service)
     }
 
     /// The project's name as Docker puts it before those of containers and networks.

@@ -5,13 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use barque_api::compose::POPULATE_FROM;
 use serde_json::{Map, Value, json};
 
+use crate::existing::{ADOPTED, SELECTED_NODE};
+use crate::images::CLAIMED_FOR;
 use crate::layout::{Layout, has_files, per_node_path};
 use crate::mounts::{self, Mount, Source, identity, name_for, name_in_project};
 use crate::node::{Node, quantity};
+use crate::private::{MARK, mark, unmark};
 use crate::project::{Project, object_name, secret};
-use crate::{Error, File, Files, pins};
+use crate::{Error, File, Files, order, pins};
 
 /// Annotation of a Pod: a JSON list of the mount paths whose empty volumes the agent fills from the image.
 const POPULATE: &str = "barque.dev/populate";
@@ -33,6 +37,8 @@ pub struct Storage {
     populated: BTreeSet<String>,
     /// Claims that only keep the Pod on its node.
     anchors: Vec<String>,
+    /// The Pod whose anonymous volumes fill the new claims.
+    populate_from: Option<String>,
     /// Objects whose change must restart the Pods.
     pub inputs: Vec<Value>,
 }
@@ -61,7 +67,10 @@ impl Storage {
                      delete it to get an empty volume on each node"
                 ));
             }
-            storage.volume(project, layout, &mount, is_single)?;
+            if mount.of_image.is_some() && !keeps_image_volume(project, layout, name, service, &mount, is_single)? {
+                continue;
+            }
+            storage.volume(project, layout, name, &mount, is_single)?;
         }
         for item in service.get("tmpfs").items() {
             let text = item.required()?;
@@ -80,7 +89,7 @@ impl Storage {
         }
         for section in ["secrets", "configs"] {
             for item in service.get(section).items() {
-                storage.secret_or_config(project, section, &item)?;
+                storage.secret_or_config(project, name, section, &item)?;
             }
         }
         Ok(storage)
@@ -108,7 +117,8 @@ impl Storage {
     pub fn annotations(&self) -> Map<String, Value> {
         let mounts = self.populated.iter().filter_map(|target| self.by_target.get(target));
         let paths: Vec<&Value> = mounts.map(|(_, mount)| &mount["mountPath"]).collect();
-        (!paths.is_empty()).then(|| (POPULATE.to_owned(), json!(json!(paths).to_string()))).into_iter().collect()
+        let populate = (!paths.is_empty()).then(|| (POPULATE.to_owned(), json!(json!(paths).to_string())));
+        populate.into_iter().chain(self.populate_from.iter().map(|uid| (POPULATE_FROM.to_owned(), json!(uid)))).collect()
     }
 
     /// The Pod's volumes and the container's mounts.
@@ -141,6 +151,7 @@ impl Storage {
         &mut self,
         project: &mut Project<'_>,
         layout: &Layout,
+        service: &str,
         mount: &Mount<'_>,
         is_single: bool,
     ) -> Result<(), Error> {
@@ -148,7 +159,8 @@ impl Storage {
         let (source, sub_path) = match &mount.source {
             Source::Tmpfs => (memory(item.get("tmpfs").get("size").size()?), None),
             // Compose hands an anonymous volume on to the container that replaces its own.
-            Source::Anonymous(name) if is_single || is_shared => (own_volume(project, layout, item, name, item)?, None),
+            Source::Anonymous(name) if layout.is_per_node(name) => (own_volume(project, layout, item, name, item)?, None),
+            Source::Anonymous(name) if is_single || is_shared => (self.anonymous(project, service, mount, name)?, None),
             Source::Anonymous(_) => {
                 item.warn("an anonymous volume is deleted with its Pod, unless the service is a single replica");
                 (json!({"emptyDir": {}}), None)
@@ -176,6 +188,36 @@ impl Storage {
             self.populated.insert(mount.target.trim_end_matches('/').to_owned());
         }
         Ok(())
+    }
+
+    /// Adds the claim for an anonymous volume. If a running Pod has data there, the claim is made on its node.
+    fn anonymous(
+        &mut self,
+        project: &mut Project<'_>,
+        service: &str,
+        mount: &Mount<'_>,
+        name: &str,
+    ) -> Result<Value, Error> {
+        let (existing, images) = (&project.options.existing, project.images);
+        let owner = mount.of_image.as_deref().unwrap_or(service);
+        let pod = images.pod_with_data(owner, mount.target).filter(|_| mount.of_image.is_some() && existing.lacks(name));
+        let node = pod.map(|pod| &pod.node).or(existing.claims.get(name).and_then(Option::as_ref));
+        let mut object = claim(&mount.item)?;
+        object["metadata"]["annotations"] = json!({
+            CLAIMED_FOR: mount.of_image.as_ref().map(|owner| format!("{owner}:{}", mount.target)),
+            SELECTED_NODE: node, ADOPTED: node.map(|_| "true"),
+        });
+        if node.is_some() {
+            object["spec"]["storageClassName"] = json!("node-local");
+        }
+        if let Some(pod) = pod {
+            mount.item.warn(format!("the data in its VOLUME {} moves to a claim on {}", mount.target, pod.node));
+            self.populate_from = Some(pod.uid.clone());
+        } else if node.is_some() && self.populate_from.is_none() {
+            // Dropping it would restart the service.
+            self.populate_from = images.populate_from(service).map(str::to_owned);
+        }
+        Ok(json!({"persistentVolumeClaim": {"claimName": project.add(&mount.item, name, object)?}}))
     }
 
     /// A bind mount of a file in the project's directory, or a read-only one of a directory there.
@@ -216,14 +258,16 @@ impl Storage {
         Ok(())
     }
 
-    fn secret_or_config(&mut self, project: &mut Project<'_>, section: &str, item: &Node<'_>) -> Result<(), Error> {
-        let is_secret = section == "secrets";
+    fn secret_or_config(&mut self, project: &mut Project<'_>, service: &str, section: &str, item: &Node<'_>) -> Result<(), Error> {
+        let mut is_secret = section == "secrets";
+        let directory = if is_secret { "/run/secrets" } else { "/" };
         let key = item.short_for("source").required()?;
         let definition = project.definition(item, section, key)?;
         let (name, is_external) = identity(&definition, key)?;
-        let mut default_mode = READABLE;
+        let (mut name, mut default_mode) = (name.to_owned(), READABLE);
         if !is_external {
-            let file = content(project, &definition)?;
+            let (file, has_variables) = content(project, &definition)?;
+            is_secret |= has_variables && !project.keeps_earlier_form(service);
             check_size(file.content.len()).map_err(|error| definition.error(error))?;
             if file.executable {
                 default_mode = EXECUTABLE;
@@ -235,22 +279,48 @@ impl Storage {
                 Err(_) => json!({"apiVersion": "v1", "kind": "ConfigMap", "binaryData": encoded["data"]}),
             };
             self.inputs.push(object.clone());
-            project.add(item, name, object)?;
+            if is_secret && section == "configs" {
+                // Compose lets a config and a secret have the same name.
+                name = format!("{name}-config");
+            }
+            project.add(item, &name, object)?;
         }
         let mode = item.option("mode").parse("a file mode such as 0440", |text| match text.strip_prefix('0') {
             Some(octal) => u32::from_str_radix(octal.trim_start_matches('o'), 8).ok(),
             None => text.parse().ok(),
         })?;
         let items = json!([{"key": key, "path": key, "mode": mode.unwrap_or(default_mode)}]);
-        let (directory, source) = if is_secret {
-            ("/run/secrets", json!({"secret": {"secretName": object_name(name), "items": items}}))
+        let source = if is_secret {
+            json!({"secret": {"secretName": object_name(&name), "items": items}})
         } else {
-            ("/", json!({"configMap": {"name": object_name(name), "items": items}}))
+            json!({"configMap": {"name": object_name(&name), "items": items}})
         };
         let target = Path::new(directory).join(item.option("target").text()?.unwrap_or(key));
         self.mount(&target.to_string_lossy(), source, Some(key), true);
         Ok(())
     }
+}
+
+/// Whether an image's `VOLUME` gets a claim. Without one, the agent keeps its data for as long as the Pod.
+fn keeps_image_volume(
+    project: &Project<'_>,
+    layout: &Layout,
+    name: &str,
+    service: &Node<'_>,
+    mount: &Mount<'_>,
+    is_single: bool,
+) -> Result<bool, Error> {
+    let Source::Anonymous(claim) = &mount.source else { return Ok(true) };
+    // A claim would leave all but one of an autoscaler's replicas waiting.
+    let is_scaled = project.images.is_scaled(name)
+        && service.value["deploy"]["replicas"].is_null()
+        && service.value["scale"].is_null()
+        && !project.options.existing.has(claim);
+    let keeps = (is_single && !is_scaled) || layout.volume(project, mount)?.is_some();
+    if !keeps && !order::is_awaited(project, name) && service.value["deploy"]["mode"] != "replicated-job" {
+        mount.item.warn(format!("its VOLUME {} is deleted with each Pod, unless the service is a single replica", mount.target));
+    }
+    Ok(keeps)
 }
 
 fn named_volume(project: &mut Project<'_>, layout: &Layout, item: &Node<'_>, key: &str) -> Result<Value, Error> {
@@ -332,17 +402,20 @@ fn claim(definition: &Node<'_>) -> Result<Value, Error> {
     }}))
 }
 
-fn content(project: &Project<'_>, definition: &Node<'_>) -> Result<File, Error> {
+/// A secret or config, and whether it has values of variables.
+fn content(project: &Project<'_>, definition: &Node<'_>) -> Result<(File, bool), Error> {
     if let Some(path) = definition.get("file").text()? {
-        return project.files.read(Path::new(path)).map_err(|error| definition.error(format!("{path}: {error}")));
+        let file = project.files.read(Path::new(path)).map_err(|error| definition.error(format!("{path}: {error}")))?;
+        return Ok((file, false));
     }
     let text = if let Some(name) = definition.get("environment").text()? {
-        project.variables.get(name).ok_or_else(|| definition.error(format!("the variable {name} is not set")))?.as_str()
+        let text = project.variables.get(name);
+        mark(name, text.ok_or_else(|| definition.error(format!("the variable {name} is not set")))?)
     } else {
         let text = definition.get("content").text()?;
-        text.ok_or_else(|| definition.error("expected file, environment, content or external"))?
+        text.ok_or_else(|| definition.error("expected file, environment, content or external"))?.to_owned()
     };
-    Ok(File { content: text.as_bytes().to_vec(), executable: false })
+    Ok((File { content: unmark(&text).into_bytes(), executable: false }, text.contains(MARK)))
 }
 
 fn check_size(bytes: usize) -> io::Result<()> {

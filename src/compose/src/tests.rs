@@ -2,7 +2,9 @@
 
 mod build;
 mod files;
+mod images;
 mod ingress;
+mod private;
 mod running;
 mod stopping;
 mod storage;
@@ -58,6 +60,16 @@ impl Converted {
         &self.template()["spec"]["containers"][0]
     }
 
+    /// What the container gets for a variable, wherever that is stored.
+    fn variable(&self, name: &str) -> String {
+        let env = self.container()["env"].as_array().unwrap();
+        let entry = env.iter().find(|entry| entry["name"] == name).unwrap_or_else(|| panic!("no {name} in {env:?}"));
+        let source = &entry["valueFrom"]["secretKeyRef"];
+        let Some(secret) = source["name"].as_str() else { return entry["value"].as_str().unwrap().replace("$$", "$") };
+        let encoded = self.find("Secret", secret)["data"][source["key"].as_str().unwrap()].as_str().unwrap();
+        String::from_utf8(base64::Engine::decode(&base64::engine::general_purpose::STANDARD, encoded).unwrap()).unwrap()
+    }
+
     fn warned(&self) -> Vec<&str> {
         self.warnings.iter().map(|warning| warning.key.trim_start_matches("services.web.")).collect()
     }
@@ -73,12 +85,12 @@ fn values_reach_the_container_as_compose_passes_them() {
         ("'$SET/${SET}x'", "shell/shellx"),
         ("'${EMPTY:-a}|${EMPTY-b}|${NONE-${SET}}|${SET:+c}|${NONE+d}|${SET:?e}'", "a||shell|c||shell"),
         ("'$$SET costs 5$ or $1'", "$SET costs 5$ or $1"),
-        ("'$$(SET) $$$$'", "$$(SET) $$$$"),
+        ("'$$(SET) $$$$'", "$(SET) $$"),
         ("'$A|$B|$C|$D'", "one|one\n$A|$A\n#|a#b=c"),
         ("$COMPOSE_PROJECT_NAME", "my_shop"),
     ] {
         let converted = run(&[&web(&format!("environment: {{V: {written}}}"))], &[(".env", dotenv)]).unwrap();
-        assert_eq!(converted.container()["env"], json!([{"name": "V", "value": expected}]), "{written}");
+        assert_eq!(converted.variable("V"), expected, "{written}");
         assert_eq!((converted.namespace.as_str(), converted.warnings), ("my-shop", vec![]));
     }
 }
@@ -88,7 +100,8 @@ fn keys_become_container_fields() {
     for (keys, pointer, expected) in [
         (r#"command: "echo 'a b' #c""#, "/args", json!(["echo", "a b", "#c"])),
         ("entrypoint: [], command: [run]", "/command", json!(["run"])),
-        ("environment: [SET]", "/env/0/value", json!("shell")),
+        ("environment: [SET]", "/env/0/valueFrom/secretKeyRef", json!({"name": "web-variables", "key": "SET"})),
+        ("environment: {V: '$$(SET) $$$$'}", "/env/0/value", json!("$$(SET) $$$$")),
         ("user: '1000:50'", "/securityContext/runAsGroup", json!(50)),
         ("cap_add: [cap_net_admin]", "/securityContext/capabilities/add", json!(["NET_ADMIN"])),
         ("mem_limit: 1.5gb, cpus: 0.5", "/resources/limits", json!({"memory": "1536Mi", "cpu": "500m"})),

@@ -75,7 +75,7 @@ pub fn routers<'a>(project: &Project<'_>, service: &Node<'a>, ports: &[Value]) -
 
 /// Whether any service holds this lowercase text, in a key or a value.
 pub fn mentions(project: &Project<'_>, text: &str) -> bool {
-    project.root.value["services"].to_string().to_ascii_lowercase().contains(text)
+    crate::private::unmark(&project.root.value["services"].to_string()).to_ascii_lowercase().contains(text)
 }
 
 struct Labels<'a> {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use barque_api::compose::{NODE_LABEL, PROBE_VARIABLES};
 use barque_api::names::{dns_label, qualified_name};
 use barque_api::uniqueness;
 use serde_json::{Map, Value, json};
 
 use crate::confine::{self, Confinement};
+use crate::images::DESCRIPTION;
 use crate::layout::Layout;
 use crate::names::{self, Names};
-use crate::network::{self, Ports};
+use crate::network::{self, Address, Ports};
 use crate::node::Node;
 use crate::order::{self, DEPENDS_ON};
 use crate::project::{Project, checksum, object_name};
@@ -61,7 +63,8 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let container_ports = ports.of_container();
 
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
-    let mut container = container::convert(project, name, service, &mut storage.inputs)?;
+    let (mut container, probe_has_variables) =
+        container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
     let mut pod = pod(service)?;
     let stop_signal = signal::read(service)?;
     let is_unique = is_single && storage.writes_data();
@@ -89,6 +92,10 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     if let Some(user) = user {
         notes.insert(USER_ANNOTATION.to_owned(), json!(user));
         pod["nodeSelector"] = json!({NAMED_USERS_LABEL: "true"});
+    }
+    if probe_has_variables {
+        notes.insert(PROBE_VARIABLES.to_owned(), json!("true"));
+        pod["nodeSelector"][NODE_LABEL] = json!("true");
     }
     if let Some(dependencies) = plan.dependencies.get(name) {
         notes.insert(DEPENDS_ON.to_owned(), json!(dependencies));
@@ -133,11 +140,15 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
 
     let (none, open) = (Names::default(), ports.open());
     let hosts = plan.names.get(name).unwrap_or(&none);
+    let address = Address::of(project, &plan.names, name, &deploy, is_single)?.filter(|_| kind != "Job");
     let reference = format!("{}/{}", kind.to_ascii_lowercase(), object_name(&workload));
-    ports.add_services(project, name, service, &hosts.services, &hosts.listed, &reference)?;
+    ports.add_services(project, name, service, hosts, address, &reference)?;
     let routed = ingress::convert(project, name, service, &container_ports)?;
     confinement.add_policy(project, name, service, &open, &routed)?;
-    let metadata = json!({"annotations": annotations(&deploy.get("labels"))?});
+    let mut metadata = json!({"annotations": annotations(&deploy.get("labels"))?});
+    if !project.images.is_unsafe_to_restart(name) {
+        metadata["annotations"][DESCRIPTION] = json!(json!(project.images.image(name)).to_string());
+    }
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     project.add(service, &workload, object)?;
     Ok(())

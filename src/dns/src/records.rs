@@ -271,7 +271,8 @@ fn undash(label: &str) -> Option<IpAddr> {
 fn reverse_index(zone: &Zone) -> HashMap<IpAddr, Vec<(Rank, String)>> {
     let mut index: HashMap<IpAddr, Vec<(Rank, String)>> = HashMap::new();
     for (namespace, services) in &zone.namespaces {
-        for (name, service) in services.iter().filter(|(_, service)| service.external_name.is_none()) {
+        // A name with a dot is an alias.
+        for (name, service) in services.iter().filter(|(name, it)| it.external_name.is_none() && !name.contains('.')) {
             let name = format!("{name}.{namespace}.svc");
             for address in &service.addresses {
                 index.entry(*address).or_default().push((Rank::ClusterIp, name.clone()));

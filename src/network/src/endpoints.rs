@@ -1,7 +1,7 @@
 //! Which endpoints of a Service port get new connections from a node.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use barque_model::k8s_openapi::api::core::v1::ServicePort;
 use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
@@ -24,6 +24,19 @@ pub fn select(
 ) -> Vec<SocketAddr> {
     let alive = select_alive(site, offer, port, family, local, dead);
     if alive.is_empty() { select_alive(site, offer, port, family, local, &DeadPeers::default()) } else { alive }
+}
+
+/// The addresses behind a Service that forwards all ports. While none is ready they are those that are starting,
+/// because the services of a Compose project may need each other to become healthy.
+pub(crate) fn select_hosts(site: &Site, offer: &Offer, family: Family, dead: &DeadPeers) -> BTreeSet<IpAddr> {
+    let port = offer.spec().and_then(|spec| spec.ports.as_ref()?.first());
+    let serving = port.map(|port| select(site, offer, port, family, false, dead)).unwrap_or_default();
+    if !serving.is_empty() {
+        return serving.iter().map(SocketAddr::ip).collect();
+    }
+    let is_staying = |it: &&Endpoint| it.conditions.as_ref().is_none_or(|it| it.terminating != Some(true));
+    let staying = offer.proxied_endpoints().filter(is_staying).filter(|endpoint| !dead.hosts(endpoint));
+    staying.filter_map(|it| it.addresses.first()?.parse().ok()).filter(|it| Family::of(*it) == family).collect()
 }
 
 fn select_alive(

@@ -122,6 +122,11 @@ impl Offer {
         self.service.metadata.name.as_deref().unwrap_or_default()
     }
 
+    /// One of `metadata.annotations`.
+    pub fn annotation(&self, key: &str) -> Option<&str> {
+        self.service.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+    }
+
     /// `spec`, if there is one.
     pub fn spec(&self) -> Option<&ServiceSpec> {
         self.service.spec.as_ref()

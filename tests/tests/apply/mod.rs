@@ -5,6 +5,7 @@ mod command;
 mod compose;
 mod compose_data;
 mod compose_files;
+mod compose_images;
 mod compose_run;
 mod release_commands;
 mod releases;

@@ -1,6 +1,7 @@
 //! Pods on a local Docker engine: one worker for each Pod, woken by the
 //! engine's events, and the removal of what is no longer wanted.
 
+mod anonymous_volumes;
 mod cgroups;
 mod containerd;
 pub mod create;
@@ -555,12 +556,13 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentE
     // No directory is needed to remove containers and volumes.
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
     let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(engine::failed(socket))?;
-    let uids: BTreeSet<String> = found.into_iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
+    let uids: BTreeSet<String> = found.iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
     let removals = uids.iter().map(|uid| engine.clean_up(uid));
     let mut removals = futures::stream::iter(removals).buffer_unordered(8);
     while let Some(removed) = removals.next().await {
         removed.map_err(engine::failed(socket))?;
     }
+    anonymous_volumes::remove(&engine, &found).await.map_err(engine::failed(socket))?;
     cgroups::remove_abandoned(&engine.docker, socket).await;
     monitoring::sweep_log_links().await;
     Ok(())

@@ -4,6 +4,7 @@
 mod actions;
 mod admit;
 mod answers;
+mod compose;
 mod creating;
 mod gating;
 mod lifecycle;
@@ -150,6 +151,8 @@ pub struct Worker {
     gating: gating::State,
     resources: resizing::State,
     nfs: volumes::nfs::Negotiations,
+    /// `None` until the container of a Compose service has been looked at.
+    anonymous_volumes: Option<Vec<super::anonymous_volumes::Volume>>,
 }
 
 impl Worker {
@@ -175,6 +178,7 @@ impl Worker {
             gating: gating::State::default(),
             resources: resizing::State::default(),
             nfs: volumes::nfs::Negotiations::default(),
+            anonymous_volumes: None,
         }
     }
 
@@ -191,6 +195,8 @@ impl Worker {
         loop {
             if look {
                 Box::pin(self.observe()).await;
+                let desired = self.latest();
+                outage::unless_hung(&docker, Box::pin(self.hold_anonymous_volumes(&desired))).await;
                 looked = Instant::now();
             }
             let desired = Arc::clone(&self.desired.borrow_and_update());

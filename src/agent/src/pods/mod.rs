@@ -4,13 +4,13 @@
 pub mod admission;
 pub mod allocation;
 pub mod backoff;
+pub(crate) mod compose;
 pub mod decide;
 pub mod env;
 pub mod env_file;
 pub mod expand;
 pub mod files;
 pub(crate) mod history;
-pub(crate) mod image_volumes;
 pub mod logged;
 pub mod messages;
 pub mod model;

@@ -3,21 +3,29 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use barque_api::compose::{ADDRESS_OF, ALL_PORTS, DNS_NAMES};
 use barque_api::k8s_openapi::api::discovery::v1::{self as discovery, EndpointSlice};
 use barque_dns::zone::{Endpoint, Port, Service, Slice, Zone};
 
 use super::{Offer, Services, is_ready};
 
-/// Aliases of a Service in its namespace, separated by commas. With it, even empty, a Service
-/// also resolves while no endpoint is ready, as Compose's health checks need.
-const DNS_NAMES: &str = "barque.dev/dns-names";
+/// As in Swarm, an alias with this prefix lists the endpoints of a Service that has a virtual address.
+const TASKS: &str = "tasks.";
 const MAX_ALIASES: usize = 256;
 
 /// The zone below `domain` (`cluster.local`), with serial 0, for a server that Pods reach at `server`.
 pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
     let mut namespaces: BTreeMap<String, BTreeMap<String, Service>> = BTreeMap::new();
     for offer in services.iter() {
-        namespaces.entry(offer.namespace().to_owned()).or_default().insert(offer.name().to_owned(), service(offer));
+        let mut record = service(offer);
+        if let Some(other) = virtual_address(services, offer) {
+            record.addresses = service(other).addresses;
+        }
+        if offer.annotation(ALL_PORTS).is_some() {
+            // Reverse look-ups are to give the name that users know.
+            record.slices.clear();
+        }
+        namespaces.entry(offer.namespace().to_owned()).or_default().insert(offer.name().to_owned(), record);
     }
     let domain = domain.trim_end_matches('.').to_lowercase();
     for offer in services.iter() {
@@ -29,15 +37,25 @@ pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
             if [domain.as_str(), "svc"].iter().any(|end| alias.strip_suffix(*end).is_some_and(|it| it.ends_with('.'))) {
                 continue;
             }
-            let external_name = Some(format!("{}.{namespace}.svc.{domain}", offer.name()));
-            names.entry(alias).or_insert(Service { external_name, ..Service::default() });
+            let record = if alias.starts_with(TASKS) && virtual_address(services, offer).is_some() {
+                service(offer)
+            } else {
+                Service { external_name: Some(format!("{}.{namespace}.svc.{domain}", offer.name())), ..Service::default() }
+            };
+            names.entry(alias).or_insert(record);
         }
     }
     Zone { domain, server: server.into(), serial: 0, namespaces }
 }
 
-fn aliases(offer: &Offer) -> Option<&String> {
-    offer.service.metadata.annotations.as_ref()?.get(DNS_NAMES)
+fn aliases(offer: &Offer) -> Option<&str> {
+    offer.annotation(DNS_NAMES)
+}
+
+/// The Service whose cluster IPs stand for a headless one.
+fn virtual_address<'a>(services: &'a Services, headless: &Offer) -> Option<&'a Offer> {
+    let other = services.get(headless.namespace(), headless.annotation(ADDRESS_OF)?)?;
+    (headless.cluster_ip().is_none() && other.annotation(ALL_PORTS).is_some() && other.is_proxied()).then_some(other)
 }
 
 fn is_staying(endpoint: &discovery::Endpoint) -> bool {
@@ -101,6 +119,12 @@ mod tests {
              "endpoints": [
                 {"addresses": ["172.17.1.1"], "conditions": {"ready": false}},
                 {"addresses": ["172.17.1.2"], "conditions": {"ready": false, "terminating": true}}]},
+            {"name": "app", "annotations": {DNS_NAMES: "my_app,tasks.app", ADDRESS_OF: "app-vip"},
+             "spec": {"clusterIP": "None"}, "endpoints": [{"addresses": ["172.17.2.1"]}]},
+            {"name": "app-vip", "annotations": {ALL_PORTS: "true"}, "spec": {"clusterIP": "10.96.0.9"},
+             "endpoints": [{"addresses": ["172.17.2.1"]}]},
+            {"name": "lone", "annotations": {ADDRESS_OF: "web"},
+             "spec": {"clusterIP": "None"}, "endpoints": [{"addresses": ["172.17.2.2"]}]},
             {"name": "rolling", "annotations": {DNS_NAMES: ""}, "spec": {"clusterIP": "None"},
              "endpoints": [{"addresses": ["172.17.1.3"]}, {"addresses": ["172.17.1.4"], "conditions": {"ready": false}}]},
         ]));
@@ -122,6 +146,11 @@ mod tests {
             ),
             ("out.ns.svc.cluster.local", RecordType::A, "example.com."),
             ("my-db.ns.svc.cluster.local", RecordType::A, "172.17.1.1"),
+            ("app.ns.svc.cluster.local", RecordType::A, "10.96.0.9"),
+            ("my_app.ns.svc.cluster.local", RecordType::A, "app.ns.svc.cluster.local."),
+            ("tasks.app.ns.svc.cluster.local", RecordType::A, "172.17.2.1"),
+            ("1.2.17.172.in-addr.arpa", RecordType::PTR, "172-17-2-1.app.ns.svc.cluster.local."),
+            ("lone.ns.svc.cluster.local", RecordType::A, "172.17.2.2"),
             ("rolling.ns.svc.cluster.local", RecordType::A, "172.17.1.3"),
             ("my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),
             ("tasks.my_db.ns.svc.cluster.local", RecordType::A, "my-db.ns.svc.cluster.local."),

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use nix::libc::{AF_INET, AF_INET6, IPPROTO_UDP};
 
 use super::nfnetlink::{ACK, DUMP, Socket, find, nested};
-use crate::rules::UdpTargets;
+use crate::rules::{ANY_PORT, UdpTargets};
 
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
@@ -33,10 +33,13 @@ pub struct Flow {
 impl Flow {
     /// Whether it leads to an endpoint that its destination no longer has.
     pub fn is_stale(&self, before: &UdpTargets, now: &UdpTargets) -> bool {
+        let has_endpoint = |targets: &BTreeSet<SocketAddr>| {
+            targets.contains(&self.endpoint) || targets.contains(&SocketAddr::new(self.endpoint.ip(), ANY_PORT))
+        };
         self.is_udp
             && match self.targets(now) {
-                Some(targets) => !targets.contains(&self.endpoint),
-                None => self.targets(before).is_some_and(|targets| targets.contains(&self.endpoint)),
+                Some(targets) => !has_endpoint(targets),
+                None => self.targets(before).is_some_and(has_endpoint),
             }
     }
 
@@ -44,7 +47,8 @@ impl Flow {
         let (address, port) = (self.to.ip(), self.to.port());
         // Only the host's own addresses can be bound.
         let is_local = || !address.is_loopback() && UdpSocket::bind((address, 0)).is_ok();
-        all.get(&(Some(address), port)).or_else(|| all.get(&(None, port)).filter(|_| is_local()))
+        let of_address = all.get(&(Some(address), ANY_PORT)).or_else(|| all.get(&(Some(address), port)));
+        of_address.or_else(|| all.get(&(None, port)).filter(|_| is_local()))
     }
 }
 
@@ -116,6 +120,9 @@ mod tests {
         assert_eq!(stale(&old, &leading(service, &[])), [true, false]);
         assert_eq!(stale(&old, &none), [true, false], "the Service is gone");
         assert_eq!(stale(&none, &none), [false, false]);
+        let whole = |endpoint: &str| leading((service.0, ANY_PORT), &[endpoint]);
+        assert_eq!(stale(&none, &whole("172.17.0.2:0")), [false, false]);
+        assert_eq!(stale(&whole("172.17.0.2:0"), &whole("172.17.0.3:0")), [true, false]);
         assert_eq!(stale(&none, &leading((None, 53), &["172.17.0.3:5353"])), [false, false], "not this node's port");
     }
 }

@@ -32,6 +32,7 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
             out.map(&format!("{scope}/{ip}"), format!("type {key} . inet_service : verdict"));
             out.set(&format!("rejected/{scope}/{ip}"), format!("type {key} . inet_service"));
         }
+        out.map(&format!("all-ports/{ip}"), format!("type {address} : verdict"));
         out.set(&format!("hairpin/{ip}"), format!("type {address} . {address}"));
         out.set(&format!("pods/{ip}"), format!("type {address}"));
         out.set(&format!("nodes/{ip}"), format!("type {address}"));
@@ -109,7 +110,8 @@ fn destination_nat(out: &mut Fragment, site: &Site, base: &Base) {
     }
     let by_address = both(|ip| format!("{ip} daddr . meta l4proto . th dport vmap @addresses/{ip}"));
     let by_port = both(|ip| format!("{} meta l4proto . th dport vmap @ports/{ip}", to_node(ip)));
-    out.chain("services", &[by_address, by_port].concat());
+    let whole = both(|ip| format!("{ip} daddr vmap @all-ports/{ip}"));
+    out.chain("services", &[whole, by_address, by_port].concat());
     let mut rules = vec![hook("nat", "prerouting", -100)];
     if let Some(plan) = &base.plan
         && let Some(mesh) = &plan.wireguard

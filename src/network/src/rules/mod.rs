@@ -25,6 +25,8 @@ const MASQUERADE: u32 = 0x4000;
 /// As a packet mark, lets a packet pass iptables. As a connection mark, says that
 /// the destination was translated here.
 pub(crate) const ACCEPT: u32 = 0x1000;
+/// In [`UdpTargets`], the port of an address that forwards all of them, and of its targets.
+pub(crate) const ANY_PORT: u16 = 0;
 /// Longest part of an nftables name that is taken from an object, which is also the
 /// longest comment.
 const MAX_NAME: usize = 127;

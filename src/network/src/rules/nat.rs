@@ -5,9 +5,10 @@
 //! map of its own. Chain and map are always created together, because nft 1.0.6
 //! cannot add a rule that uses an existing map of this type.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::{ACCEPT, Family, Fragment, MASQUERADE};
+use super::{ACCEPT, ANY_PORT, Family, Fragment, MASQUERADE};
 use crate::records::Protocol;
 
 /// Name prefix of the sets that remember an endpoint's clients.
@@ -98,6 +99,23 @@ impl Fragment {
         }
         rules.push(format!("meta l4proto {{ tcp, udp, sctp }} dnat {ip} to {lookup} map @{name}"));
         Some(self.chain(name, &rules))
+    }
+
+    /// Translates an address to one of the targets, whatever the protocol and port.
+    pub(super) fn forward_all(&mut self, address: IpAddr, targets: &BTreeSet<IpAddr>, comment: &str) {
+        let (ip, count) = (Family::of(address), targets.len());
+        self.udp.insert((Some(address), ANY_PORT), targets.iter().map(|it| SocketAddr::new(*it, ANY_PORT)).collect());
+        if targets.is_empty() {
+            return;
+        }
+        let (name, lookup) = (format!("all-ports/{ip}/{count}"), format!("{ip} daddr . numgen random mod {count}"));
+        self.map(&name, format!("typeof {lookup} : {ip} daddr"));
+        for (index, target) in targets.iter().enumerate() {
+            self.member(&format!("hairpin/{ip}"), format!("{target} . {target}"));
+            self.entry(&name, format!("{address} . {index}"), None, &target.to_string());
+        }
+        self.chain(&name, &[format!("ct mark set ct mark or {ACCEPT:#x}"), format!("dnat {ip} to {lookup} map @{name}")]);
+        self.entry(&format!("all-ports/{ip}"), address.to_string(), Some(comment), &format!("goto {name}"));
     }
 
     /// A chain that requests source NAT and goes on to another.

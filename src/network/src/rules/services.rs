@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use barque_model::compose::ALL_PORTS;
 use barque_model::k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use ipnet::IpNet;
 
@@ -10,7 +11,7 @@ use super::nat::{Affinity, Frontend};
 use super::{Family, Fragment, MASQUERADE, Site, identifier};
 use crate::balancer::granted_ports;
 use crate::dead_peers::DeadPeers;
-use crate::endpoints::select;
+use crate::endpoints::{select, select_hosts};
 use crate::records::{Protocol, cidr, digest};
 use crate::services::Offer;
 
@@ -60,6 +61,9 @@ pub(crate) fn fragment_avoiding(
         let Some(cluster_ip) = all.into_iter().find(|address| Family::of(*address) == family) else { continue };
         for port in spec.ports.iter().flatten() {
             service.add_port(&mut out, cluster_ip, port);
+        }
+        if offer.annotation(ALL_PORTS).is_some() {
+            out.forward_all(cluster_ip, &select_hosts(site, offer, family, dead), &service.name);
         }
     }
     out

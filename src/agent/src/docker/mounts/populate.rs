@@ -5,6 +5,9 @@
 //! The engine writes as root, and a running container could swap a copied directory for a link
 //! to the host's files meanwhile. So the engine gets a mount that follows no links.
 //!
+//! A Pod can name the one that it replaces. What that wrote to an [anonymous volume](anonymous_volumes)
+//! at the same path is then copied instead.
+//!
 //! A marker file outlives an interrupted copy, so that no container starts on half of it.
 //! Nothing in a volume is ever deleted, except an empty `lost+found`.
 
@@ -13,6 +16,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
+use barque_api::compose::POPULATE_FROM;
 use barque_api::k8s_openapi::api::core::v1::{Container, Volume};
 use bollard::errors::Error as EngineError;
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, VolumeCreateRequest};
@@ -20,11 +24,13 @@ use bollard::query_parameters::RemoveVolumeOptions;
 use tokio::sync::Mutex;
 
 use super::support::Support;
-use crate::docker::create;
-use crate::engine::{Engine, is_status, message};
+use crate::docker::{anonymous_volumes, create};
+use crate::engine::{Engine, is_status, labels, message};
 use crate::node::line_of;
+use crate::pods::compose;
 use crate::pods::env::{ConfigError, Environment};
 use crate::pods::model::{Desired, claim, stable_hash};
+use crate::volumes::node_volumes::archive;
 use crate::volumes::{SUB_PATHS, Source, is_read_only, make_private, pod_dir, sub_path_key, sub_path_of};
 
 /// Annotation of a Pod: a JSON list of the mount paths to fill.
@@ -54,6 +60,8 @@ enum FillError {
         marker.display()
     )]
     Interrupted { directory: PathBuf, marker: PathBuf },
+    #[error("the Pod that has its data is still running")]
+    InUse,
 }
 
 /// A mount to fill.
@@ -65,6 +73,7 @@ struct Target {
 }
 
 /// Fills those of a container's volumes that the Pod lists and that are empty. `sources` includes the bound subPaths.
+/// Returns a warning for each that got the image's files, although an earlier Pod's were asked for.
 pub(crate) async fn populate(
     engine: &Engine,
     support: Support,
@@ -73,14 +82,47 @@ pub(crate) async fn populate(
     image_id: &str,
     sources: &HashMap<String, Source>,
     environment: &Environment,
-) -> Result<(), ConfigError> {
+) -> Result<Vec<String>, ConfigError> {
     let guarded = support.mounts.then(|| pod_dir(&engine.data_dir, desired.uid()).join(SUB_PATHS).join(GUARDED));
+    let mut warnings = Vec::new();
     for target in targets(desired, container, sources, environment)? {
-        if let Err(error) = fill(engine, image_id, &target, guarded.as_deref()).await {
-            return Err(ConfigError(format!("cannot fill the volume at {} from the image: {error}", target.path)));
+        let path = &target.path;
+        let origin = origin(engine, desired, path).await;
+        let origin = origin.map_err(|error| ConfigError(format!("cannot fill the volume at {path}: {error}")))?;
+        let (from, earlier) = match &origin {
+            Origin::Earlier(directory) => ("the earlier Pod", Some(directory.as_path())),
+            Origin::Image | Origin::Gone => ("the image", None),
+        };
+        match fill(engine, image_id, earlier, &target, guarded.as_deref()).await {
+            Ok(true) if matches!(origin, Origin::Gone) => {
+                warnings.push(format!("this node has no data of the earlier Pod for {path}, so the volume starts anew"));
+            }
+            Ok(_) => {}
+            Err(error) => return Err(ConfigError(format!("cannot fill the volume at {path} from {from}: {error}"))),
         }
     }
-    Ok(())
+    Ok(warnings)
+}
+
+/// Where a volume's first files come from.
+enum Origin {
+    Image,
+    /// The anonymous volume of the Pod that this one replaces.
+    Earlier(PathBuf),
+    /// The Pod names such a Pod, but the node holds none of its volumes.
+    Gone,
+}
+
+async fn origin(engine: &Engine, desired: &Desired, path: &str) -> Result<Origin, FillError> {
+    let Some(uid) = compose::annotation(&desired.pod, POPULATE_FROM) else { return Ok(Origin::Image) };
+    let held = anonymous_volumes::held(engine, desired.namespace(), uid).await?;
+    if held.is_empty() {
+        return Ok(Origin::Gone);
+    }
+    if engine.find(&[(labels::UID, uid)]).await?.iter().any(|container| container.running) {
+        return Err(FillError::InUse);
+    }
+    Ok(held.into_iter().find(|volume| volume.path == path).map_or(Origin::Image, |it| Origin::Earlier(it.directory)))
 }
 
 fn targets(
@@ -128,7 +170,14 @@ fn identity(desired: &Desired, volume: &Volume) -> Option<String> {
     medium.is_empty().then(|| format!("{}:{}", desired.uid(), volume.name))
 }
 
-async fn fill(engine: &Engine, image_id: &str, target: &Target, guarded: Option<&Path>) -> Result<(), FillError> {
+/// Copies the directory `earlier`, or else the image's. Returns whether the volume was empty.
+async fn fill(
+    engine: &Engine,
+    image_id: &str,
+    earlier: Option<&Path>,
+    target: &Target,
+    guarded: Option<&Path>,
+) -> Result<bool, FillError> {
     let directory = match &target.source {
         Source::Path(path) => path.clone(),
         // The sandbox keeps it mounted.
@@ -139,7 +188,7 @@ async fn fill(engine: &Engine, image_id: &str, target: &Target, guarded: Option<
     let marker = engine.data_dir.join(MARKERS).join(&name);
     // In this order: a copy writes its marker before its first file.
     if !blocking(&directory, is_empty).await? && !tokio::fs::try_exists(&marker).await? {
-        return Ok(());
+        return Ok(false);
     }
     let _filling = FILLING[hash as usize % FILLING.len()].lock().await;
     let boot_id = line_of("/proc/sys/kernel/random/boot_id");
@@ -155,40 +204,49 @@ async fn fill(engine: &Engine, image_id: &str, target: &Target, guarded: Option<
     };
     if !is_copied {
         if !blocking(&directory, is_empty).await? {
-            return if state.is_some() { Err(FillError::Interrupted { directory, marker }) } else { Ok(()) };
+            return if state.is_some() { Err(FillError::Interrupted { directory, marker }) } else { Ok(false) };
         }
         remove_helpers(engine, &name).await?;
         let mut source = target.source.clone();
         if let Some(guarded) = guarded {
             let (at, is_of_engine) = (guarded.to_owned(), matches!(source, Source::Named(_)));
             if !blocking(&directory, move |directory| guard(directory, &at, is_of_engine)).await? {
+                if earlier.is_some() {
+                    return Err(io::Error::other("a safe copy needs Linux 5.10").into());
+                }
                 tracing::warn!(
                     directory = %directory.display(),
                     "a volume is not filled from the image: a safe copy needs Linux 5.10, and the engine's NFS mounts to be visible"
                 );
-                return Ok(());
+                return Ok(false);
             }
             source = Source::Path(guarded.to_owned());
         }
         blocking(&directory, prepare).await?;
         blocking(&marker, move |marker| mark(marker, &boot_id)).await?;
-        let copied = copy(engine, &name, image_id, &source, &target.path).await;
+        let copied = match earlier {
+            Some(earlier) => archive::copy(earlier, guarded.unwrap_or(&directory)).await.map_err(FillError::from),
+            None => copy(engine, &name, image_id, &source, &target.path).await.map_err(FillError::from),
+        };
         if let Some(guarded) = guarded {
             blocking(guarded, barque_mounts::unmount).await?;
         }
         if let Err(error) = copied {
             // After a timeout the engine may still be copying.
-            if matches!(error, EngineError::DockerResponseServerError { .. }) && blocking(&directory, is_empty).await? {
+            let has_ended =
+                matches!(error, FillError::File(_) | FillError::Engine(EngineError::DockerResponseServerError { .. }));
+            if has_ended && blocking(&directory, is_empty).await? {
                 remove_helpers(engine, &name).await?;
                 tokio::fs::remove_file(&marker).await?;
             }
-            return Err(error.into());
+            return Err(error);
         }
     }
     blocking(&directory, sync).await?;
     blocking(&marker, |marker| mark(marker, SYNCED)).await?;
     remove_helpers(engine, &name).await?;
-    Ok(tokio::fs::remove_file(&marker).await?)
+    tokio::fs::remove_file(&marker).await?;
+    Ok(true)
 }
 
 /// Binds the directory at `guarded`. False if that cannot be done safely.

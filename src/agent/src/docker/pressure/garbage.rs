@@ -12,7 +12,7 @@ use bollard::query_parameters::{ListContainersOptionsBuilder, ListImagesOptions,
 use tokio::time::{Instant, sleep};
 
 use super::{Manager, PERIOD};
-use crate::docker::pause;
+use crate::docker::{anonymous_volumes, pause};
 use crate::engine::{is_status, labels, message};
 use crate::pressure::control::Remains;
 
@@ -23,14 +23,23 @@ const REMOVAL_RETRIES: usize = 16;
 
 impl Manager {
     pub(super) async fn collect_containers(&self) {
-        let mut searched = Instant::now();
+        let (mut searched, mut holders) = (Instant::now(), anonymous_volumes::Collector::default());
         loop {
             sleep(PERIOD).await;
             self.remove_ended(Remains::Evicted).await;
             if searched.elapsed() >= ORPHAN_PERIOD
                 && let Some(spared) = self.control().unreadable()
             {
-                Arc::clone(&self.runtime).remove_orphans(spared).await;
+                Arc::clone(&self.runtime).remove_orphans(spared.clone()).await;
+                let (shared, workers) = (&self.runtime.shared, &self.runtime.workers);
+                let is_here = |uid: &str| {
+                    let is_stopping = self.runtime.orphans.lock().contains_key(uid);
+                    is_stopping || spared.contains(uid) || workers.lock().contains_key(uid)
+                };
+                let site = shared.site.read().clone();
+                if let Err(error) = holders.collect(&shared.engine, &site, is_here).await {
+                    tracing::warn!(error = message(&error), "cannot remove the anonymous volumes of deleted Pods");
+                }
                 searched = Instant::now();
             }
         }

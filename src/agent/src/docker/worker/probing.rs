@@ -1,10 +1,12 @@
 //! Starts a Pod's probes when they are due.
 
+use barque_api::compose::PROBE_VARIABLES;
 use barque_api::k8s_openapi::api::core::v1::Probe;
 
 use super::*;
 use crate::engine::exec::ExecError;
-use crate::pods::probes;
+use crate::pods::expand::expand;
+use crate::pods::{compose, probes};
 use crate::probe::ProbeError::{Failed, Unknown};
 
 impl Worker {
@@ -38,9 +40,10 @@ impl Worker {
             for (kind, definition) in due {
                 let (engine, id, container) = (self.shared.engine.clone(), record.id.clone(), container.clone());
                 let (answers, ip) = (self.answers.0.clone(), ip.clone());
+                let has_variables = compose::annotation(&desired.pod, PROBE_VARIABLES).is_some();
                 let finished = self.shared.time_probe(desired, &record.name, kind);
                 tokio::spawn(async move {
-                    let result = run_probe(&engine, &id, &container, &definition, &ip).await;
+                    let result = run_probe(&engine, &id, &container, &definition, &ip, has_variables).await;
                     finished(&result);
                     // A worker that is gone needs no answer.
                     let _ = answers.send(Answer::Probed { id, kind, result }).await;
@@ -58,9 +61,24 @@ impl Worker {
     }
 }
 
-async fn run_probe(engine: &Engine, id: &str, container: &Container, definition: &Probe, ip: &str) -> probe::Outcome {
+async fn run_probe(
+    engine: &Engine,
+    id: &str,
+    container: &Container,
+    definition: &Probe,
+    ip: &str,
+    has_variables: bool,
+) -> probe::Outcome {
     let Some(action) = &definition.exec else { return probe::probe(container, definition, ip).await };
-    let command = probes::command(container, action.command.as_deref().unwrap_or_default());
+    let words = action.command.as_deref().unwrap_or_default();
+    let command = if has_variables {
+        let inspected = engine.docker.inspect_container(id, None).await.map_err(|error| Unknown(message(&error)))?;
+        let lines = inspected.config.and_then(|config| config.env).unwrap_or_default();
+        let value = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        words.iter().map(|word| expand(word, value)).collect()
+    } else {
+        probes::command(container, words)
+    };
     match engine.exec(id, &command, probes::timeout(definition)).await {
         Ok((0, _)) => Ok(None),
         Ok((_, output)) => Err(Failed(output.trim_end().to_owned())),

@@ -14,7 +14,7 @@ use crate::docker::mounts::populate::populate;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
-use crate::pods::{image_volumes, named_user};
+use crate::pods::{compose, named_user};
 use crate::services::variables;
 use crate::volumes::Source;
 use crate::{hosts, resolv, volumes};
@@ -34,6 +34,9 @@ impl Worker {
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
         let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
+        if self.only_describe(desired, container, &present.id).await? {
+            return Ok(());
+        }
         let image_id = registry::status_id(&present, container.image.as_deref());
         let mut facts = self.shared.facts.clone();
         facts.pod_ips.clone_from(&sandbox.ips);
@@ -66,9 +69,12 @@ impl Worker {
             }
         };
         let filled = populate(&engine, support, desired, container, &present.id, &volumes, &environment);
-        if let Err(error) = filled.await {
-            self.start_failed(desired, &path, name, "CreateContainerError", error.0);
-            return Ok(());
+        match filled.await {
+            Ok(warnings) => warnings.iter().for_each(|it| self.tell(desired, "Warning", "VolumeNotCopied", it, &path)),
+            Err(error) => {
+                self.start_failed(desired, &path, name, "CreateContainerError", error.0);
+                return Ok(());
+            }
         }
         let termination_log = engine.termination_log(desired.uid(), name, restarts);
         let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
@@ -77,7 +83,8 @@ impl Worker {
             return Ok(());
         }
         let domain = self.shared.site.read().cluster_domain.clone();
-        let hosts = match hosts::prepare(&engine.data_dir, desired, &sandbox.ips, &domain).await {
+        let names = compose::own_names(&desired.pod, &self.shared.services.borrow());
+        let hosts = match hosts::prepare(&engine.data_dir, desired, &sandbox.ips, &domain, &names).await {
             Ok(path) => path,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.to_string());
@@ -146,7 +153,7 @@ impl Worker {
             return Ok(());
         }
         devices::apply(&grants, body.host_config.get_or_insert_default());
-        self.warn_of_image_volumes(desired, container, &present.id, &path).await;
+        self.mount_anonymous_volumes(desired, container, &path, &mut body).await?;
         let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {
@@ -194,17 +201,6 @@ impl Worker {
             self.hook(desired, &id, container, handler, false);
         }
         Ok(())
-    }
-
-    async fn warn_of_image_volumes(&self, desired: &Desired, container: &Container, image: &str, path: &str) {
-        if image_volumes::is_of_compose(&desired.pod)
-            && let Ok(image) = self.shared.engine.docker.inspect_image(image).await
-        {
-            let declared = image.config.and_then(|config| config.volumes).unwrap_or_default();
-            for warning in image_volumes::warnings(container, declared) {
-                self.tell(desired, "Warning", "ImageVolumeNotKept", &warning, path);
-            }
-        }
     }
 
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {

@@ -94,6 +94,15 @@ pub(super) async fn unpack(directory: &Path, mut input: BoxStream<'_, io::Result
     fed.and(finished)
 }
 
+/// Copies a directory into an empty one.
+pub(crate) async fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    check_tar().await?;
+    let (output, mut chunks) = mpsc::channel(1);
+    let input = futures::stream::poll_fn(move |context| chunks.poll_recv(context)).boxed();
+    let (packed, unpacked) = tokio::join!(async move { pack(from, &output, Ok).await }, unpack(to, input));
+    unpacked.and(packed)
+}
+
 /// The digest of a directory that nothing writes to. Blocks until it is known or `stop` is cancelled.
 pub(super) fn digest(directory: &Path, stop: &CancellationToken) -> io::Result<Bytes> {
     let mut hash = Context::new(&SHA256);

@@ -1,7 +1,7 @@
 //! Operations on the directories of node-local volumes: size limits, usage, and the
 //! agents' part of a move, whose protocol [`barque_api::volume_move`] describes.
 
-mod archive;
+pub(crate) mod archive;
 mod copy;
 pub(super) mod quota;
 pub(crate) mod service;

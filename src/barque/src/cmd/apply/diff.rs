@@ -49,7 +49,7 @@ pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
     let request = Request { args: &args.request, watch: Watch::default(), dry_run: true, key: &key };
     let mut output = String::new();
     for cluster in &clusters {
-        let manifests = sources.manifests(Some(&cluster.remote)).await?;
+        let manifests = sources.manifests(Some(&cluster.remote), true).await?;
         let manifests = First { cluster, manifests: &manifests, request }.checkable().await?;
         let applied = request.apply(cluster, &manifests).await?;
         for item in applied.items {

@@ -2,15 +2,40 @@
 
 use barque_admin::call::Options;
 use barque_admin::remote::{Remote, RemoteError};
-use barque_compose::{Conversion, Existing, PER_NODE_VOLUMES, holds_data};
+use barque_compose::{Conversion, Existing, Images, PER_NODE_VOLUMES, holds_data};
 use barque_process::errln;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+/// The project's namespace, and the query that selects its objects, for URLs.
+fn scope(conversion: &Conversion) -> (String, String) {
+    let namespace = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
+    (namespace, format!("labelSelector=app.kubernetes.io%2Fpart-of%3D{}", conversion.project))
+}
+
+/// What earlier applies have noted of the project's images.
+pub async fn read_images(remote: &Remote, conversion: &Conversion) -> Result<Images, RemoteError> {
+    let (namespace, of_project) = scope(conversion);
+    // What the user may not list is inspected again.
+    let all = async |group: &str, resource: &str| {
+        match list(remote, &format!("/{group}/v1/namespaces/{namespace}/{resource}?{of_project}")).await {
+            Err(RemoteError::Refused { code: 403, .. }) => Ok(Vec::new()),
+            found => found,
+        }
+    };
+    let (deployments, daemon_sets, jobs, pods, claims) = tokio::try_join!(
+        all("apis/apps", "deployments"),
+        all("apis/apps", "daemonsets"),
+        all("apis/batch", "jobs"),
+        all("api", "pods"),
+        all("api", "persistentvolumeclaims"),
+    )?;
+    Ok(Images::of(&[jobs, daemon_sets, deployments].concat(), &pods, &claims))
+}
+
 /// Makes no request for a project without claims, host paths and Jobs.
 pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, RemoteError> {
-    let namespace: String = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
-    let of_project = format!("labelSelector=app.kubernetes.io%2Fpart-of%3D{}", conversion.project);
+    let (namespace, of_project) = scope(conversion);
     let mut existing = read_data(remote, conversion, &namespace, &of_project).await?;
     if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
         let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {

@@ -7,6 +7,7 @@ mod error;
 mod existing;
 mod files;
 mod first;
+mod images;
 mod project;
 mod request;
 mod sources;
@@ -85,7 +86,7 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     if args.output == Format::Yaml && !dry_run {
         // Whoever applies the manifests needs their images.
         sources.build(true)?;
-        let manifests = sources.manifests(None).await?;
+        let manifests = sources.manifests(None, false).await?;
         errln!("Nothing was applied: -o yaml only prints the manifests.");
         out!("{}", yaml(&manifests));
         return Ok(());
@@ -104,7 +105,7 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     };
     let request = Request { args: &args.request, watch, dry_run, key: &key };
     if let [cluster] = clusters.as_slice() {
-        let manifests = sources.manifests(Some(&cluster.remote)).await?;
+        let manifests = sources.manifests(Some(&cluster.remote), dry_run).await?;
         return apply(cluster, &manifests, request, args.output).await;
     }
     let output = if args.output == Format::Json { Output::Json } else { Output::Text };

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use barque_admin::remote::Remote;
-use barque_compose::{Conversion, Input, Options, Warning, convert_with};
+use barque_compose::{Conversion, Images, Input, Options, Warning, convert_with, convert_with_images};
 use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::error::{ApplyError, unreadable};
 use super::files::{ProjectDirectory, label};
-use super::{build, existing};
+use super::{build, existing, images};
 
 /// How Compose files are converted.
 #[derive(Debug, Args)]
@@ -84,13 +84,27 @@ impl Project {
         Ok(())
     }
 
-    /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
-    pub async fn convert_for(&mut self, remote: Option<&Remote>) -> Result<Conversion, ApplyError> {
-        let mut options = self.options.clone();
-        if let Some(remote) = remote {
-            options.existing = existing::read(remote, &self.draft).await?;
+    /// A dry run starts no Pod, so it knows only the images that were applied before.
+    async fn images(&self, remote: &Remote, dry_run: bool) -> Result<Images, ApplyError> {
+        let mut images = existing::read_images(remote, &self.draft).await?;
+        let inspections = images.inspections(&convert_with(&self.input, &self.directory, &self.options)?);
+        if dry_run && !inspections.is_empty() {
+            errln!("Note: a dry run pulls no image, so it does not see the VOLUME and HEALTHCHECK of a new one.");
+        } else if !inspections.is_empty() {
+            images::inspect(remote, &self.draft.converted.namespace, &inspections, &mut images).await?;
         }
-        let mut conversion = convert_with(&self.input, &self.directory, &options)?;
+        Ok(images)
+    }
+
+    /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
+    pub async fn convert_for(&mut self, remote: Option<&Remote>, dry_run: bool) -> Result<Conversion, ApplyError> {
+        let (mut options, mut images) = (self.options.clone(), Images::default());
+        if let Some(remote) = remote {
+            images = self.images(remote, dry_run).await?;
+            let draft = convert_with_images(&self.input, &self.directory, &options, &images)?;
+            options.existing = existing::read(remote, &draft).await?;
+        }
+        let mut conversion = convert_with_images(&self.input, &self.directory, &options, &images)?;
         if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
             && existing::is_given(remote, &conversion.converted.namespace).await?
         {

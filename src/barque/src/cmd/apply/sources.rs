@@ -171,11 +171,11 @@ impl Sources {
         self.project.as_mut().map_or(Ok(()), |project| project.build(push))
     }
 
-    /// The objects for a cluster. Those of a Compose project depend on where its data is.
-    pub async fn manifests(&mut self, remote: Option<&Remote>) -> Result<Manifests, ApplyError> {
+    /// The objects for a cluster. Those of a Compose project depend on where its data is, and on its images.
+    pub async fn manifests(&mut self, remote: Option<&Remote>, dry_run: bool) -> Result<Manifests, ApplyError> {
         let mut manifests = self.manifests.without_repeats(remote.map_or("", Remote::namespace));
         if let Some(project) = &mut self.project {
-            let conversion = project.convert_for(remote).await?;
+            let conversion = project.convert_for(remote, dry_run).await?;
             manifests.add(&project.origin, conversion.converted.objects);
             manifests.namespace.get_or_insert(conversion.converted.namespace);
             manifests.project = Some(conversion.project);

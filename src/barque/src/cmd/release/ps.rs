@@ -103,7 +103,9 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
     };
     let workloads: Vec<Value> = found.iter().map(row).collect();
     let routes = release.objects(&["services", "ingresses.networking.k8s.io"]).await?;
-    let routes: Vec<Value> = routes.iter().flatten().map(addresses).collect();
+    // Such a Service only gives another one its address.
+    let is_used_by_name = |route: &&Value| route["metadata"]["annotations"][barque_api::compose::ALL_PORTS].is_null();
+    let routes: Vec<Value> = routes.iter().flatten().filter(is_used_by_name).map(addresses).collect();
     let RevisionId { namespace, name, revision } = &release.head.id;
     if args.output == Output::Json {
         let all = json!({"namespace": namespace, "name": name, "revision": revision, "workloads": workloads, "addresses": routes});

@@ -1,0 +1,231 @@
+//! What is known of the services' images. Only a node can tell: it has the registry's credentials, or the only copy.
+//!
+//! So the caller runs a Pod that pulls and describes an image, and the workload keeps the description for the
+//! next apply. While an image cannot be read, that of the service's previous one counts, so no claim is unmounted.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use barque_api::compose::{self, Image};
+use serde_json::{Value, json};
+
+use crate::Conversion;
+use crate::mounts::anonymous_name;
+use crate::project::{NAME_LABEL, object_name};
+
+/// Annotation of a workload: its [`Image`] as JSON, or `null`. Workloads of earlier releases lack it.
+pub const DESCRIPTION: &str = "barque.dev/image";
+/// Annotation of the claim for an image's `VOLUME`: `SERVICE:PATH`. It remains when the project is removed.
+pub const CLAIMED_FOR: &str = "barque.dev/image-volume";
+/// Ends a Pod that an interrupted command has left.
+const DEADLINE_SECONDS: u64 = 900;
+const MAX_VOLUMES: usize = 32;
+/// They hold nothing that should tie a service to a node.
+const SCRATCH: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/var/run"];
+
+/// The images of a project's services, and what runs of them. The default knows nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Images {
+    services: BTreeMap<String, Service>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Service {
+    image: Option<Image>,
+    /// The volumes that have a claim, for when nothing else is known.
+    claimed: Vec<String>,
+    /// Its workload lacks a [`DESCRIPTION`].
+    is_of_earlier_release: bool,
+    is_scaled: bool,
+    populate_from: Option<String>,
+    pod: Option<RunningPod>,
+}
+
+/// The oldest Pod of a service.
+#[derive(Debug, Clone)]
+pub(crate) struct RunningPod {
+    pub uid: String,
+    pub node: String,
+    mounts: Vec<String>,
+}
+
+/// An image that a node is to describe.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// The image.
+    pub image: String,
+    /// The Pod to create, without a namespace.
+    pub pod: Value,
+    /// The resources of a service that runs the image, for a namespace that demands some.
+    pub resources: Value,
+    services: Vec<String>,
+}
+
+fn text(value: &Value) -> Option<String> {
+    value.as_str().map(str::to_owned)
+}
+
+fn by_age(objects: &[Value]) -> Vec<&Value> {
+    let mut sorted: Vec<&Value> = objects.iter().filter(|it| it["metadata"]["deletionTimestamp"].is_null()).collect();
+    sorted.sort_by_key(|object| object["metadata"]["creationTimestamp"].as_str());
+    sorted
+}
+
+impl Images {
+    /// From the project's workloads, Pods and claims.
+    pub fn of(workloads: &[Value], pods: &[Value], claims: &[Value]) -> Self {
+        let mut services = BTreeMap::<String, Service>::new();
+        for workload in by_age(workloads) {
+            let template = &workload["spec"]["template"]["metadata"];
+            let Some(name) = text(&template["labels"][NAME_LABEL]) else { continue };
+            let description = workload["metadata"]["annotations"][DESCRIPTION].as_str();
+            let service = Service {
+                image: description.and_then(|json| serde_json::from_str(json).ok()),
+                is_of_earlier_release: description.is_none(),
+                is_scaled: workload["spec"]["replicas"].as_u64().is_some_and(|replicas| replicas > 1),
+                populate_from: text(&template["annotations"][compose::POPULATE_FROM]),
+                ..Service::default()
+            };
+            services.insert(name, service);
+        }
+        for pod in by_age(pods).into_iter().filter(|pod| pod["status"]["phase"] == "Running") {
+            let service = pod["metadata"]["labels"][NAME_LABEL].as_str().and_then(|name| services.get_mut(name));
+            let (Some(service), Some(uid), Some(node)) =
+                (service, text(&pod["metadata"]["uid"]), text(&pod["spec"]["nodeName"]))
+            else {
+                continue;
+            };
+            let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().into_iter().flatten();
+            let mounts = mounts.filter_map(|mount| text(&mount["mountPath"])).collect();
+            service.pod.get_or_insert(RunningPod { uid, node, mounts });
+        }
+        for claim in by_age(claims) {
+            let subject = claim["metadata"]["annotations"][CLAIMED_FOR].as_str().and_then(|it| it.split_once(':'));
+            if let Some((service, path)) = subject
+                && claim["metadata"]["name"] == anonymous_name(service, path)
+            {
+                services.entry(object_name(service)).or_default().claimed.push(path.to_owned());
+            }
+        }
+        Self { services }
+    }
+
+    /// The images of a conversion that are not known, or may have changed.
+    pub fn inspections(&self, conversion: &Conversion) -> Vec<Inspection> {
+        let mut all: Vec<Inspection> = Vec::new();
+        for spec in conversion.converted.objects.iter().map(|object| &object["spec"]["template"]["spec"]) {
+            let container = &spec["containers"][0];
+            let (Some(name), Some(image)) = (text(&container["name"]), text(&container["image"])) else { continue };
+            let service = self.services.get(&name);
+            let known = service.and_then(|it| it.image.as_ref()).filter(|known| !known.name.is_empty());
+            if known.is_some_and(|known| known.name == image) && container["imagePullPolicy"] != "Always" {
+                continue;
+            }
+            // The response also shows that the agent there is new enough to hand over the Pod's anonymous volumes.
+            let node = service.filter(|it| known.is_none() && !it.is_scaled).and_then(|it| it.pod.as_ref());
+            let pod = inspecting_pod(spec, node.map(|pod| pod.node.as_str()));
+            match all.iter_mut().find(|other| other.pod == pod) {
+                Some(other) => other.services.push(name),
+                None => all.push(Inspection { image, pod, resources: container["resources"].clone(), services: vec![name] }),
+            }
+        }
+        all
+    }
+
+    /// Takes a node's description.
+    pub fn learn(&mut self, inspection: &Inspection, mut image: Image) {
+        image.name.clone_from(&inspection.image);
+        let absolute = |path: &String| Path::new("/").join(path).components().collect::<std::path::PathBuf>();
+        image.volumes = image.volumes.iter().map(|path| absolute(path).to_string_lossy().into_owned()).collect();
+        image.volumes.sort();
+        image.volumes.dedup();
+        image.volumes.truncate(MAX_VOLUMES);
+        for name in &inspection.services {
+            self.services.entry(name.clone()).or_default().image = Some(image.clone());
+        }
+    }
+
+    /// Notes that a node has tried, and could not get the image.
+    pub fn learn_unreadable(&mut self, inspection: &Inspection) {
+        for name in &inspection.services {
+            let service = self.services.entry(name.clone()).or_default();
+            if service.image.is_none() && !service.is_of_earlier_release {
+                let mut image = Image::default();
+                image.volumes.clone_from(&service.claimed);
+                service.image = Some(image);
+            }
+        }
+    }
+
+    fn service(&self, name: &str) -> Option<&Service> {
+        self.services.get(&object_name(name))
+    }
+
+    pub(crate) fn image(&self, service: &str) -> Option<&Image> {
+        self.service(service)?.image.as_ref()
+    }
+
+    /// The `VOLUME`s that may hold data.
+    pub(crate) fn volumes<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let paths = self.service(service).map(|it| it.image.as_ref().map_or(&it.claimed, |image| &image.volumes));
+        let may_hold_data = |path: &&str| {
+            crate::pins::data_path(path).is_some() && !SCRATCH.iter().any(|scratch| Path::new(path).starts_with(scratch))
+        };
+        paths.into_iter().flatten().map(String::as_str).filter(may_hold_data)
+    }
+
+    /// Whether a restart of the service might lose data that nothing is known of.
+    pub(crate) fn is_unsafe_to_restart(&self, service: &str) -> bool {
+        self.service(service).is_some_and(|it| it.is_of_earlier_release && it.image.is_none())
+    }
+
+    pub(crate) fn is_scaled(&self, service: &str) -> bool {
+        self.service(service).is_some_and(|it| it.is_scaled)
+    }
+
+    pub(crate) fn populate_from(&self, service: &str) -> Option<&str> {
+        self.service(service)?.populate_from.as_deref()
+    }
+
+    /// The Pod that has an anonymous volume of the engine at the path of a `VOLUME`.
+    pub(crate) fn pod_with_data(&self, service: &str, path: &str) -> Option<&RunningPod> {
+        let (pod, path) = (self.service(service)?.pod.as_ref()?, Path::new(path));
+        pod.mounts.iter().all(|mount| Path::new(mount) != path).then_some(pod)
+    }
+}
+
+impl Inspection {
+    /// The label of its Pod.
+    pub const LABEL: &'static str = compose::INSPECT;
+}
+
+/// It passes the `restricted` Pod Security level, and has no label of the project, so no Service selects it.
+fn inspecting_pod(service: &Value, node: Option<&str>) -> Value {
+    let container = json!({
+        "name": "image", "image": service["containers"][0]["image"],
+        "imagePullPolicy": service["containers"][0]["imagePullPolicy"],
+        // No agent starts it. If one did, it would fail.
+        "command": ["/barque-inspect-image"],
+        "securityContext": {
+            "runAsNonRoot": true, "runAsUser": 65_534, "allowPrivilegeEscalation": false,
+            "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
+        },
+    });
+    let mut spec = json!({
+        "containers": [container], "restartPolicy": "Never", "nodeSelector": {compose::NODE_LABEL: "true"},
+        "activeDeadlineSeconds": DEADLINE_SECONDS, "terminationGracePeriodSeconds": 0,
+        "automountServiceAccountToken": false, "enableServiceLinks": false,
+    });
+    if let Some(node) = node {
+        let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
+        spec["affinity"] =
+            json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}});
+        spec["tolerations"] = json!([{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}]);
+    } else if service["affinity"].is_object() {
+        spec["affinity"] = service["affinity"].clone();
+    }
+    let marks = json!({compose::INSPECT: "true"});
+    let metadata = json!({"generateName": "inspect-image-", "labels": marks, "annotations": marks});
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+}

@@ -1,0 +1,53 @@
+//! What the converter of Compose files and the nodes agree on, where Kubernetes has no field for it.
+
+use serde::{Deserialize, Serialize};
+
+/// Label of a node whose agent acts on all that this module names.
+pub const NODE_LABEL: &str = "barque.dev/compose-images";
+/// Annotation of a Pod whose images are pulled and described, but never run.
+pub const INSPECT: &str = "barque.dev/inspect-image";
+/// The reason for which such a Pod's container waits. The message is an [`Image`] as JSON.
+pub const INSPECTED: &str = "ImageInspected";
+/// Annotation of a Pod: the UID of an earlier one, whose anonymous volumes fill its empty ones.
+pub const POPULATE_FROM: &str = "barque.dev/populate-from";
+/// Annotation of a Pod: `$(NAME)` in its probes' commands also stands for variables from Secrets.
+pub const PROBE_VARIABLES: &str = "barque.dev/probe-variables";
+/// Annotation of a Service: its aliases in its namespace, separated by commas. With it, even empty, a Service
+/// also resolves while no endpoint is ready, as Compose's health checks need.
+pub const DNS_NAMES: &str = "barque.dev/dns-names";
+/// Annotation of a Service: its cluster IP forwards every protocol and port.
+pub const ALL_PORTS: &str = "barque.dev/all-ports";
+/// Annotation of a headless Service: the Service whose cluster IPs its names resolve to.
+pub const ADDRESS_OF: &str = "barque.dev/address-of";
+/// Annotation of such a Service: in the one Pod that it selects, its names resolve to that Pod, so that it can bind to them.
+pub const SINGLE: &str = "barque.dev/single";
+
+/// What an image declares that Kubernetes ignores.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Image {
+    /// As the Pod names it. Empty if it could not be read.
+    pub name: String,
+    /// The paths of its `VOLUME`s.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// Its `HEALTHCHECK`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<Healthcheck>,
+}
+
+/// A `HEALTHCHECK`. Zero stands for Docker's default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Healthcheck {
+    /// The command, with the image's shell if it needs one.
+    pub command: Vec<String>,
+    /// Between two checks.
+    pub interval_seconds: u64,
+    /// Of one check.
+    pub timeout_seconds: u64,
+    /// Failures in a row that make a container unhealthy.
+    pub retries: u64,
+}
