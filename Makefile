@@ -25,8 +25,8 @@ BENCH   = $(OUT)/barque-bench
 SUDO   := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
 # libclang: bindings of RocksDB. iproute2, iptables, nftables: networking on nodes. busybox-static: the image that tests run.
-# wireguard-tools, wireguard-go: Pod encryption, also without the kernel module. The first recommends a kernel, which `need` leaves out.
-PACKAGES := build-essential cmake libclang-dev iproute2 iptables nftables busybox-static wireguard-tools wireguard-go
+# wireguard-tools, wireguard-go: Pod encryption, also without the kernel module. The first recommends a kernel, which `need` leaves out. restic: backups of volumes.
+PACKAGES := build-essential cmake libclang-dev iproute2 iptables nftables busybox-static wireguard-tools wireguard-go restic
 
 .DEFAULT_GOAL := help
 export BARQUE_CLIENTS ?= $(HOME)/.cache/barque/clients

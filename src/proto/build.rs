@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "barque/v1/access.proto",
         "barque/v1/links.proto",
         "barque/v1/volumes.proto",
+        "barque/v1/backups.proto",
         "grpc/health/v1/health.proto",
     ];
     let descriptors = protox::compile(files, [root])?;

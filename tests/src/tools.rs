@@ -53,6 +53,8 @@ pub const PYTHON: Tool = Tool { name: "python", file: "python" };
 pub const RCLONE: Tool = Tool { name: "rclone", file: "rclone/bin/rclone" };
 /// Docker's registry.
 pub const REGISTRY: Tool = Tool { name: "registry", file: "registry/usr/bin/docker-registry" };
+/// restic, which agents find in their `PATH`.
+pub const RESTIC: Tool = Tool { name: "restic", file: "/usr/bin/restic" };
 /// systemd.
 pub const SYSTEMD: Tool = Tool { name: "systemd", file: barque_netns::bed::SYSTEMD };
 /// OpenTofu.

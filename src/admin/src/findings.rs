@@ -22,6 +22,8 @@ pub enum Area {
     Backups,
     /// The backups in the bucket.
     OffSite,
+    /// The backups of the claims' contents.
+    VolumeBackups,
     Certificates,
     Settings,
     Controllers,
@@ -40,6 +42,7 @@ impl Area {
         Self::Storage,
         Self::Backups,
         Self::OffSite,
+        Self::VolumeBackups,
         Self::Certificates,
         Self::Settings,
         Self::Controllers,

@@ -27,4 +27,5 @@ pub mod survival;
 pub mod token;
 pub mod transport;
 pub mod user_kubeconfig;
+pub mod volume_backups;
 pub mod volumes;

@@ -14,6 +14,7 @@ use crate::messages::*;
 use crate::network::NetworkStatus;
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
+use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
 use crate::volumes::{CheckMove, VolumeList};
 
 routes! {
@@ -135,6 +136,25 @@ routes! {
     CopyVolume { name: String } body: Move = POST "/volumes/{name}/copy" => 200 Raw, Url, IfNotExecuted;
     /// Deletes the directory that a move leaves behind, with the same response.
     CleanUpVolume { name: String } body: Move = POST "/volumes/{name}/cleanup" => 200 Raw, Url, IfNotExecuted;
+
+    /// The backups of a namespace's claims, or of all. As for the next four, the handler authorizes by the claims.
+    ListVolumeBackups { namespace: String, claim: String } =
+        GET "/volume-backups" => 200 ClaimBackupsList, Authenticated, Always;
+    /// Has a claim backed up soon.
+    TakeVolumeBackup { namespace: String, claim: String } =
+        POST "/volume-backups/{namespace}/{claim}" => 202 ClaimBackups, Authenticated, Always;
+    /// Streams a backup: a command's output, or the files as a tar archive.
+    DumpVolumeBackup { namespace: String, claim: String, backup: String } =
+        GET "/volume-backups/{namespace}/{claim}/dump" => 200 Raw, Authenticated, Always;
+    /// Begins to replace a claim's data.
+    RestoreVolume { namespace: String, claim: String } body: RestoreRequest =
+        POST "/volume-backups/{namespace}/{claim}/restore" => 202 ClaimBackups, Authenticated, IfNotExecuted;
+    /// Cancels that.
+    CancelVolumeRestore { namespace: String, claim: String } =
+        DELETE "/volume-backups/{namespace}/{claim}/restore" => 200 ClaimBackups, Authenticated, Always;
+    /// Deletes a part of a repository. It is repeated until nothing is left.
+    DeleteVolumeBackups { namespace: String, claim: String, id: String } =
+        DELETE "/volume-backups/{namespace}/{claim}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
 
     /// A [`barque_upgrade::Action`] on one of the `masters` or `nodes`. The body is an upload's chunk.
     UpgradeAction { kind: String, name: String, action: String, parameters: Pairs } body: Raw =

@@ -174,6 +174,7 @@ async fn run_docker(
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
     named_user::offer(&mut object);
+    crate::pods::node_volumes::offer_backups(&mut object);
     crate::pods::compose::offer(&mut object);
     hugepages::advertise(&mut object, &hugepages::pools(Path::new(hugepages::SYSFS)));
     node::keep_headroom(&mut object, options, &machine);

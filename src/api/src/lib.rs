@@ -36,9 +36,12 @@ pub mod tolerations;
 pub mod uniqueness;
 pub mod validation;
 pub mod volume_move;
+pub mod volume_restore;
 pub mod yaml;
 
-pub use barque_model::{budget, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world};
+pub use barque_model::{
+    budget, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world,
+};
 pub use k8s_openapi;
 pub use object::Object;
 pub use resource::{Registry, Resource};

@@ -71,6 +71,11 @@ impl RecoveryKey {
         hex::encode(&self.id_bytes())
     }
 
+    /// The password of a volume's restic repository, such as `shop/data/3f9c01d7b2e4`. It opens nothing else.
+    pub fn volume_password(&self, repository: &str) -> String {
+        hex::encode(self.derive(&format!("barque volume {repository}")).as_ref())
+    }
+
     pub(crate) fn id_bytes(&self) -> [u8; ID_BYTES] {
         let derived = self.derive("barque recovery key id");
         std::array::from_fn(|index| derived.as_ref()[index])
@@ -114,6 +119,15 @@ mod tests {
         }
         assert_ne!(key, RecoveryKey::generate());
         assert_eq!(format!("{key:?}"), format!("recovery key {}", key.id()));
+    }
+
+    /// The manual computes the same with OpenSSL.
+    #[test]
+    fn a_volumes_password_never_changes() {
+        assert_eq!(
+            RecoveryKey([7; KEY_BYTES]).volume_password("shop/data/1"),
+            "530513f74708a1e98bb12a21c5ebd648e0e91bd4530be56095a7217b0d5f3eaa"
+        );
     }
 
     #[test]

@@ -26,6 +26,15 @@ pub fn find(snapshot: &Snapshot, id: &str) -> Result<Option<RecoveryKey>, Decode
     Ok(candidates.into_iter().flatten().find(|key| key.id() == id))
 }
 
+/// All keys, the current one first.
+pub fn all(snapshot: &Snapshot) -> Result<Vec<RecoveryKey>, DecodeError> {
+    let mut keys: Vec<RecoveryKey> = current(snapshot)?.into_iter().collect();
+    for record in KEYS.records(snapshot) {
+        keys.extend(get(snapshot, &record.key().object.name)?.filter(|key| !keys.contains(key)));
+    }
+    Ok(keys)
+}
+
 /// The transaction that makes a key the current one, and keeps its predecessor.
 pub fn replace(snapshot: &Snapshot, new: &RecoveryKey) -> Result<(Precondition, Vec<Op>), DecodeError> {
     let former = current(snapshot)?.filter(|old| old != new).map(|old| KEYS.put(&old.id(), &old.reveal()));

@@ -127,7 +127,9 @@ impl Images {
             let pod = inspecting_pod(spec, node.map(|pod| pod.node.as_str()));
             match all.iter_mut().find(|other| other.pod == pod) {
                 Some(other) => other.services.push(name),
-                None => all.push(Inspection { image, pod, resources: container["resources"].clone(), services: vec![name] }),
+                None => {
+                    all.push(Inspection { image, pod, resources: container["resources"].clone(), services: vec![name] })
+                }
             }
         }
         all
@@ -170,7 +172,8 @@ impl Images {
     pub(crate) fn volumes<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let paths = self.service(service).map(|it| it.image.as_ref().map_or(&it.claimed, |image| &image.volumes));
         let may_hold_data = |path: &&str| {
-            crate::pins::data_path(path).is_some() && !SCRATCH.iter().any(|scratch| Path::new(path).starts_with(scratch))
+            crate::pins::data_path(path).is_some()
+                && !SCRATCH.iter().any(|scratch| Path::new(path).starts_with(scratch))
         };
         paths.into_iter().flatten().map(String::as_str).filter(may_hold_data)
     }

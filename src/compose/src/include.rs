@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
-use crate::private::mark;
 use crate::node::{Log, Node};
+use crate::private::mark;
 use crate::{Error, Variables, paths};
 
 /// The top-level keys that are copied.
@@ -96,7 +96,8 @@ impl Include {
         }
         for section in ["secrets", "configs"] {
             for (_, definition) in paths::entries(project, section) {
-                if let Some(text) = definition["environment"].as_str().and_then(|name| Some(mark(name, variables.get(name)?)))
+                if let Some(text) =
+                    definition["environment"].as_str().and_then(|name| Some(mark(name, variables.get(name)?)))
                     && let Some(definition) = definition.as_object_mut()
                 {
                     definition.remove("environment");

@@ -223,5 +223,8 @@ fn convert_services(project: &mut project::Project<'_>) -> Result<(), Error> {
 fn services_of_jobs(objects: &[Value], names: &BTreeSet<String>) -> BTreeSet<String> {
     let jobs = objects.iter().filter(|object| object["kind"] == "Job");
     let named = jobs.filter(|job| job["metadata"]["name"].as_str().is_some_and(|name| names.contains(name)));
-    named.filter_map(|job| job["spec"]["template"]["spec"]["containers"][0]["name"].as_str()).map(str::to_owned).collect()
+    named
+        .filter_map(|job| job["spec"]["template"]["spec"]["containers"][0]["name"].as_str())
+        .map(str::to_owned)
+        .collect()
 }

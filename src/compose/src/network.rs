@@ -39,7 +39,8 @@ impl Address {
         deploy: &Node<'_>,
         is_single: bool,
     ) -> Result<Option<Self>, Error> {
-        let mode = deploy.get("endpoint_mode").parse("vip or dnsrr", |it| matches!(it, "vip" | "dnsrr").then_some(it))?;
+        let mode =
+            deploy.get("endpoint_mode").parse("vip or dnsrr", |it| matches!(it, "vip" | "dnsrr").then_some(it))?;
         if mode == Some("dnsrr") {
             return Ok(None);
         }

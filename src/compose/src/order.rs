@@ -44,7 +44,11 @@ pub fn link(text: &str) -> (&str, &str) {
     text.split_once(':').unwrap_or((text, text))
 }
 
-fn conditions<'a>(project: &Project<'_>, service: &Node<'a>, services: &BTreeMap<&str, Node<'_>>) -> Result<Conditions<'a>, Error> {
+fn conditions<'a>(
+    project: &Project<'_>,
+    service: &Node<'a>,
+    services: &BTreeMap<&str, Node<'_>>,
+) -> Result<Conditions<'a>, Error> {
     let (mut found, depends_on) = (Conditions::new(), service.get("depends_on"));
     if depends_on.is_waived() {
         depends_on.skip("the service starts at once");

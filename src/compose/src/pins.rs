@@ -61,7 +61,8 @@ pub fn anchor_name(subject: &str) -> String {
 pub fn claim(node: Option<&str>) -> Value {
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"annotations": {SELECTED_NODE: node, ADOPTED: node.map(|_| "true")}},
+        // It is empty. Restored on another node, it would take its service away from the data.
+        "metadata": {"annotations": {barque_api::volume_restore::BACKUP: "false", SELECTED_NODE: node, ADOPTED: node.map(|_| "true")}},
         "spec": {
             "accessModes": ["ReadWriteOnce"], "storageClassName": "node-local",
             "resources": {"requests": {"storage": "1Mi"}},

@@ -105,7 +105,8 @@ impl Private {
     /// Adds the Secret, if it has values, and returns it.
     pub fn finish(self, project: &mut Project<'_>, service: &Node<'_>) -> Result<Option<Value>, Error> {
         if self.is_off && self.has_left_any {
-            service.warn("left as an earlier release converted it, so the role view can read the values of its variables");
+            service
+                .warn("left as an earlier release converted it, so the role view can read the values of its variables");
         }
         if self.data.is_empty() {
             return Ok(None);

@@ -118,7 +118,10 @@ impl Storage {
         let mounts = self.populated.iter().filter_map(|target| self.by_target.get(target));
         let paths: Vec<&Value> = mounts.map(|(_, mount)| &mount["mountPath"]).collect();
         let populate = (!paths.is_empty()).then(|| (POPULATE.to_owned(), json!(json!(paths).to_string())));
-        populate.into_iter().chain(self.populate_from.iter().map(|uid| (POPULATE_FROM.to_owned(), json!(uid)))).collect()
+        populate
+            .into_iter()
+            .chain(self.populate_from.iter().map(|uid| (POPULATE_FROM.to_owned(), json!(uid))))
+            .collect()
     }
 
     /// The Pod's volumes and the container's mounts.
@@ -159,7 +162,9 @@ impl Storage {
         let (source, sub_path) = match &mount.source {
             Source::Tmpfs => (memory(item.get("tmpfs").get("size").size()?), None),
             // Compose hands an anonymous volume on to the container that replaces its own.
-            Source::Anonymous(name) if layout.is_per_node(name) => (own_volume(project, layout, item, name, item)?, None),
+            Source::Anonymous(name) if layout.is_per_node(name) => {
+                (own_volume(project, layout, item, name, item)?, None)
+            }
             Source::Anonymous(name) if is_single || is_shared => (self.anonymous(project, service, mount, name)?, None),
             Source::Anonymous(_) => {
                 item.warn("an anonymous volume is deleted with its Pod, unless the service is a single replica");
@@ -200,7 +205,8 @@ impl Storage {
     ) -> Result<Value, Error> {
         let (existing, images) = (&project.options.existing, project.images);
         let owner = mount.of_image.as_deref().unwrap_or(service);
-        let pod = images.pod_with_data(owner, mount.target).filter(|_| mount.of_image.is_some() && existing.lacks(name));
+        let pod =
+            images.pod_with_data(owner, mount.target).filter(|_| mount.of_image.is_some() && existing.lacks(name));
         let node = pod.map(|pod| &pod.node).or(existing.claims.get(name).and_then(Option::as_ref));
         let mut object = claim(&mount.item)?;
         object["metadata"]["annotations"] = json!({
@@ -258,7 +264,13 @@ impl Storage {
         Ok(())
     }
 
-    fn secret_or_config(&mut self, project: &mut Project<'_>, service: &str, section: &str, item: &Node<'_>) -> Result<(), Error> {
+    fn secret_or_config(
+        &mut self,
+        project: &mut Project<'_>,
+        service: &str,
+        section: &str,
+        item: &Node<'_>,
+    ) -> Result<(), Error> {
         let mut is_secret = section == "secrets";
         let directory = if is_secret { "/run/secrets" } else { "/" };
         let key = item.short_for("source").required()?;
@@ -318,7 +330,10 @@ fn keeps_image_volume(
         && !project.options.existing.has(claim);
     let keeps = (is_single && !is_scaled) || layout.volume(project, mount)?.is_some();
     if !keeps && !order::is_awaited(project, name) && service.value["deploy"]["mode"] != "replicated-job" {
-        mount.item.warn(format!("its VOLUME {} is deleted with each Pod, unless the service is a single replica", mount.target));
+        mount.item.warn(format!(
+            "its VOLUME {} is deleted with each Pod, unless the service is a single replica",
+            mount.target
+        ));
     }
     Ok(keeps)
 }

@@ -32,7 +32,7 @@ pub use barque_settings::{
     StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig, advertised, check_vip_segment,
     document, duties, source,
 };
-pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumesConfig, WireGuardConfig};
+pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use connections::ConnectionsConfig;
 pub use leadership::LeadershipConfig;
 pub use overlay::Overlay;

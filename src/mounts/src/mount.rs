@@ -59,10 +59,19 @@ pub(crate) fn bind(source: &Path, target: &Path) -> io::Result<()> {
 /// Binds a directory at `target` so that no path follows a symbolic link in it.
 /// False, and nothing is bound, if the kernel cannot do that: it is older than 5.10.
 pub fn bind_without_links(source: &Path, target: &Path) -> io::Result<bool> {
+    bind_guarded(source, target, false)
+}
+
+/// As [`bind_without_links`], and read-only, so that a reader does not even change access times.
+pub fn bind_for_reading(source: &Path, target: &Path) -> io::Result<bool> {
+    bind_guarded(source, target, true)
+}
+
+fn bind_guarded(source: &Path, target: &Path, read_only: bool) -> io::Result<bool> {
     // Other mount namespaces see a new mount's flags, but no later change. So the target is bound from a finished one.
     let staging = target.with_extension("staging");
     Handle::open(source)?.bind_at(&staging)?;
-    let bound = forbid_links(&staging).and_then(|is_forbidden| {
+    let bound = forbid_links(&staging, read_only).and_then(|is_forbidden| {
         if is_forbidden {
             Handle::open(&staging)?.bind_at(target)?;
         }
@@ -71,10 +80,10 @@ pub fn bind_without_links(source: &Path, target: &Path) -> io::Result<bool> {
     crate::unmount_and_remove(&staging).and(bound)
 }
 
-fn forbid_links(point: &Path) -> io::Result<bool> {
+fn forbid_links(point: &Path, read_only: bool) -> io::Result<bool> {
     let (before, mut flags) = (statvfs(point)?.f_flag, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MS_NOSYMFOLLOW);
     // A remount clears the flags that it does not repeat.
-    flags.set(MsFlags::MS_RDONLY, before.contains(StatVfsMountFlags::RDONLY));
+    flags.set(MsFlags::MS_RDONLY, read_only || before.contains(StatVfsMountFlags::RDONLY));
     flags.set(MsFlags::MS_NOSUID, before.contains(StatVfsMountFlags::NOSUID));
     flags.set(MsFlags::MS_NODEV, before.contains(StatVfsMountFlags::NODEV));
     flags.set(MsFlags::MS_NOEXEC, before.contains(StatVfsMountFlags::NOEXEC));

@@ -8,6 +8,7 @@ mod last_seen;
 mod objects;
 mod preview;
 mod survivors;
+mod volumes;
 
 pub use barque_controllers::is_absent_since_restore;
 pub use isolated::IsolatedApi;

@@ -14,9 +14,9 @@ use barque_raft::{Epoch, FEATURE_LEVEL, Member, Options, TooNew, Vault, feature_
 use barque_store::tables::{self, COUNTERS, Counter, DecodeError, MEMBERS, NEXT_MEMBER, OnRestore, Stage, registry};
 use barque_store::{Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 
-use crate::former_masters;
 use crate::last_seen::{LastSeen, put};
 use crate::preview::{Preview, Target};
+use crate::{former_masters, volumes};
 
 /// Member ids that are skipped: masters that joined after the backup have certificates for some.
 const ID_GAP: u64 = 100;
@@ -145,7 +145,8 @@ impl Objects {
     /// Replaces a master's data. The plan names the members. The result describes the backup itself.
     pub fn restore_in_place(self, options: &Options, plan: &Plan, set_aside: bool) -> Result<Restored, RecoveryError> {
         let (header, objects) = (self.header.clone(), self.snapshot.usage().objects as usize);
-        let ops = self.changes(Target::SameMachines(&plan.members)).map_err(refused)?;
+        let mut ops = self.changes(Target::SameMachines(&plan.members)).map_err(refused)?;
+        ops.extend(volumes::changes(&self.snapshot, None, ""));
         let backup = self.rewrite(ops, plan.now);
         let restored = recovery::restore(backup.as_slice(), &Vault::default(), options, plan, set_aside)?;
         Ok(Restored { header, objects, ..restored })
@@ -197,6 +198,7 @@ impl Objects {
             .filter(|lease| lease.object().label(IDENTITY_LABEL) == Some("kube-apiserver"));
         let mut ops: Vec<Op> = identities.map(|record| Op::Delete(record.key().clone())).collect();
         ops.extend(barque_controllers::nodes_after_restore(snapshot, survivors, now));
+        ops.extend(volumes::changes(snapshot, Some(survivors), &now.as_second().to_string()));
         ops.extend(former_masters::record(snapshot, self.last_members(), now));
         ops.extend(self.changes(Target::NewMachines).map_err(refused)?);
         recovery::restore(self.rewrite(ops, now).as_slice(), &Vault::default(), options, &plan, true)

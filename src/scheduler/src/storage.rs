@@ -18,6 +18,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_api::uniqueness::Access;
 use barque_api::volume_move::{Move, Phase};
+use barque_api::volume_restore::{self, Restore};
 use barque_runtime::ObjectName;
 
 use crate::devices::{ClaimStep, Given};
@@ -142,6 +143,8 @@ pub struct Volume {
     available: bool,
     /// Its data is being copied to another node.
     moving: bool,
+    /// A restore waits for the Pods to stop, to replace its data.
+    restoring: bool,
     /// Driver and handle.
     csi: Option<(String, String)>,
 }
@@ -188,6 +191,7 @@ impl Volume {
             }),
             available: matches!(phase, "Available" | "Pending") && meta.deletion_timestamp.is_none(),
             moving: Move::in_annotations(meta.annotations.as_ref()).is_some_and(|it| it.phase == Phase::Copying),
+            restoring: Restore::phase_in(meta.annotations.as_ref()) == Some(volume_restore::Phase::Switching),
             csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
             labels,
         }
@@ -463,6 +467,9 @@ impl Storage {
                 match self.volume_of(claim) {
                     Some(volume) if volume.moving => {
                         return Err(missing(format!("persistentvolumeclaim \"{name}\" is being moved")));
+                    }
+                    Some(volume) if volume.restoring => {
+                        return Err(missing(format!("persistentvolumeclaim \"{name}\" is being restored")));
                     }
                     Some(volume) => needs.bound.push(Arc::clone(volume)),
                     None => needs.lost = true,

@@ -40,6 +40,7 @@ use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
 use barque_store::Store;
 use barque_upgrade::Upgrader;
+use barque_volume_backups::VolumeBackups;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -221,6 +222,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
+    let volume_backups =
+        VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
+    all.push(volume_backups.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     all.push(duties::load_balancers(&config, store.clone(), machines));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
@@ -288,6 +292,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     .register(&mut router);
     metrics.lock().register_collector(Box::new(findings));
     VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
+    volume_backups.register(&mut router);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), Arc::clone(&readiness))), LeadershipPage::report);

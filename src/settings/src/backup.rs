@@ -27,6 +27,9 @@ pub struct BackupConfig {
     /// The bucket that gets one backup in each period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Config>,
+    /// The contents of volumes, which go to that bucket too.
+    #[serde(skip_serializing_if = "VolumeBackupsConfig::is_default")]
+    pub volumes: VolumeBackupsConfig,
 }
 
 fn is_true(value: &bool) -> bool {
@@ -46,6 +49,7 @@ impl Default for BackupConfig {
             keep: DEFAULT_KEEP,
             mib_per_second: 32,
             s3: None,
+            volumes: VolumeBackupsConfig::default(),
         }
     }
 }
@@ -68,7 +72,69 @@ impl BackupConfig {
         )?;
         require(self.keep > 0, "backup.keep", "must be at least 1")?;
         require(self.mib_per_second <= 1 << 20, "backup.mibPerSecond", "must be at most 1048576")?;
+        require(self.s3.is_some() || !self.volumes.enabled, "backup.volumes.enabled", "needs the bucket `backup.s3`")?;
+        self.volumes.check()?;
         self.s3.as_ref().map_or(Ok(()), S3Config::check)
+    }
+}
+
+/// Backups of the claims' contents.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct VolumeBackupsConfig {
+    /// Whether they are taken. Restores work regardless.
+    pub enabled: bool,
+    /// Each claim is backed up this often.
+    pub every_minutes: u64,
+    /// The newest so many of a claim are kept.
+    pub keep: u64,
+    /// So is the newest of each of the last so many days that have one.
+    pub keep_days: u64,
+    /// Backups that run at once in the cluster. A node runs one.
+    pub concurrency: usize,
+    /// CPUs that one backup or restore uses at most.
+    pub cpus: u64,
+    /// MiB a second that a backup uploads at most; 0 is no limit.
+    pub mib_per_second: u64,
+    /// The credentials that nodes get instead of `backup.s3.credentialsFile`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials_file: Option<PathBuf>,
+}
+
+impl Default for VolumeBackupsConfig {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            every_minutes: 60,
+            keep: 24,
+            keep_days: 7,
+            concurrency: 4,
+            cpus: 2,
+            mib_per_second: 100,
+            credentials_file: None,
+        }
+    }
+}
+
+impl VolumeBackupsConfig {
+    /// The most for `keep`, and for `keep_days`.
+    pub const MAX_KEEP: u64 = 100;
+    /// The most for `every_minutes`.
+    pub const MAX_MINUTES: u64 = 60 * 24 * 366;
+
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn check(&self) -> Result<(), ConfigError> {
+        let is_period = (1..=Self::MAX_MINUTES).contains(&self.every_minutes);
+        require(is_period, "backup.volumes.everyMinutes", "must be between 1 and a year")?;
+        require((1..=Self::MAX_KEEP).contains(&self.keep), "backup.volumes.keep", "must be between 1 and 100")?;
+        require(self.keep_days <= Self::MAX_KEEP, "backup.volumes.keepDays", "must be at most 100")?;
+        require((1..=256).contains(&self.concurrency), "backup.volumes.concurrency", "must be between 1 and 256")?;
+        require((1..=256).contains(&self.cpus), "backup.volumes.cpus", "must be between 1 and 256")?;
+        require(self.mib_per_second <= 1 << 20, "backup.volumes.mibPerSecond", "must be at most 1048576")
     }
 }
 

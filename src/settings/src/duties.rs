@@ -67,6 +67,7 @@ pub const NAMES: &[&str] = &[
     "releases",
     "acme",
     "publish",
+    "volume-backups",
     "sessions",
     "leader-events",
 ];

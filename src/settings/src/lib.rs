@@ -42,7 +42,7 @@ pub use auth::{
     AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig, OidcConfig, RequestHeaderConfig, ReviewVersion,
     ServiceAccountsConfig, TokenWebhookConfig,
 };
-pub use backup::{BackupConfig, S3Config};
+pub use backup::{BackupConfig, S3Config, VolumeBackupsConfig};
 pub use barque_network::records::Backend as PodNetworkBackend;
 pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
 pub use defaults::Defaults;

@@ -11,3 +11,4 @@ mod restore;
 mod settings;
 mod tutorial;
 mod upgrade;
+mod volume_backups;

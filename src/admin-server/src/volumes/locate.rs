@@ -7,6 +7,7 @@ use barque_admin::findings::{Area, Finding};
 use barque_admin::network::abridged;
 use barque_api::node_volumes::{self, DIRECTORY, UNUSED};
 use barque_api::volume_move::Move;
+use barque_api::volume_restore::Restore;
 use barque_api::{Object, Reason, StatusError};
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::{LocateRequest, Presence, VolumeLocation};
@@ -94,6 +95,8 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> 
     for volume in snapshot.list("persistentvolumes", None).map(|record| &**record.object()) {
         let is_settled =
             volume.text(&["status", "phase"]) == "Bound" && !volume.is_terminating() && Move::of(volume).is_none();
+        // Its restore is a finding of its own.
+        let is_settled = is_settled && !Restore::of(volume).is_some_and(|restore| restore.phase.holds_pods());
         let is_up = |node: &&str| snapshot.find("nodes", "", node).is_some_and(|node| is_ready(node));
         if let Some(node) = node_volumes::node(volume).filter(|node| is_settled && is_up(node)) {
             volumes.entry(node.to_owned()).or_default().push(volume);

@@ -66,6 +66,9 @@ impl VolumePaths {
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
         let (volume, target) = (find_volume(&snapshot, &name)?, snapshot.find("nodes", "", &body.to));
         let target = target.ok_or_else(|| StatusError::bad_request(format!("there is no node {:?}", body.to)))?;
+        if volume.annotation(barque_api::volume_restore::RESTORE).is_some() {
+            return Err(StatusError::bad_request("the volume has an unfinished restore; see `barque volume backups`"));
+        }
         let planned = steps::plan(&volume, target.object(), self.pipeline.world().new_uid())?;
         if self.has_arrived(&snapshot, &volume, &planned, None).await {
             return Ok(planned);

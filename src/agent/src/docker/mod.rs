@@ -2,6 +2,7 @@
 //! engine's events, and the removal of what is no longer wanted.
 
 mod anonymous_volumes;
+mod backups;
 mod cgroups;
 mod containerd;
 pub mod create;
@@ -29,6 +30,7 @@ mod worker;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -88,6 +90,8 @@ pub struct DockerRuntime {
     /// Volumes that are being emptied, by uid.
     emptying: Mutex<BTreeMap<String, AbortOnDropHandle<()>>>,
     monitor: Monitor,
+    /// That of the leader whose assignment the node runs.
+    term: AtomicU64,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -140,6 +144,7 @@ impl DockerRuntime {
             orphan_search: Mutex::default(),
             emptying: Mutex::default(),
             monitor: Monitor::default(),
+            term: AtomicU64::new(0),
             tasks: TaskTracker::new(),
             shutdown,
         });
@@ -454,6 +459,7 @@ impl PodRuntime for DockerRuntime {
     }
 
     fn obeys(&self, _node: &str, term: u64) {
+        self.term.store(term, Ordering::Relaxed);
         if let Some(fencing) = self.shared.fencing.get() {
             *fencing.obeyed_term.lock() = Some(term);
         }
@@ -511,7 +517,9 @@ impl PodRuntime for DockerRuntime {
             let (runtime, emptied) = (Arc::clone(&self), uid.clone());
             let work = self.tasks.spawn(async move {
                 let (data_dir, outbox) = (&runtime.shared.engine.data_dir, &runtime.shared.outbox);
-                let deletion = volume_deletion::run(data_dir, outbox, &volume, || runtime.uses(&emptied));
+                let path = directory(data_dir).join(volume.metadata.name.as_deref().unwrap_or_default());
+                let is_in_use = || runtime.uses(&emptied) || service::VolumeLock::is_taken(&path);
+                let deletion = volume_deletion::run(data_dir, outbox, &volume, is_in_use);
                 runtime.shutdown.run_until_cancelled(deletion).await;
                 runtime.emptying.lock().remove(&emptied);
             });
@@ -522,6 +530,7 @@ impl PodRuntime for DockerRuntime {
     fn add_services(self: Arc<Self>, routes: Routes, allowed: Arc<AllowedMasters>) -> Routes {
         let (data_dir, tasks, shutdown) =
             (self.shared.engine.data_dir.clone(), self.tasks.clone(), self.shutdown.clone());
+        let routes = backups::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let check_idle = Arc::new(move |name: &str| self.check_idle(name));
         service::add(routes, Service { data_dir, check_idle, allowed, tasks, shutdown })
     }
@@ -571,7 +580,7 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentE
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::atomic::AtomicU32;
 
     use barque_api::world::World;
     use serde_json::json;

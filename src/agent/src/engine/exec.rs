@@ -93,7 +93,7 @@ async fn finish(engine: &Engine, exec: &str, output: &mut Vec<u8>) -> Result<i64
 }
 
 /// Waits for the command's end, which may come after the end of its output.
-async fn exit_code(engine: &Engine, exec: &str) -> Result<i64, Error> {
+pub(crate) async fn exit_code(engine: &Engine, exec: &str) -> Result<i64, Error> {
     loop {
         if let Some(code) = engine.docker.inspect_exec(exec).await?.exit_code {
             return Ok(code);

@@ -107,7 +107,8 @@ mod tests {
     use crate::services::testing::services;
 
     fn pod(labels: Value) -> Pod {
-        let spec = json!({"enableServiceLinks": false, "automountServiceAccountToken": false, "containers": [{"name": "db"}]});
+        let spec =
+            json!({"enableServiceLinks": false, "automountServiceAccountToken": false, "containers": [{"name": "db"}]});
         serde_json::from_value(json!({"metadata": {"namespace": "ns", "labels": labels}, "spec": spec})).unwrap()
     }
 

@@ -2,9 +2,10 @@
 
 use std::hash::{Hash as _, Hasher};
 
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use barque_api::node_volumes::ENFORCE_SIZE;
 use barque_api::volume_move::Move;
+use barque_api::volume_restore::{NODE_LABEL, Phase, Restore};
 
 use crate::quantity;
 
@@ -21,9 +22,19 @@ pub(crate) fn is_held(pod: &Pod, volume: &PersistentVolume) -> bool {
     Move::in_annotations(volume.metadata.annotations.as_ref()).is_some_and(|it| it.holds_pods_on(node))
 }
 
+/// The phase of a restore that keeps Pods from starting on the volume.
+pub(crate) fn holding_restore(volume: &PersistentVolume) -> Option<Phase> {
+    Restore::phase_in(volume.metadata.annotations.as_ref()).filter(|phase| phase.holds_pods())
+}
+
+/// Labels the node.
+pub(crate) fn offer_backups(node: &mut Node) {
+    node.metadata.labels.get_or_insert_default().insert(NODE_LABEL.to_owned(), "true".to_owned());
+}
+
 /// Hashes what makes a Pod set up the volume again. Other volumes leave the hash as it is.
 pub(crate) fn hash_settings(pod: &Pod, volume: &PersistentVolume, hasher: &mut impl Hasher) {
-    let settings = (size_limit(volume), is_held(pod, volume));
+    let settings = (size_limit(volume), is_held(pod, volume) || holding_restore(volume).is_some());
     if settings != (None, false) {
         settings.hash(hasher);
     }

@@ -40,7 +40,10 @@ pub fn zone(services: &Services, domain: &str, server: Ipv4Addr) -> Zone {
             let record = if alias.starts_with(TASKS) && virtual_address(services, offer).is_some() {
                 service(offer)
             } else {
-                Service { external_name: Some(format!("{}.{namespace}.svc.{domain}", offer.name())), ..Service::default() }
+                Service {
+                    external_name: Some(format!("{}.{namespace}.svc.{domain}", offer.name())),
+                    ..Service::default()
+                }
             };
             names.entry(alias).or_insert(record);
         }

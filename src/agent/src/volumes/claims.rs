@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
+use barque_api::volume_restore::Phase;
 
 use super::node_volumes::{self as directories, directory, quota};
 use super::{host_path, make_private, node_local};
 use crate::pods::model::{Desired, claim};
-use crate::pods::node_volumes::{is_held, size_limit};
+use crate::pods::node_volumes::{holding_restore, is_held, size_limit};
 
 fn name(volume: &PersistentVolume) -> &str {
     volume.metadata.name.as_deref().unwrap_or_default()
@@ -56,6 +57,10 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     };
     let Some(spec) = &volume.spec else { return Err("the PersistentVolume has no spec".to_owned()) };
     let told = |error: io::Error| error.to_string();
+    // A Pod that has the former data is deleted, and the restore waits for that.
+    if holding_restore(volume).is_some_and(|phase| phase != Phase::Switching || !node_local::shows_use(&desired.pod)) {
+        return Err("the volume is being restored from a backup; see `barque volume backups`".to_owned());
+    }
     if let Some(own) = own(data_dir, volume) {
         let path = own?;
         // A Pod that had the volume before the move began is evicted, and the copy waits for that.

@@ -128,7 +128,7 @@ pub(super) fn record_move(data_dir: &Path, path: &Path) -> io::Result<()> {
 }
 
 /// What this node has of a volume. A copy that a move has just put in place counts as used.
-pub(super) fn locate(data_dir: &Path, path: &Path) -> io::Result<VolumeLocation> {
+pub(crate) fn locate(data_dir: &Path, path: &Path) -> io::Result<VolumeLocation> {
     let recorded = match fs::read_to_string(record_of(data_dir, path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         recorded => Some(recorded?),

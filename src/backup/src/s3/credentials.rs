@@ -12,11 +12,16 @@ const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
 
 pub(super) fn load(file: Option<&Path>) -> Result<Credentials, ConfigError> {
+    load_as("backup.s3.credentialsFile", file)
+}
+
+/// An error names the option.
+pub(super) fn load_as(option: &'static str, file: Option<&Path>) -> Result<Credentials, ConfigError> {
     let found = match file {
         Some(path) => parse(&files::read_text(path)?),
         None => Credentials::from_env().ok_or_else(|| format!("is not set, nor are the variables {ID} and {SECRET}")),
     };
-    found.map_err(|problem| ConfigError::Option { option: "backup.s3.credentialsFile", problem })
+    found.map_err(|problem| ConfigError::Option { option, problem })
 }
 
 /// Reads an environment file, or one profile of `~/.aws/credentials`.

@@ -2,10 +2,13 @@
 //!
 //! A cluster deletes only below its own id and epoch. So clusters can share a bucket, and a
 //! restored cluster leaves the backups of its predecessor alone.
+//!
+//! The volumes' repositories are apart from those, below `PREFIX/barque-volumes/CLUSTER_ID`.
 
 mod credentials;
 mod error;
 mod http;
+mod volumes;
 
 use std::cmp::Reverse;
 use std::io;
@@ -18,7 +21,7 @@ use barque_raft::Epoch;
 use barque_settings::{ConfigError, S3Config};
 use reqwest::header::{CONTENT_LENGTH, ETAG};
 use reqwest::{Client, RequestBuilder, Response, Url};
-use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -106,17 +109,17 @@ impl Bucket {
     pub async fn list(&self, cluster_id: Option<&str>) -> Result<Vec<Stored>, S3Error> {
         let prefix = cluster_id.map_or_else(|| self.prefix.clone(), |id| format!("{}{id}/", self.prefix));
         let mut found: Vec<Stored> = Vec::new();
-        let mut token: Option<String> = None;
+        let (mut token, mut after): (Option<String>, Option<String>) = (None, None);
         for _ in 0..MAX_PAGES {
             let mut action = self.urls.list_objects_v2(Some(&self.credentials));
             action.with_prefix(prefix.as_str());
-            if let Some(token) = token {
-                action.with_continuation_token(token);
+            match (after, token) {
+                (Some(after), _) => action.with_start_after(after),
+                (None, Some(token)) => action.with_continuation_token(token),
+                (None, None) => {}
             }
-            let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
-            let body = document(send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;
-            let page =
-                ListObjectsV2::parse_response(&body).map_err(|_| S3Error::Invalid("it is no list of objects"))?;
+            let page = self.page(&action).await?;
+            after = page.contents.last().and_then(|last| volumes::end_of_folder(&last.key));
             found.extend(page.contents.into_iter().filter_map(|it| Stored::parse(it.key, it.size.unwrap_or(0))));
             token = page.next_continuation_token;
             if token.is_none() {
@@ -127,6 +130,12 @@ impl Bucket {
             }
         }
         Err(S3Error::Invalid("there are too many objects below the prefix"))
+    }
+
+    async fn page(&self, action: &ListObjectsV2<'_>) -> Result<ListObjectsV2Response, S3Error> {
+        let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
+        let body = document(send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;
+        ListObjectsV2::parse_response(&body).map_err(|_| S3Error::Invalid("it is no list of objects"))
     }
 
     /// Writes an object to a file that only its owner can read, and returns its size.

@@ -42,8 +42,16 @@ fn fault_flags() -> Vec<clap::Id> {
 pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
     args.json |= output == Output::Json;
     let Some(source) = &restore.restore else { return Ok(drill::run(args).await?) };
-    let report = restore::rehearse(source.as_deref(), &restore.credentials.credentials(), &args.remote).await?;
+    let credentials = restore.credentials.credentials();
+    let (report, volumes) = restore::rehearse_with_volumes(source.as_deref(), &credentials, &args.remote).await?;
     let output = if args.json { Output::Json } else { Output::Text };
-    output.print(&serde_json::to_value(&report)?, &report);
+    let (mut json, mut text) = (serde_json::to_value(&report)?, report.to_string());
+    json["volumes"] = serde_json::to_value(&volumes)?;
+    if !volumes.is_empty() {
+        let lines: Vec<String> = volumes.iter().map(|volume| format!("  {volume}\n")).collect();
+        let last_line = text.rfind('\n').map_or(0, |at| at + 1);
+        text.insert_str(last_line, &format!("Read the newest backup of each claim:\n{}", lines.concat()));
+    }
+    output.print(&json, text);
     Ok(())
 }

@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod apply;
 pub mod certs;
+mod claim_backups;
 pub mod cluster;
 pub mod console;
 pub mod dns_server;

@@ -73,7 +73,8 @@ fn a_volume_is_an_anonymous_one_unless_the_file_says_otherwise() {
         ("deploy: {replicas: 2}", vec!["image"]),
     ] {
         let converted = Cluster::default().apply(&web(keys), &database());
-        let has_claim = converted.objects.iter().any(|it| it["metadata"]["name"].as_str().unwrap().starts_with("web-data"));
+        let has_claim =
+            converted.objects.iter().any(|it| it["metadata"]["name"].as_str().unwrap().starts_with("web-data"));
         assert_eq!((has_claim, converted.warned()), (false, warned), "{keys}");
     }
     let shared = "services: {web: {image: i, volumes_from: [data]}, data: {image: i}}";
@@ -116,9 +117,7 @@ fn a_running_service_of_an_earlier_release_takes_its_data_along() {
 #[test]
 fn the_files_healthcheck_overrides_the_images_key_by_key() {
     let declared = json!({"healthcheck": {"command": ["check", "$(x)"], "intervalSeconds": 5, "retries": 7}});
-    let probe = |command: Value, period: u64| {
-        json!({"exec": {"command": command}, "periodSeconds": period, "timeoutSeconds": 30, "failureThreshold": 7})
-    };
+    let probe = |command: Value, period: u64| json!({"exec": {"command": command}, "periodSeconds": period, "timeoutSeconds": 30, "failureThreshold": 7});
     for (keys, expected) in [
         ("", probe(json!(["check", "$$(x)"]), 5)),
         ("healthcheck: {interval: 2s}", probe(json!(["check", "$$(x)"]), 2)),
@@ -150,7 +149,8 @@ fn a_service_has_a_virtual_address_unless_it_opts_out() {
   peers: {image: i, deploy: {endpoint_mode: dnsrr}}
   task: {image: i, deploy: {mode: replicated-job}}";
     let converted = run(&[text], &[]).unwrap();
-    let annotation = |service: &str, key: &str| converted.find("Service", service)["metadata"]["annotations"][key].as_str();
+    let annotation =
+        |service: &str, key: &str| converted.find("Service", service)["metadata"]["annotations"][key].as_str();
     for (service, is_single) in [("web", true), ("site", true), ("web-vip", false)] {
         let other = annotation(service, compose::ADDRESS_OF).unwrap();
         assert_eq!(annotation(other, compose::ALL_PORTS), Some("true"));

@@ -36,12 +36,13 @@ pub const SECTIONS: [&str; 13] = [
 ];
 
 /// Options whose file may hold a credential.
-const SECRET_FILES: [&str; 6] = [
+const SECRET_FILES: [&str; 7] = [
     "admission.imagePolicy.kubeconfig",
     "auth.authorization.webhook.kubeconfig",
     "auth.tokenFile",
     "auth.tokenWebhook.kubeconfig",
     "backup.s3.credentialsFile",
+    "backup.volumes.credentialsFile",
     "publish.dns.keyFile",
 ];
 const CA_FILES: [&str; 4] = ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile"];

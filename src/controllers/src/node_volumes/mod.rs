@@ -76,7 +76,7 @@ impl Controller for NodeVolumes {
         let key = event.record.key();
         match &*key.resource {
             CLAIMS => vec![key.object.clone()],
-            VOLUMES if node_volumes::node(event.record.object()).is_some() => vec![key.object.clone()],
+            VOLUMES if event.record.object().annotation(node_volumes::NODE).is_some() => vec![key.object.clone()],
             VOLUMES => Vec::new(),
             CLASSES => self.always().into_iter().chain(self.indexes.open_claims(snapshot)).collect(),
             PODS => first_use::unused_volumes(&event.record, snapshot),
@@ -160,7 +160,8 @@ fn grow(context: &ReconcileContext, claim: &Claim, volume: &str) -> Reconcile {
 /// What becomes of a volume that nobody claims any more.
 fn end(context: &ReconcileContext, record: &Record) -> Reconcile {
     let volume = record.object();
-    let Some(node) = node_volumes::node(volume) else { return Reconcile::done() };
+    // It is empty while a restore has taken the volume off its node.
+    let Some(node) = volume.annotation(node_volumes::NODE) else { return Reconcile::done() };
     let phase = volume.text(&["status", "phase"]);
     let deletes = volume.text(&["spec", "persistentVolumeReclaimPolicy"]) == "Delete";
     if !volume.is_terminating() {

@@ -4,6 +4,7 @@ use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER};
+use barque_api::volume_restore::{self, Phase, Restore, SOURCE_GROUP, SOURCE_KIND};
 use barque_runtime::{EventType, Reconcile, ReconcileContext};
 use serde_json::{Value, json};
 
@@ -24,7 +25,15 @@ pub fn provision(
         return Reconcile::done();
     }
     let selected = claim.record.object().annotation(SELECTED_NODE);
-    if let Some(why) = unsupported(spec, &class.value) {
+    let restore = match restore_of(context, claim, spec) {
+        Ok(restore) => restore,
+        Err(why) => return failed(claim, class, why),
+    };
+    let mut rest = spec.clone();
+    if restore.is_some() {
+        (rest.data_source, rest.data_source_ref) = (None, None);
+    }
+    if let Some(why) = unsupported(&rest, &class.value) {
         return failed(claim, class, &why);
     }
     let enforces_size = match class.record.object().annotation(ENFORCE_SIZE) {
@@ -37,10 +46,15 @@ pub fn provision(
     };
     let place = context.snapshot.find(NODES, "", node);
     let directory = place.and_then(|node| node.object().annotation(DIRECTORY)).filter(|path| !path.is_empty());
-    let (Some(place), Some(directory)) = (place, directory) else {
+    // An earlier agent would start the Pod on an empty directory.
+    let is_too_old =
+        restore.is_some() && place.is_some_and(|it| it.object().label(volume_restore::NODE_LABEL).is_none());
+    let (Some(place), Some(directory), false) = (place, directory, is_too_old) else {
         // The scheduler is to choose again.
         let why = if place.is_none() {
             format!("node {node:?} not found")
+        } else if is_too_old {
+            format!("node {node:?} cannot restore backups; upgrade its agent")
         } else {
             format!("node {node:?} does not offer volumes")
         };
@@ -60,7 +74,33 @@ pub fn provision(
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]});
     let terms = json!([{"matchExpressions": [on_node]}]);
     volume.set(&["spec", "nodeAffinity"], json!({"required": {"nodeSelectorTerms": terms}}));
+    if let Some(restore) = restore {
+        volume = restore.applied_to(&volume);
+    }
     create(claim, volume)
+}
+
+/// The restore that a claim's data source asks for. It can only name a claim of its own namespace.
+fn restore_of(
+    context: &ReconcileContext,
+    claim: &Claim,
+    spec: &PersistentVolumeClaimSpec,
+) -> Result<Option<Restore>, &'static str> {
+    let source = spec.data_source_ref.as_ref();
+    let Some(source) = source.filter(|it| it.api_group.as_deref() == Some(SOURCE_GROUP) && it.kind == SOURCE_KIND)
+    else {
+        return Ok(None);
+    };
+    let (name, backup) = source.name.split_once('@').map_or((&*source.name, None), |(name, id)| (name, Some(id)));
+    let is_id = |id: &str| (8..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if !barque_api::names::dns_subdomain(name).is_empty() || !backup.is_none_or(is_id) || source.namespace.is_some() {
+        return Err("the name of a VolumeBackup must be CLAIM or CLAIM@ID, without a namespace");
+    }
+    let namespace = context.snapshot.find("namespaces", "", &claim.record.key().object.namespace);
+    let repository = volume_restore::repository(namespace.ok_or("its namespace does not exist")?.object(), name);
+    let mut restore = Restore::new(claim.record.uid().to_owned(), Phase::Filling, repository);
+    restore.backup = backup.map(str::to_owned);
+    Ok(Some(restore))
 }
 
 fn volume_name(claim: &Claim) -> String {

@@ -16,6 +16,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::source::{self, Credentials, Fetched};
+use super::volumes::{self, ReadVolume};
 use super::{Restore, master_files, newest, node_names};
 use crate::api;
 use crate::error::Error;
@@ -70,6 +71,15 @@ pub async fn rehearse(
     credentials: &Credentials,
     cluster: &RemoteArgs,
 ) -> Result<Rehearsal, Error> {
+    Ok(rehearse_with_volumes(source, credentials, cluster).await?.0)
+}
+
+/// As [`rehearse`], which also reads the newest backup of each claim. This returns those too.
+pub async fn rehearse_with_volumes(
+    source: Option<&str>,
+    credentials: &Credentials,
+    cluster: &RemoteArgs,
+) -> Result<(Rehearsal, Vec<ReadVolume>), Error> {
     let backup = match source {
         Some(source) => {
             let backup = newest::open(source, credentials, None).await?;
@@ -87,7 +97,7 @@ pub async fn rehearse(
     tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(Error::Drill("it was interrupted".to_owned())),
-        outcome = restore_and_read(backup) => outcome,
+        outcome = restore_and_read(backup, credentials) => outcome,
     }
 }
 
@@ -100,7 +110,7 @@ async fn download(remote: &Remote, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-async fn restore_and_read(backup: source::Opened) -> Result<Rehearsal, Error> {
+async fn restore_and_read(backup: source::Opened, flags: &Credentials) -> Result<(Rehearsal, Vec<ReadVolume>), Error> {
     let start = Instant::now();
     let scratch = source::private_directory()?;
     // Its ports are never opened.
@@ -113,6 +123,7 @@ async fn restore_and_read(backup: source::Opened) -> Result<Rehearsal, Error> {
     let snapshot = backup.objects.snapshot();
     let expected = READ.map(|(resource, _)| (resource, snapshot.count(resource)));
     let survivors = node_names(snapshot);
+    let volumes = volumes::read_all(snapshot, &backup.objects.header().cluster_id, config.backups(), flags).await?;
     let options = replica::replica_options(&config)?;
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
@@ -124,14 +135,15 @@ async fn restore_and_read(backup: source::Opened) -> Result<Rehearsal, Error> {
     if let Some((resource, count)) = expected.into_iter().find(|(resource, count)| read.get(resource) != Some(count)) {
         return Err(Error::Drill(format!("the API does not list the {count} {resource} of the backup")));
     }
-    Ok(Rehearsal {
+    let rehearsal = Rehearsal {
         backup: backup.location,
         cluster_id: restored.header.cluster_id,
         taken_at: restored.header.taken_at,
         objects: restored.objects,
         read,
         seconds: start.elapsed().as_secs_f64(),
-    })
+    };
+    Ok((rehearsal, volumes))
 }
 
 /// Only with [`api::get`], which never fails over to a master of the real cluster.

@@ -7,6 +7,7 @@ mod drill;
 mod master_files;
 mod newest;
 mod source;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,9 +29,10 @@ use barque_store::Snapshot;
 use reqwest::Method;
 use serde_json::json;
 
-pub use self::drill::{Rehearsal, rehearse};
+pub use self::drill::{Rehearsal, rehearse, rehearse_with_volumes};
 pub use self::source::Credentials;
 use self::source::Opened;
+pub use self::volumes::ReadVolume;
 use crate::api;
 use crate::doctor::{self, Report};
 use crate::error::Error;
@@ -162,6 +164,11 @@ pub(crate) async fn write_for(
         outln!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
         outln!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
         outln!("  With --delete-absent-nodes, this command does that as its last step.");
+        if config.backups().volumes.enabled {
+            outln!(
+                "  Their claims get their newest backups then, before their Pods start: see `barque volume backups -A`."
+            );
+        }
     }
     Ok(config)
 }

@@ -114,7 +114,10 @@ impl Fragment {
             self.member(&format!("hairpin/{ip}"), format!("{target} . {target}"));
             self.entry(&name, format!("{address} . {index}"), None, &target.to_string());
         }
-        self.chain(&name, &[format!("ct mark set ct mark or {ACCEPT:#x}"), format!("dnat {ip} to {lookup} map @{name}")]);
+        self.chain(
+            &name,
+            &[format!("ct mark set ct mark or {ACCEPT:#x}"), format!("dnat {ip} to {lookup} map @{name}")],
+        );
         self.entry(&format!("all-ports/{ip}"), address.to_string(), Some(comment), &format!("goto {name}"));
     }
 

@@ -59,4 +59,20 @@ pub enum VolumeError {
     NoNode(String),
     #[error("nothing was changed; make sure that the machine is off, and pass --yes")]
     Unconfirmed,
+    #[error("there is no backup {0}; see `barque volume backups`")]
+    NoBackup(String),
+    #[error("there is no claim to back up; see `barque volume backups`")]
+    NothingToBackUp,
+    #[error("the backup has failed for {0} of the claims")]
+    NotBackedUp(usize),
+    #[error("the output is incomplete")]
+    Incomplete,
+    #[error("nothing was changed; pass --yes to replace the claim's data, or --to NEW_CLAIM to keep it")]
+    UnconfirmedRestore,
+    #[error("nothing was changed; pass --yes to delete the claim's {0} backups")]
+    UnconfirmedDeletion(usize),
+    #[error("the restore has failed, and the claim's data is unchanged: {0}")]
+    RestoreFailed(String),
+    #[error("the new claim has got no volume on that node, and waits for a Pod; see `kubectl describe pvc {0}`")]
+    Unprovisioned(String),
 }

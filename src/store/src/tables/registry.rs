@@ -59,6 +59,8 @@ tables! {
     RECOVERY_KEYS: "recoverykeys.barque", Keep, Cluster, Value;
     /// Why a master fails to write or upload backups.
     BACKUP_FAILURES: "backupfailures.barque", DropOnNewMachines, Cluster, Value;
+    /// The backups of each claim, as its repository listed them last, and the one in progress.
+    VOLUME_BACKUPS: "volumebackups.barque", Keep, Namespace, Value;
 
     /// The revisions of releases.
     RELEASES: "releases.barque", Keep, Namespace, Value;

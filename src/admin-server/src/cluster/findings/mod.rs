@@ -99,6 +99,10 @@ impl ClusterPaths {
         }
         add(health, Area::Network, "run `barque doctor` on the nodes in question", health.network.problems.clone());
         health.findings.extend(volumes);
+        let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
+        let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
+        health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));
+        health.findings.extend(findings);
         match former {
             Ok(running) => health.findings.extend(running.into_iter().map(|Member { name, address, .. }| {
                 Finding::new(

@@ -95,7 +95,8 @@ pub(crate) async fn populate(
         };
         match fill(engine, image_id, earlier, &target, guarded.as_deref()).await {
             Ok(true) if matches!(origin, Origin::Gone) => {
-                warnings.push(format!("this node has no data of the earlier Pod for {path}, so the volume starts anew"));
+                warnings
+                    .push(format!("this node has no data of the earlier Pod for {path}, so the volume starts anew"));
             }
             Ok(_) => {}
             Err(error) => return Err(ConfigError(format!("cannot fill the volume at {path} from {from}: {error}"))),

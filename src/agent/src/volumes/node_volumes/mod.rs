@@ -4,6 +4,7 @@
 pub(crate) mod archive;
 mod copy;
 pub(super) mod quota;
+pub(crate) mod restore;
 pub(crate) mod service;
 pub(crate) mod usage;
 
@@ -73,5 +74,6 @@ pub(super) fn remove(data_dir: &Path, path: &Path) -> io::Result<()> {
     remove_directory(path)?;
     usage::forget(path);
     node_local::forget(data_dir, path)?;
+    barque_mounts::remove_tree(&restore::receipt_of(path))?;
     barque_mounts::remove_tree(&receipt_of(path))
 }

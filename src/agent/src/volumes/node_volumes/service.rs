@@ -35,14 +35,18 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Chunks between tar and the network.
 const QUEUED_CHUNKS: usize = 8;
 
-/// The volumes that a move is reading, writing or deleting.
+/// The volumes that a move, backup or restore is reading, writing or deleting.
 static LOCKED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Excludes other operations of a move on one volume. It must outlive the blocking work that it covers.
-struct VolumeLock(PathBuf);
+/// Excludes other such operations on one volume. It must outlive the blocking work that it covers.
+pub(crate) struct VolumeLock(PathBuf);
 
 impl VolumeLock {
-    fn take(path: &Path) -> Result<Self, Status> {
+    pub fn is_taken(path: &Path) -> bool {
+        LOCKED.lock().contains(path)
+    }
+
+    pub fn take(path: &Path) -> Result<Self, Status> {
         if !LOCKED.lock().insert(path.to_owned()) {
             return Err(Status::aborted("an earlier operation on the volume has not ended"));
         }
@@ -85,7 +89,7 @@ async fn measure(paths: Vec<PathBuf>) {
 }
 
 /// A volume's directory. No request can name anything else on the host.
-fn place(data_dir: &Path, volume: &LocalVolume) -> Result<PathBuf, Status> {
+pub(crate) fn place(data_dir: &Path, volume: &LocalVolume) -> Result<PathBuf, Status> {
     let (name, path) = (&volume.name, super::directory(data_dir).join(&volume.name));
     if name.is_empty() || name.starts_with('.') || name.contains('/') || path != Path::new(&volume.path) {
         return Err(Status::invalid_argument(format!("{:?} is not in this node's directory for volumes", volume.path)));

@@ -17,11 +17,14 @@ fn scope(conversion: &Conversion) -> (String, String) {
 pub async fn read_images(remote: &Remote, conversion: &Conversion) -> Result<Images, RemoteError> {
     let (namespace, of_project) = scope(conversion);
     // What the user may not list is inspected again.
-    let all = async |group: &str, resource: &str| {
-        match list(remote, &format!("/{group}/v1/namespaces/{namespace}/{resource}?{of_project}")).await {
-            Err(RemoteError::Refused { code: 403, .. }) => Ok(Vec::new()),
-            found => found,
-        }
+    let all = async |group: &str, resource: &str| match list(
+        remote,
+        &format!("/{group}/v1/namespaces/{namespace}/{resource}?{of_project}"),
+    )
+    .await
+    {
+        Err(RemoteError::Refused { code: 403, .. }) => Ok(Vec::new()),
+        found => found,
     };
     let (deployments, daemon_sets, jobs, pods, claims) = tokio::try_join!(
         all("apis/apps", "deployments"),

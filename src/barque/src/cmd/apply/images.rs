@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn only_a_pull_is_waited_for_long() {
-        let waiting = |reason: &str| json!({"containerStatuses": [{"state": {"waiting": {"reason": reason, "message": "{}"}}}]});
+        let waiting =
+            |reason: &str| json!({"containerStatuses": [{"state": {"waiting": {"reason": reason, "message": "{}"}}}]});
         let at = |status: &Value, seconds: u64| outcome(status, Duration::from_secs(seconds));
         assert_eq!(at(&waiting(INSPECTED), 0), Some(Outcome::Described(Image::default())));
         assert_eq!(at(&waiting("ContainerCreating"), 299), None);

@@ -12,6 +12,7 @@ use barque_process::errln;
 use barque_process::errors::chain;
 use serde_json::json;
 
+use crate::cmd::claim_backups as volumes;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::{Output, bytes};
 
@@ -20,6 +21,8 @@ use crate::cmd::output::{Output, bytes};
 pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
+    #[error(transparent)]
+    Volumes(#[from] barque_operations::volume::VolumeError),
     #[error("the backup was written, but not uploaded: {0}")]
     Upload(String),
     #[error("the new key cannot be printed, so the recovery key was not changed")]
@@ -76,8 +79,16 @@ pub async fn rotate_recovery_key(remote: &Remote, output: Output) -> Result<(), 
 
 /// `barque cluster backup now`.
 pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
-    let Reply { body: taken, json, .. } = remote.call_with(TakeBackup { upload: None }, Options::LONG).await?;
-    let mut text = format!("{} wrote and verified {} ({})", taken.master, taken.file, bytes(taken.bytes));
+    // The volumes go first, so that the cluster's backup lists theirs. It is taken even if one of them fails.
+    let listed = volumes::fetch_if_served(remote).await.map(|list| list.items);
+    let claims: Vec<_> = listed.iter().flatten().filter(|item| item.every_minutes.is_some()).cloned().collect();
+    let (volumes, outcome) = volumes::take_all(remote, &claims, output).await;
+    let Reply { body: taken, mut json, .. } = remote.call_with(TakeBackup { upload: None }, Options::LONG).await?;
+    if !claims.is_empty() {
+        json["volumes"] = json!(volumes);
+    }
+    let mut text = volumes::lines(&volumes);
+    text.push_str(&format!("{} wrote and verified {} ({})", taken.master, taken.file, bytes(taken.bytes)));
     if let Some(url) = &taken.uploaded {
         text.push_str(&format!("\nuploaded and verified {url}"));
     }
@@ -85,7 +96,9 @@ pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
     if !taken.sealed {
         errln!("{}", what_to_keep(None));
     }
-    taken.upload_error.map_or(Ok(()), |why| Err(Error::Upload(why)))
+    taken.upload_error.map_or(Ok(()), |why| Err(Error::Upload(why)))?;
+    listed?;
+    Ok(outcome?)
 }
 
 /// `barque cluster backup list`.

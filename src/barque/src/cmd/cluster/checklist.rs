@@ -48,6 +48,7 @@ fn judge(facts: &Facts) -> Report {
             None => unchecked(check, TOO_OLD),
         });
     }
+    findings.extend(facts.health.as_ref().map(volumes));
     findings.push(match &facts.recovery_key_id {
         Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
         Ok(None) => {
@@ -77,6 +78,13 @@ fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> 
     }
 }
 
+/// A cluster may have other backups of its volumes, so having none of Barque's is only a warning.
+fn volumes(health: &Health) -> Finding {
+    let remedy = "install restic on the nodes, and `barque cluster config set backup.volumes.enabled=true`";
+    of_area("volumes", Area::VolumeBackups, health)
+        .unwrap_or_else(|| Finding::warn("volumes", "the claims' data is in no backup", remedy))
+}
+
 fn unchecked(check: &'static str, why: &str) -> Finding {
     Finding::fail(check, format!("not checked: {why}"), ASK_AS_ADMIN)
 }
@@ -90,7 +98,8 @@ fn quorum(status: &ClusterStatus) -> Finding {
 }
 
 fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
-    let elsewhere = OWN_CHECKS.iter().flat_map(|(_, area, ..)| health.into_iter().flat_map(|health| health.of(*area)));
+    let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups]);
+    let elsewhere = areas.flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
     let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
     let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
     if problems.is_empty() {
@@ -186,6 +195,7 @@ mod tests {
         });
         let mut health = Health::default();
         health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
+        health.summary.insert(Area::VolumeBackups, "well".to_owned());
         Facts {
             status: serde_json::from_value(status).unwrap(),
             health: Some(health),
@@ -234,6 +244,9 @@ mod tests {
             expect(&format!("fail {check}"), |it| drop(it.health.as_mut().unwrap().summary.remove(&area)));
         }
         expect("fail recovery", |it| it.recovery_key_id = Ok(None));
+        expect("warn volumes", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::VolumeBackups)));
+        let stale = barque_admin::findings::Finding::new(Area::VolumeBackups, "old", "take one");
+        expect("fail volumes", |it| it.health.as_mut().unwrap().findings.push(stale.clone()));
     }
 
     #[test]

@@ -80,7 +80,7 @@ pub enum BackupAction {
     },
     /// List the backups on the masters and in the bucket.
     List,
-    /// Have a master write a backup now, and upload it if a bucket is configured.
+    /// Have a master write a backup now, and upload it if a bucket is configured. Scheduled claims go first.
     Now,
 }
 

@@ -208,6 +208,7 @@ fn summary_text(health: &Health) -> String {
         (Area::Nodes, "Nodes", "not checked"),
         (Area::Backups, "Backups", "none are scheduled"),
         (Area::OffSite, "Off-site", "no scheduled backup goes to a bucket"),
+        (Area::VolumeBackups, "Volumes", "their contents are in no backup"),
         (Area::Certificates, "Certificates", "not checked"),
     ];
     let mut text = String::from("\n");

@@ -4,6 +4,8 @@
 //! and lasts as long as its old one, so an interrupted command finds the rest of its work again.
 
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::volume_backups::VolumeBackup;
+use barque_api::volume_restore::{Phase, Restore};
 use barque_api::{Object, node_volumes};
 use barque_operations::volume::VolumeError;
 use barque_operations::volume::api::{self, VOLUMES, claim_path, full_name, mounts, pod_path};
@@ -11,7 +13,8 @@ use clap::Args;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::object_name;
+use super::{backups, object_name, restore};
+use crate::cmd::claim_backups;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::Output;
 
@@ -23,6 +26,9 @@ pub struct AbandonArgs {
     /// Confirm that the machine is off, and that the data may be lost. Without it, only list what would be deleted.
     #[arg(long, short)]
     yes: bool,
+    /// Keep each claim that has a backup, and restore its newest on the node that gets its next Pod.
+    #[arg(long)]
+    restore: bool,
 }
 
 /// A claim to give up.
@@ -31,6 +37,7 @@ struct Loss {
     volume: Object,
     /// Those on the dead node.
     pods: Vec<Object>,
+    backup: Option<VolumeBackup>,
 }
 
 impl Loss {
@@ -45,7 +52,7 @@ impl Loss {
     fn json(&self) -> Value {
         json!({
             "namespace": self.claim.namespace(), "claim": self.claim.name(), "volume": self.volume.name(),
-            "reclaimPolicy": self.policy(), "pods": self.pod_names(),
+            "reclaimPolicy": self.policy(), "pods": self.pod_names(), "backup": self.backup,
         })
     }
 
@@ -57,14 +64,16 @@ impl Loss {
 
 async fn find_losses(remote: &Remote, node: &str) -> Result<Vec<Loss>, VolumeError> {
     let mut volumes = api::list(remote, VOLUMES).await?;
-    volumes.retain(|volume| node_volumes::node(volume) == Some(node));
+    let pods = api::list(remote, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?;
+    // An interrupted run may have taken a volume off the node, and left its Pods.
+    let is_unplaced = |volume: &Object| Restore::of(volume).is_some_and(|restore| restore.phase == Phase::Unplaced);
+    volumes.retain(|volume| node_volumes::node(volume) == Some(node) || is_unplaced(volume));
     match api::get(remote, &format!("/api/v1/nodes/{node}")).await? {
         Some(found) if found.has_condition("Ready", "True") => return Err(VolumeError::NodeIsReady(node.to_owned())),
         None if volumes.is_empty() => return Err(VolumeError::NoNode(node.to_owned())),
         _ => {}
     }
-    let pods = api::list(remote, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?;
-    let mut losses = Vec::new();
+    let (backups, mut losses) = (claim_backups::fetch_if_served(remote).await?, Vec::new());
     for volume in volumes {
         let [namespace, name, uid] =
             ["namespace", "name", "uid"].map(|field| volume.text(&["spec", "claimRef", field]));
@@ -74,8 +83,12 @@ async fn find_losses(remote: &Remote, node: &str) -> Result<Vec<Loss>, VolumeErr
         // A claim with another uid is the replacement from an earlier run.
         let claim = api::get(remote, &claim_path(namespace, name)).await?.filter(|claim| claim.uid() == uid);
         if let Some(claim) = claim {
-            let pods = pods.iter().filter(|pod| mounts(pod, &claim)).cloned().collect();
-            losses.push(Loss { claim, volume, pods });
+            let pods: Vec<Object> = pods.iter().filter(|pod| mounts(pod, &claim)).cloned().collect();
+            let of_claim = backups.items.iter().find(|item| item.claim_uid.as_deref() == Some(uid));
+            let backup = of_claim.and_then(|item| item.newest()).cloned();
+            if !is_unplaced(&volume) || !pods.is_empty() {
+                losses.push(Loss { claim, volume, pods, backup });
+            }
         }
     }
     Ok(losses)
@@ -108,16 +121,38 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
         "If node {node} still runs, these Pods run twice until it reaches a master. When it does, it stops them\n\
          and deletes the directories of volumes with the policy Delete. Those with Retain are kept.\n"
     ));
+    if args.restore || losses.iter().any(|loss| loss.backup.is_some()) {
+        let line = |loss: &Loss| {
+            let backup = loss.backup.as_ref().map_or_else(|| "none, so it is deleted".to_owned(), backups::describe);
+            format!("  {}: {backup}\n", full_name(&loss.claim))
+        };
+        let verb = if args.restore {
+            "They go back to their last backups"
+        } else {
+            "With --restore they would go back to their last backups"
+        };
+        output.note(format!("{verb}:\n{}", losses.iter().map(line).collect::<String>()));
+    }
     if !args.yes {
         return Err(VolumeError::Unconfirmed);
     }
-    for Loss { claim, .. } in &losses {
-        delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?;
+    for Loss { claim, backup, volume, .. } in &losses {
+        match backup.as_ref().filter(|_| args.restore) {
+            _ if node_volumes::node(volume).is_none() => {}
+            Some(backup) => drop(restore::request(remote, claim.namespace(), claim.name(), &backup.id, true).await?),
+            None => delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?,
+        }
     }
     for pod in losses.iter().flat_map(|loss| &loss.pods) {
         delete(remote, &pod_path(pod), pod, Some(0)).await?;
     }
-    let text = format!("Abandoned the claims on node {node}. StatefulSets recreate theirs; create others yourself.");
+    let mut text =
+        format!("Abandoned the claims on node {node}. StatefulSets recreate theirs; create others yourself.");
+    if args.restore && losses.iter().any(|loss| loss.backup.is_some()) {
+        text = format!(
+            "Abandoned the volumes on node {node}. Their backups are restored before the next Pods start; see `barque volume backups -A`."
+        );
+    }
     output.print(&result, text);
     Ok(())
 }

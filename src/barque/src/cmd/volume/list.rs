@@ -2,11 +2,14 @@
 
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListVolumes;
+use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList};
 use barque_admin::volumes::VolumeReport;
+use barque_api::world::World;
 use barque_operations::volume::VolumeError;
 use clap::Args;
 use serde_json::json;
 
+use crate::cmd::claim_backups;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::{Output, bytes};
 
@@ -26,20 +29,36 @@ pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(),
         args.namespace.as_ref().is_none_or(|namespace| *namespace == item.namespace)
             && args.node.as_ref().is_none_or(|node| *node == item.node)
     });
-    output.print(&json!(list), text(&list.items).trim_end());
+    let (backups, mut json) = (claim_backups::fetch_if_served(remote).await?, json!(list));
+    for (index, item) in list.items.iter().enumerate() {
+        if let Some(claim) = of_volume(&backups, item) {
+            json["items"][index]["backup"] = json!({"newest": claim.newest(), "problem": claim.problem});
+        }
+    }
+    output.print(&json, text(&list.items, &backups).trim_end());
     Ok(())
 }
 
-fn text(items: &[VolumeReport]) -> String {
+/// A released volume's claim may have been created again, and be another volume's.
+fn of_volume<'a>(backups: &'a ClaimBackupsList, volume: &VolumeReport) -> Option<&'a ClaimBackups> {
+    let mut claims = backups
+        .items
+        .iter()
+        .filter(|it| it.claim_uid.is_some() && volume.status != "Released" && volume.status != "Terminating");
+    claims.find(|claim| claim.namespace == volume.namespace && claim.claim == volume.claim)
+}
+
+fn text(items: &[VolumeReport], backups: &ClaimBackupsList) -> String {
     if items.is_empty() {
         return "No node-local volumes.".to_owned();
     }
     let header = ["NAMESPACE", "CLAIM", "NODE", "SIZE", "USED", "ENFORCED", "STATUS"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
+    rows[0].extend(backups.enabled.then(|| "BACKUP".to_owned()));
     let mut problems = String::new();
     for item in items {
         let enforced = item.enforced.map_or("?", |enforced| if enforced { "yes" } else { "no" });
-        rows.push(vec![
+        let mut row = vec![
             item.namespace.clone(),
             item.claim.clone(),
             item.node.clone(),
@@ -47,8 +66,17 @@ fn text(items: &[VolumeReport]) -> String {
             item.used_bytes.map_or_else(|| "?".to_owned(), bytes),
             enforced.to_owned(),
             item.status.clone(),
-        ]);
-        if let Some(problem) = &item.problem {
+        ];
+        let claim = of_volume(backups, item);
+        row.extend(backups.enabled.then(|| match claim.map(|claim| (claim.newest(), claim.every_minutes)) {
+            Some((Some(newest), _)) => {
+                format!("{} ({})", newest.age(World::system().now().as_second()), newest.consistency)
+            }
+            Some((None, Some(_))) => "none".to_owned(),
+            _ => "-".to_owned(),
+        }));
+        rows.push(row);
+        for problem in item.problem.iter().chain(claim.and_then(|claim| claim.problem.as_ref())) {
             problems.push_str(&format!("\n{}/{}: {problem}", item.namespace, item.claim));
         }
     }
@@ -80,6 +108,6 @@ mod tests {
             "",
             "shop/data: down",
         ];
-        assert_eq!(text(&[known, unknown]), expected.join("\n"));
+        assert_eq!(text(&[known, unknown], &ClaimBackupsList::default()), expected.join("\n"));
     }
 }

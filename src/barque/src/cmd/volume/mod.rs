@@ -1,7 +1,9 @@
-//! `barque volume`: lists, moves and abandons node-local volumes.
+//! `barque volume`: lists, moves and abandons node-local volumes, and backs claims up.
 
 mod abandon;
+mod backups;
 mod list;
+mod restore;
 
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_api::node_volumes;
@@ -31,6 +33,16 @@ enum VolumeAction {
     Move(MoveArgs),
     /// Delete the claims of a dead node, so that StatefulSets recreate them empty elsewhere.
     Abandon(abandon::AbandonArgs),
+    /// List the newest backup of each claim, or all of one.
+    Backups(backups::ClaimsArgs),
+    /// Back claims up now, and wait for that.
+    Backup(backups::ClaimsArgs),
+    /// Restore a backup into a new claim, or in place. Its Pods are stopped once the copy is verified.
+    Restore(restore::RestoreArgs),
+    /// Print a backup: the output of the Pod's command, or the files as a tar archive.
+    Dump(backups::DumpArgs),
+    /// Delete all backups of a claim from the bucket.
+    Forget(backups::ForgetArgs),
 }
 
 #[derive(Debug, Args)]
@@ -66,6 +78,11 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
         VolumeAction::List(args) => list::run(&remote, &args, output).await,
         VolumeAction::Move(args) => move_claim(&remote, &args, output).await,
         VolumeAction::Abandon(args) => abandon::run(&remote, &args, output).await,
+        VolumeAction::Backups(args) => backups::list(&remote, &args, output).await,
+        VolumeAction::Backup(args) => backups::take(&remote, &args, output).await,
+        VolumeAction::Restore(args) => restore::run(&remote, &args, output).await,
+        VolumeAction::Dump(args) => backups::dump(&remote, &args).await,
+        VolumeAction::Forget(args) => backups::forget(&remote, &args, output).await,
     }
 }
 

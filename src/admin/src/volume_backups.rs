@@ -1,0 +1,118 @@
+//! The requests and responses of `/barque/v1/volume-backups`.
+
+use barque_api::volume_restore::Restore;
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /barque/v1/volume-backups`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ClaimBackupsList {
+    /// Whether the cluster backs volumes up.
+    pub enabled: bool,
+    /// By namespace and claim.
+    pub items: Vec<ClaimBackups>,
+}
+
+/// The backups of one claim, which may have been deleted.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ClaimBackups {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub claim: String,
+    /// `None` if it does not exist.
+    pub claim_uid: Option<String>,
+    /// The name of its repository, as `NAMESPACE/CLAIM/ID`.
+    pub repository: String,
+    /// `None` if it is not backed up on a schedule.
+    pub every_minutes: Option<u64>,
+    /// The newest first, including those of earlier claims of this name.
+    pub backups: Vec<VolumeBackup>,
+    /// The node that is taking one.
+    pub running_on: Option<String>,
+    /// How many were asked for.
+    pub requested: u64,
+    /// How many of those requests have been carried out, or have failed.
+    pub served: u64,
+    /// Why the last attempt failed.
+    pub failure: Option<String>,
+    /// What is wrong, which includes that.
+    pub problem: Option<String>,
+    /// Its unfinished restore.
+    pub restore: Option<Restore>,
+}
+
+impl ClaimBackups {
+    /// The newest backup of this claim itself, and not of an earlier one with its name.
+    pub fn newest(&self) -> Option<&VolumeBackup> {
+        self.backups.iter().find(|backup| self.claim_uid.as_ref().is_none_or(|uid| *uid == backup.claim_uid))
+    }
+}
+
+/// One backup of a claim.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct VolumeBackup {
+    /// The start of restic's id of the snapshot.
+    pub id: String,
+    /// When it began, as Unix time.
+    pub time: i64,
+    /// The claim that it was taken of.
+    pub claim_uid: String,
+    /// `stopped`, `hooks`, `command` or `live`.
+    pub consistency: String,
+    /// The size of its files, if that is known.
+    pub bytes: Option<u64>,
+}
+
+impl VolumeBackup {
+    /// Its age for people, such as `5 min`.
+    pub fn age(&self, now: i64) -> String {
+        match now.saturating_sub(self.time) / 60 {
+            ..-1 => "future".to_owned(),
+            minutes @ ..120 => format!("{} min", minutes.max(0)),
+            minutes @ ..2_880 => format!("{} h", minutes / 60),
+            minutes => format!("{} d", minutes / 1_440),
+        }
+    }
+
+    /// As in "the backup is `5 min old`".
+    pub fn ago(&self, now: i64) -> String {
+        let age = self.age(now);
+        if age == "future" { "from the future".to_owned() } else { format!("{age} old") }
+    }
+
+    /// What its consistency means.
+    pub fn explanation(&self) -> &'static str {
+        match self.consistency.as_str() {
+            "stopped" => "the files, while no Pod used them",
+            "hooks" => "the files, between the Pod's commands",
+            "command" => "the output of the Pod's command, not the files",
+            _ => "the files, while a Pod used them; a database may not start from this",
+        }
+    }
+}
+
+/// The body of `POST /barque/v1/volume-backups/NAMESPACE/CLAIM/restore`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RestoreRequest {
+    /// The id of a backup of any claim in the namespace.
+    pub backup: String,
+    /// An administrator declares that the volume's machine is off. The volume goes to another node.
+    #[serde(default)]
+    pub abandon: bool,
+}
+
+/// The response to `DELETE /barque/v1/volume-backups/NAMESPACE/CLAIM`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deleted {
+    /// Nothing is left.
+    pub done: bool,
+}

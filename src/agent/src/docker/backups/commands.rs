@@ -1,0 +1,192 @@
+//! The commands that a Pod names for the backups of its claims.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use barque_api::k8s_openapi::api::core::v1::Volume;
+use bollard::container::LogOutput;
+use bollard::exec::{CreateExecOptions, StartExecResults};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+
+use super::{TaskError, blocking};
+use crate::engine::{Engine, exec, labels, message};
+use crate::pods::model::{Desired, claim};
+
+const BEFORE: &str = "barque.dev/backup-before";
+const AFTER: &str = "barque.dev/backup-after";
+const COMMAND: &str = "barque.dev/backup-command";
+const FILE: &str = "barque.dev/backup-file";
+const CONTAINER: &str = "barque.dev/backup-container";
+const VOLUME: &str = "barque.dev/backup-volume";
+const HOOK_TIMEOUT: Duration = Duration::from_mins(5);
+/// In a task's directory: the container and command that must follow, even if the agent dies first.
+const PENDING: &str = "after.json";
+const MESSAGE_BYTES: usize = 300;
+
+/// What a Pod asks for one of its volumes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Commands {
+    container: String,
+    before: Option<Vec<String>>,
+    after: Option<Vec<String>>,
+    /// The command whose output is backed up instead of the files, and that file's name.
+    pub output: Option<(Vec<String>, String)>,
+}
+
+/// A JSON list of words, or else a script.
+fn words(text: &str) -> Vec<String> {
+    serde_json::from_str(text).unwrap_or_else(|_| ["/bin/sh", "-c", text].map(str::to_owned).to_vec())
+}
+
+impl Commands {
+    /// `None` if the Pod names no command for this volume.
+    pub fn of(desired: &Desired, volume: &Volume) -> Result<Option<Self>, TaskError> {
+        let annotation = |key: &str| desired.pod.metadata.annotations.as_ref()?.get(key).map(String::as_str);
+        let invalid = |why: String| Err(TaskError::Refused(format!("Pod {}: {why}", desired.name())));
+        let [before, after, command] = [BEFORE, AFTER, COMMAND].map(|key| annotation(key).map(words));
+        if before.is_none() && after.is_none() && command.is_none() {
+            return Ok(None);
+        }
+        let all = desired.spec().volumes.iter().flatten();
+        let claims: Vec<&str> = all.filter(|it| claim(&desired.pod, it).is_some()).map(|it| it.name.as_str()).collect();
+        match annotation(VOLUME) {
+            Some(name) if !claims.contains(&name) => {
+                return invalid(format!("{VOLUME} names none of its claims' volumes"));
+            }
+            Some(name) if name != volume.name => return Ok(None),
+            // The files of the others would silently be left out.
+            None if command.is_some() && claims.len() > 1 => {
+                return invalid(format!("it has several claims, so {VOLUME} must say whose files {COMMAND} replaces"));
+            }
+            _ => {}
+        }
+        let file = annotation(FILE).unwrap_or("dump");
+        let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        if !is_plain || file.is_empty() || file.len() > 100 || file.starts_with('.') {
+            return invalid(format!("{FILE} must be a file name of letters, digits and -_."));
+        }
+        let mut containers = desired.spec().containers.iter();
+        let mounting = containers.find(|it| it.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name));
+        let Some(container) = annotation(CONTAINER).or(mounting.map(|it| it.name.as_str())) else {
+            return invalid(format!("no container mounts the volume, so {CONTAINER} must name one"));
+        };
+        let output = command.map(|command| (command, file.to_owned()));
+        Ok(Some(Self { container: container.to_owned(), before, after, output }))
+    }
+
+    /// Runs the first command, and returns the container's id. [`run_pending`] must follow, whatever happens.
+    pub async fn begin(&self, engine: &Engine, desired: &Desired, scratch: &Path) -> Result<String, TaskError> {
+        let found = engine.find(&[(labels::UID, desired.uid()), (labels::CONTAINER, &self.container)]).await?;
+        let Some(id) = found.into_iter().find(|container| container.running).map(|container| container.id) else {
+            let (pod, container) = (desired.name(), &self.container);
+            return Err(TaskError::Refused(format!("the container {container} of Pod {pod} is not running")));
+        };
+        if let Some(after) = &self.after {
+            let (path, json) = (scratch.join(PENDING), serde_json::json!([id, after]).to_string());
+            blocking(move || barque_process::files::write(&path, json.as_bytes()).map_err(|error| error.source))
+                .await?;
+        }
+        if let Some(before) = &self.before {
+            hook(engine, &id, before, BEFORE).await?;
+        }
+        Ok(id)
+    }
+}
+
+async fn hook(engine: &Engine, container: &str, command: &[String], key: &str) -> Result<(), TaskError> {
+    match engine.exec(container, command, HOOK_TIMEOUT).await {
+        Ok((0, _)) => Ok(()),
+        Ok((code, output)) => Err(TaskError::Refused(exited(key, code, output.as_bytes()))),
+        Err(error) => Err(TaskError::Refused(format!("{key} failed: {error}"))),
+    }
+}
+
+fn exited(key: &str, code: i64, output: &[u8]) -> String {
+    let end = String::from_utf8_lossy(&output[output.len().saturating_sub(MESSAGE_BYTES)..]);
+    format!("{key} exited with {code}: {}", end.trim())
+}
+
+/// Runs the command that must follow a backup, if that is still to be done.
+pub(super) async fn run_pending(engine: &Engine, scratch: &Path) -> Result<(), TaskError> {
+    let path = scratch.join(PENDING);
+    let json = match tokio::fs::read(&path).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        json => json?,
+    };
+    let (container, command): (String, Vec<String>) = serde_json::from_slice(&json).map_err(std::io::Error::from)?;
+    let outcome = hook(engine, &container, &command, AFTER).await;
+    tokio::fs::remove_file(path).await?;
+    outcome
+}
+
+/// A command's standard output. It ends with an error unless the command succeeds and has printed something.
+pub(super) async fn output(
+    engine: &Engine,
+    container: &str,
+    command: &[String],
+) -> Result<BoxStream<'static, Result<Bytes, String>>, TaskError> {
+    let (attach, cmd) = (Some(true), Some(command.to_vec()));
+    let options =
+        CreateExecOptions { attach_stdout: attach, attach_stderr: attach, cmd, ..CreateExecOptions::default() };
+    let id = engine.docker.create_exec(container, options).await?.id;
+    let StartExecResults::Attached { output, .. } = engine.docker.start_exec(&id, None).await? else {
+        return Err(TaskError::Refused(format!("the output of {COMMAND} cannot be read")));
+    };
+    let start = (engine.clone(), id, output, Vec::new(), true);
+    let chunks = futures::stream::try_unfold(start, |(engine, id, mut output, mut errors, is_empty)| async move {
+        let failed = |error: bollard::errors::Error| format!("{COMMAND} failed: {}", message(&error));
+        while let Some(chunk) = output.next().await {
+            match chunk.map_err(failed)? {
+                LogOutput::StdErr { message } => {
+                    errors.extend_from_slice(&message);
+                    errors.drain(..errors.len().saturating_sub(MESSAGE_BYTES));
+                }
+                chunk => return Ok(Some((chunk.into_bytes(), (engine, id, output, errors, false)))),
+            }
+        }
+        match exec::exit_code(&engine, &id).await.map_err(failed)? {
+            0 if is_empty => Err(format!("{COMMAND} has printed nothing")),
+            0 => Ok(None),
+            code => Err(exited(COMMAND, code, &errors)),
+        }
+    });
+    Ok(chunks.boxed())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::pods::testing::desired;
+
+    /// For the first of two claims.
+    fn commands(annotations: Value) -> Result<Option<Commands>, TaskError> {
+        let volumes = ["data", "logs"].map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+        let containers =
+            json!([{"name": "proxy"}, {"name": "db", "volumeMounts": [{"name": "data", "mountPath": "/"}]}]);
+        let mut pod = desired(json!({"containers": containers, "volumes": volumes}));
+        Arc::make_mut(&mut pod.pod).metadata.annotations = serde_json::from_value(annotations).unwrap();
+        Commands::of(&pod, &pod.spec().volumes.as_ref().unwrap()[0])
+    }
+
+    #[test]
+    fn a_command_replaces_only_the_files_of_a_volume_that_is_meant() {
+        let hooks = commands(json!({BEFORE: "[ -e x ] || lock", AFTER: r#"["unlock", "all"]"#})).unwrap().unwrap();
+        assert_eq!((hooks.container.as_str(), hooks.before.unwrap().len(), hooks.after.unwrap().len()), ("db", 3, 2));
+        assert_eq!(commands(json!({COMMAND: "dump", VOLUME: "data"})).unwrap().unwrap().output.unwrap().1, "dump");
+        assert_eq!(commands(json!({COMMAND: "dump", VOLUME: "logs"})).unwrap(), None);
+        for bad in [
+            json!({COMMAND: "a"}),
+            json!({AFTER: "a", VOLUME: "typo"}),
+            json!({COMMAND: "a", VOLUME: "data", FILE: "../x"}),
+        ] {
+            assert!(commands(bad.clone()).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The node's part in the backups of volumes; see docs/rfd/0020-volume-backups.md.
+//!
+//! The leader says again and again which tasks the node has. A task needs no master while it runs, so it
+//! outlives a change of leader. After the agent's restart it begins again.
+
+mod commands;
+mod restore;
+mod take;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use barque_node::allowed_masters::AllowedMasters;
+use barque_process::errors::chain;
+use barque_proto::v1::agent_backups_server::{AgentBackups, AgentBackupsServer};
+use barque_proto::v1::backup_task::Work;
+use barque_proto::v1::backup_task_state::Phase;
+use barque_proto::v1::{
+    BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository, SyncBackupsRequest,
+    SyncBackupsResponse, VolumeBackup,
+};
+use barque_restic::{Backup, Repository, Restic};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::DockerRuntime;
+use crate::volumes::{BACKUPS, node_volumes};
+
+/// A task that no leader has named for so long is stopped.
+const ABANDONED: Duration = Duration::from_mins(10);
+/// Restores that copy at once, and as many dumps.
+const READERS: usize = 2;
+/// In the data directory. What restic keeps there is encrypted.
+const CACHE: &str = "agent/restic-cache";
+/// Of a backup's id, as restic shows it.
+const ID_CHARS: usize = 8;
+/// For the Pod's command that follows a backup, when the agent stops. The next one runs it again.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum TaskError {
+    #[error(transparent)]
+    Restic(#[from] barque_restic::Error),
+    #[error(transparent)]
+    File(#[from] io::Error),
+    #[error("{}", crate::engine::message(.0))]
+    Engine(#[from] bollard::errors::Error),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<Status> for TaskError {
+    fn from(status: Status) -> Self {
+        Self::Refused(status.message().to_owned())
+    }
+}
+
+/// What the tasks of a node share.
+struct Node {
+    runtime: Arc<DockerRuntime>,
+    /// One at a time, so that the commands of a Pod with several claims never overlap.
+    backups: Semaphore,
+    restores: Semaphore,
+    /// What an earlier run of the agent has left is gone.
+    recovered: CancellationToken,
+}
+
+impl Node {
+    fn data_dir(&self) -> &Path {
+        &self.runtime.shared.engine.data_dir
+    }
+
+    /// A new directory for temporary files and mounts.
+    async fn scratch(&self) -> io::Result<PathBuf> {
+        self.recovered.cancelled().await;
+        let all = self.data_dir().join(BACKUPS);
+        let own = all.join(self.runtime.shared.engine.world.new_uid());
+        let created = own.clone();
+        blocking(move || crate::volumes::make_private(&all).and_then(|()| std::fs::create_dir(created))).await?;
+        Ok(own)
+    }
+
+    async fn open(
+        &self,
+        repository: Option<ResticRepository>,
+        scratch: &Path,
+        create: bool,
+    ) -> Result<Restic, TaskError> {
+        let (given, mut repository) = (repository.unwrap_or_default(), Repository::default());
+        (repository.url, repository.region, repository.ca_pem) = (given.url, given.region, given.ca_pem);
+        (repository.access_key_id, repository.secret_access_key) = (given.access_key_id, given.secret_access_key);
+        (repository.session_token, repository.passwords) = (given.session_token, given.passwords);
+        (repository.cpus, repository.mib_per_second) = (given.cpus, given.mib_per_second);
+        Ok(Restic::open(repository, scratch, Some(&self.data_dir().join(CACHE)), create).await?)
+    }
+
+    /// Undoes whatever a task has left in its directory.
+    async fn clean_up(&self, scratch: PathBuf) {
+        let mounts = scratch.clone();
+        // First, because a CSI volume may be waiting to be detached.
+        let unmounted = blocking(move || barque_mounts::unmount_beneath(&mounts)).await;
+        let after = commands::run_pending(&self.runtime.shared.engine, &scratch);
+        let stopping = async {
+            self.runtime.shutdown.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
+        };
+        tokio::select! {
+            ran = after => if let Err(error) = ran {
+                tracing::warn!(%error, "the command after a backup failed");
+            },
+            () = stopping => return,
+        }
+        let removed = blocking(move || barque_mounts::unmount_and_remove(&scratch)).await;
+        if let Err(error) = unmounted.and(removed) {
+            tracing::warn!(%error, "cannot remove the temporary files of a backup");
+        }
+    }
+
+    async fn recover(&self) {
+        let data_dir = self.data_dir().to_owned();
+        for entry in std::fs::read_dir(data_dir.join(BACKUPS)).into_iter().flatten().flatten() {
+            self.clean_up(entry.path()).await;
+        }
+        if let Err(error) = blocking(move || node_volumes::restore::discard_all(&data_dir)).await {
+            tracing::warn!(%error, "cannot remove the copy of an interrupted restore");
+        }
+        self.recovered.cancel();
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+fn described(backup: &Backup) -> VolumeBackup {
+    VolumeBackup {
+        id: backup.id.chars().take(ID_CHARS).collect(),
+        time: backup.time,
+        claim_uid: backup.claim_uid.clone(),
+        consistency: backup.consistency.name().to_owned(),
+        bytes: None,
+    }
+}
+
+/// A task as its work sees it.
+struct Task {
+    /// As the leader has named it last. The channel closes when it no longer does.
+    wanted: watch::Receiver<BackupTask>,
+    state: watch::Sender<BackupTaskState>,
+    shutdown: CancellationToken,
+}
+
+impl Task {
+    /// Runs a part of the work, unless the task is stopped first.
+    async fn unless_stopped<T>(&self, work: impl Future<Output = Result<T, TaskError>>) -> Result<T, TaskError> {
+        let mut wanted = self.wanted.clone();
+        let abandoned = async { while matches!(timeout(ABANDONED, wanted.changed()).await, Ok(Ok(()))) {} };
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            () = abandoned => Err(TaskError::Refused("no leader has asked for it for ten minutes".to_owned())),
+            () = self.shutdown.cancelled() => Err(TaskError::Refused("the agent has stopped".to_owned())),
+        }
+    }
+
+    async fn run(self, node: Arc<Node>) {
+        let task = self.wanted.borrow().clone();
+        let outcome = match task.work.clone() {
+            Some(Work::Take(options)) => take::run(&node, &self, &task, &options).await,
+            Some(Work::Restore(options)) => restore::run(&node, &self, &task, &options).await,
+            None => Err(TaskError::Refused("the agent does not know this task; upgrade it".to_owned())),
+        };
+        // The next agent does it again.
+        if !self.shutdown.is_cancelled() {
+            let failed =
+                |error| BackupTaskState { phase: Phase::Failed.into(), message: chain(&error), backups: Vec::new() };
+            self.state.send_replace(outcome.unwrap_or_else(failed));
+        }
+    }
+}
+
+struct Service {
+    node: Arc<Node>,
+    allowed: Arc<AllowedMasters>,
+    /// By id.
+    tasks: Mutex<BTreeMap<String, (watch::Sender<BackupTask>, watch::Receiver<BackupTaskState>)>>,
+    dumps: Arc<Semaphore>,
+}
+
+/// Adds the service to the agent's port.
+pub(super) fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<AllowedMasters>) -> Routes {
+    let (tasks, shutdown) = (runtime.tasks.clone(), runtime.shutdown.clone());
+    let (backups, restores) = (Semaphore::new(1), Semaphore::new(READERS));
+    let node = Arc::new(Node { runtime, backups, restores, recovered: CancellationToken::new() });
+    let recovering = Arc::clone(&node);
+    tasks.spawn(shutdown.run_until_cancelled_owned(async move { recovering.recover().await }));
+    let dumps = Arc::new(Semaphore::new(READERS));
+    routes.add_service(AgentBackupsServer::new(Service { node, allowed, tasks: Mutex::default(), dumps }))
+}
+
+#[tonic::async_trait]
+impl AgentBackups for Service {
+    type DumpStream = BoxStream<'static, Result<DumpBackupChunk, Status>>;
+
+    async fn sync(&self, request: Request<SyncBackupsRequest>) -> Result<Response<SyncBackupsResponse>, Status> {
+        self.allowed.admit(&request)?;
+        let (request, runtime) = (request.into_inner(), &self.node.runtime);
+        if request.term < runtime.term.load(Ordering::Relaxed) {
+            return Err(Status::failed_precondition("there is a later leader"));
+        }
+        let (mut tasks, mut states) = (self.tasks.lock(), Vec::new());
+        tasks.retain(|id, _| request.tasks.iter().any(|task| task.id == *id));
+        for task in request.tasks {
+            let (wanted, state) = tasks.entry(task.id.clone()).or_insert_with(|| {
+                let ((asking, wanted), (state, reported)) =
+                    (watch::channel(task.clone()), watch::channel(BackupTaskState::default()));
+                let work = Task { wanted, state, shutdown: runtime.shutdown.clone() }.run(Arc::clone(&self.node));
+                runtime.tasks.spawn(Box::pin(work));
+                (asking, reported)
+            });
+            wanted.send_replace(task);
+            states.push(state.borrow().clone());
+        }
+        Ok(Response::new(SyncBackupsResponse { states }))
+    }
+
+    async fn dump(&self, request: Request<DumpBackupRequest>) -> Result<Response<Self::DumpStream>, Status> {
+        self.allowed.admit(&request)?;
+        let busy = |_| Status::aborted("the node is sending other backups; try again later");
+        let permit = Arc::clone(&self.dumps).try_acquire_owned().map_err(busy)?;
+        let (request, node) = (request.into_inner(), Arc::clone(&self.node));
+        let (output, chunks) = mpsc::channel(1);
+        let work = self.node.runtime.tasks.spawn(async move {
+            let scratch = node.scratch().await?;
+            let dump = async {
+                let restic = node.open(request.repository, &scratch, false).await?;
+                Ok(restic.dump(restore::choose(&restic, &request.backup, "")?, &output).await?)
+            };
+            let stopped = || Err(TaskError::Refused("it was interrupted".to_owned()));
+            let outcome = tokio::select! {
+                outcome = dump => outcome,
+                () = output.closed() => stopped(),
+                () = node.runtime.shutdown.cancelled() => stopped(),
+            };
+            node.clean_up(scratch).await;
+            drop(permit);
+            outcome
+        });
+        let failure = futures::stream::once(work).filter_map(async |outcome| match outcome {
+            Ok(outcome) => outcome.err().map(|error| Err(Status::failed_precondition(chain(&error)))),
+            Err(error) => Some(Err(Status::internal(error.to_string()))),
+        });
+        Ok(Response::new(ReceiverStream::new(chunks).map(|data| Ok(DumpBackupChunk { data })).chain(failure).boxed()))
+    }
+}

@@ -1,0 +1,118 @@
+//! Restores one backup into a node-local volume.
+
+use std::path::Path;
+use std::time::Duration;
+
+use barque_proto::v1::backup_task::Work;
+use barque_proto::v1::backup_task_state::Phase;
+use barque_proto::v1::restore_volume_backup::Mode;
+use barque_proto::v1::{BackupTask, BackupTaskState, RestoreVolumeBackup, VolumeBackup};
+use barque_restic::{Backup, Consistency, DATA, Restic};
+
+use super::{Node, Task, TaskError, blocking, described};
+use crate::volumes::node_volumes::restore::{Restore, discard};
+use crate::volumes::node_volumes::service::{VolumeLock, place};
+
+const POLL: Duration = Duration::from_millis(200);
+
+/// The backup whose id starts like this, or without one the newest, of one claim or of any.
+pub(super) fn choose<'a>(restic: &'a Restic, id: &str, claim_uid: &str) -> Result<&'a Backup, TaskError> {
+    let mut all = restic.backups.iter();
+    let found = all.find(|it| it.id.starts_with(id) && (claim_uid.is_empty() || it.claim_uid == claim_uid));
+    let what = if id.is_empty() { "of this claim" } else { id };
+    found.ok_or_else(|| TaskError::Refused(format!("the bucket has no backup {what}")))
+}
+
+async fn lock(path: &Path) -> VolumeLock {
+    loop {
+        match VolumeLock::take(path) {
+            Ok(lock) => return lock,
+            Err(_) => tokio::time::sleep(POLL).await,
+        }
+    }
+}
+
+pub(super) async fn run(
+    node: &Node,
+    task: &Task,
+    wanted: &BackupTask,
+    options: &RestoreVolumeBackup,
+) -> Result<BackupTaskState, TaskError> {
+    let volume = wanted.volume.clone().unwrap_or_default();
+    let (data_dir, path) = (node.data_dir().to_owned(), place(node.data_dir(), &volume)?);
+    let restore = Restore { data_dir, path, limit: volume.limit_bytes, id: wanted.id.clone() };
+    let staging = restore.staging();
+    // A cancelled restore may still be removing its copy.
+    let (_lock, scratch) = task.unless_stopped(async { Ok((lock(&staging).await, node.scratch().await?)) }).await?;
+    let outcome = async {
+        let asking = restore.clone();
+        if blocking(move || asking.has_happened()).await? {
+            return Ok(None);
+        }
+        let backup = task.unless_stopped(copy(node, wanted, options, &restore, &scratch)).await?;
+        task.state.send_modify(|state| state.set_phase(Phase::Copied));
+        let (lock, replaces) = task.unless_stopped(wait_for_turn(node, task, &volume.name, &restore.path)).await?;
+        let committing = restore.clone();
+        // Not stopped halfway: a failure must mean that the volume is as it was.
+        blocking(move || committing.commit(replaces).inspect(|()| drop(lock))).await?;
+        tracing::info!(volume = volume.name, backup = backup.id, "restored a volume");
+        Ok(Some(backup))
+    };
+    let outcome = outcome.await.map(|backup: Option<VolumeBackup>| BackupTaskState {
+        phase: Phase::Done.into(),
+        message: String::new(),
+        backups: backup.into_iter().collect(),
+    });
+    // The Pods need not wait for the former data to be deleted.
+    if let Ok(state) = &outcome {
+        task.state.send_replace(state.clone());
+    }
+    if !task.shutdown.is_cancelled()
+        && let Err(error) = blocking(move || discard(&staging)).await
+    {
+        tracing::warn!(volume = volume.name, %error, "cannot remove what a restore has left beside the volume");
+    }
+    node.clean_up(scratch).await;
+    outcome
+}
+
+async fn copy(
+    node: &Node,
+    task: &BackupTask,
+    options: &RestoreVolumeBackup,
+    restore: &Restore,
+    scratch: &Path,
+) -> Result<VolumeBackup, TaskError> {
+    let _permit = node.restores.acquire().await;
+    let (beginning, sealing, replaces) = (restore.clone(), restore.clone(), options.mode() != Mode::Fill);
+    blocking(move || beginning.begin(replaces)).await?;
+    let restic = node.open(task.repository.clone(), scratch, false).await?;
+    let backup = choose(&restic, &options.backup, &options.claim_uid)?;
+    let target = match backup.consistency {
+        Consistency::Command => restore.copy(),
+        _ if backup.entry == DATA => restore.staging(),
+        _ => return Err(TaskError::Refused("the backup is not that of a volume".to_owned())),
+    };
+    restic.restore(backup, &target).await?;
+    blocking(move || sealing.seal()).await?;
+    Ok(described(backup))
+}
+
+/// Waits for the leader's word and, if data is replaced, for the Pods to stop. Returns whether it is.
+async fn wait_for_turn(node: &Node, task: &Task, name: &str, path: &Path) -> Result<(VolumeLock, bool), TaskError> {
+    loop {
+        let mode = match &task.wanted.borrow().work {
+            Some(Work::Restore(options)) => options.mode(),
+            _ => Mode::Copy,
+        };
+        let obstacle = if mode == Mode::Replace { node.runtime.check_idle(name).err() } else { None };
+        if mode != Mode::Copy
+            && obstacle.is_none()
+            && let Ok(lock) = VolumeLock::take(path)
+        {
+            return Ok((lock, mode == Mode::Replace));
+        }
+        task.state.send_modify(|state| state.message = obstacle.map(|it| it.message().to_owned()).unwrap_or_default());
+        tokio::time::sleep(POLL).await;
+    }
+}

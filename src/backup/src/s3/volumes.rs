@@ -1,0 +1,78 @@
+//! The place of the volumes' restic repositories in the bucket.
+
+use barque_restic::Repository;
+use barque_settings::{S3Config, VolumeBackupsConfig};
+
+use super::{Bucket, S3Error, credentials};
+use crate::key::RecoveryKey;
+
+const FOLDER: &str = "barque-volumes";
+/// Objects that one call deletes.
+const BATCH: usize = 100;
+
+/// If a key is of a repository, a text that sorts after all of those. There can be millions of them.
+pub(super) fn end_of_folder(key: &str) -> Option<String> {
+    let start = format!("/{key}").find(&format!("/{FOLDER}/"))?;
+    Some(format!("{}{FOLDER}0", &key[..start]))
+}
+
+impl Bucket {
+    fn folder(&self, cluster_id: &str, repository: &str) -> String {
+        format!("{}{FOLDER}/{cluster_id}/{repository}", self.prefix)
+    }
+
+    /// All that restic needs to open a repository. It reads files, and sends no request.
+    pub fn repository(
+        s3: &S3Config,
+        options: &VolumeBackupsConfig,
+        cluster_id: &str,
+        name: &str,
+        keys: &[RecoveryKey],
+    ) -> Result<Repository, S3Error> {
+        let bucket = Self::open(s3)?;
+        let own = options.credentials_file.as_deref();
+        let own = own.map(|file| credentials::load_as("backup.volumes.credentialsFile", Some(file))).transpose()?;
+        let credentials = own.as_ref().unwrap_or(&bucket.credentials);
+        let mut repository = Repository::default();
+        let endpoint = s3.endpoint.trim_end_matches('/');
+        repository.url = format!("s3:{endpoint}/{}/{}", s3.bucket, bucket.folder(cluster_id, name));
+        repository.region.clone_from(&s3.region);
+        credentials.key().clone_into(&mut repository.access_key_id);
+        credentials.secret().clone_into(&mut repository.secret_access_key);
+        credentials.token().unwrap_or_default().clone_into(&mut repository.session_token);
+        repository.ca_pem =
+            s3.ca_file.as_deref().map(barque_process::files::read_text).transpose()?.unwrap_or_default();
+        repository.passwords = keys.iter().map(|key| key.volume_password(name)).collect();
+        (repository.cpus, repository.mib_per_second) = (options.cpus, options.mib_per_second);
+        Ok(repository)
+    }
+
+    /// Deletes some objects of a repository. Returns whether it had none left.
+    pub async fn delete_from_repository(&self, cluster_id: &str, name: &str) -> Result<bool, S3Error> {
+        let prefix = format!("{}/", self.folder(cluster_id, name));
+        let mut action = self.urls.list_objects_v2(Some(&self.credentials));
+        action.with_prefix(prefix.as_str());
+        action.with_max_keys(BATCH);
+        let mut objects = self.page(&action).await?.contents;
+        objects.retain(|object| object.key.starts_with(&prefix));
+        for object in &objects {
+            self.delete(&object.key).await?;
+        }
+        Ok(objects.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_skips_the_repositories() {
+        let keys = ["prod/barque-volumes/c/ns/data/1/config", "barque-volumes/c", "my-barque-volumes/c/epoch-0/x"];
+        let ends = keys.map(end_of_folder);
+        assert_eq!(
+            ends.each_ref().map(Option::as_deref),
+            [Some("prod/barque-volumes0"), Some("barque-volumes0"), None]
+        );
+    }
+}

@@ -1,0 +1,97 @@
+//! The requests about the backups of claims that `barque volume` and `barque cluster backup now` share.
+
+use std::time::Duration;
+
+use barque_admin::call::CallError;
+use barque_admin::remote::Remote;
+use barque_admin::routes::{ListVolumeBackups, TakeVolumeBackup};
+use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList};
+use barque_operations::volume::VolumeError;
+
+use crate::cmd::output::{Output, bytes};
+
+pub const POLL: Duration = Duration::from_millis(200);
+
+/// Either may be empty, for all.
+pub async fn fetch(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackupsList, CallError> {
+    Ok(remote.call(ListVolumeBackups { namespace: namespace.to_owned(), claim: claim.to_owned() }).await?.body)
+}
+
+/// For a command that works without them too: none if the masters are too old, or the user may not see them.
+pub async fn fetch_if_served(remote: &Remote) -> Result<ClaimBackupsList, CallError> {
+    match fetch(remote, "", "").await {
+        Err(CallError::TooOld { .. } | CallError::Refused { code: 403, .. }) => Ok(ClaimBackupsList::default()),
+        list => list,
+    }
+}
+
+/// The present state of a claim that exists. It waits out a change of leader.
+pub async fn poll(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackups, VolumeError> {
+    let mut attempts = 0..10;
+    loop {
+        tokio::time::sleep(POLL).await;
+        match fetch(remote, namespace, claim).await {
+            Err(CallError::Http { .. } | CallError::Refused { code: 429 | 500.., .. }) if attempts.next().is_some() => {
+            }
+            list => {
+                let found = list?.items.into_iter().find(|item| item.claim_uid.is_some());
+                return found.ok_or_else(|| VolumeError::NoClaim(format!("{namespace}/{claim}")));
+            }
+        }
+    }
+}
+
+pub fn lines(taken: &[ClaimBackups]) -> String {
+    let line = |item: &ClaimBackups| {
+        let backup = item.newest()?;
+        let size = backup.bytes.map_or_else(|| "?".to_owned(), bytes);
+        Some(format!(
+            "backed up claim {}/{} as {} ({size}): {}\n",
+            item.namespace,
+            item.claim,
+            backup.id,
+            backup.explanation()
+        ))
+    };
+    taken.iter().filter_map(line).collect()
+}
+
+/// Has the claims backed up, and waits. Returns those that were, and whether that is all of them.
+pub async fn take_all(
+    remote: &Remote,
+    claims: &[ClaimBackups],
+    output: Output,
+) -> (Vec<ClaimBackups>, Result<(), VolumeError>) {
+    let (mut requested, mut taken) = (Vec::new(), Vec::new());
+    for ClaimBackups { namespace, claim, .. } in claims {
+        requested.push(remote.call(TakeVolumeBackup { namespace: namespace.clone(), claim: claim.clone() }).await);
+    }
+    for (ClaimBackups { namespace, claim, .. }, request) in claims.iter().zip(requested) {
+        let wait = async {
+            let number = request?.body.requested;
+            loop {
+                match poll(remote, namespace, claim).await? {
+                    state if state.served >= number => {
+                        return state.failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)));
+                    }
+                    _ => {}
+                }
+            }
+        };
+        match wait.await {
+            Ok(state) => {
+                state
+                    .problem
+                    .iter()
+                    .for_each(|problem| output.note(format!("Warning: claim {namespace}/{claim}: {problem}")));
+                taken.push(state);
+            }
+            Err(error) => output.note(format!(
+                "claim {namespace}/{claim} was not backed up: {}",
+                barque_process::errors::chain(&error)
+            )),
+        }
+    }
+    let failed = claims.len() - taken.len();
+    (taken, if failed == 0 { Ok(()) } else { Err(VolumeError::NotBackedUp(failed)) })
+}

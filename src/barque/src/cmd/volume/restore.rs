@@ -1,0 +1,153 @@
+//! `barque volume restore`. The leader does the work, so the command only asks and waits.
+
+use barque_admin::remote::Remote;
+use barque_admin::routes::{CancelVolumeRestore, RestoreVolume};
+use barque_admin::volume_backups::{ClaimBackups, RestoreRequest, VolumeBackup};
+use barque_api::volume_restore::{Phase, SOURCE_GROUP, SOURCE_KIND};
+use barque_operations::volume::VolumeError;
+use barque_operations::volume::api::{self, claim_path};
+use clap::Args;
+use reqwest::Method;
+use serde_json::json;
+
+use super::backups::{self, ClaimArgs};
+use super::object_name;
+use crate::cmd::claim_backups;
+use crate::cmd::output::Output;
+
+/// For the leader to make a new claim's volume.
+const BINDING_POLLS: usize = 150;
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    claim: ClaimArgs,
+    /// The backup's id; by default the claim's newest.
+    #[arg(long, value_name = "ID", value_parser = object_name)]
+    backup: Option<String>,
+    /// Restore into a new node-local claim with this name, and leave the claim as it is.
+    #[arg(long, value_name = "NEW_CLAIM", value_parser = object_name)]
+    to: Option<String>,
+    /// The new claim's node; by default that of its first Pod.
+    #[arg(long, requires = "to", value_parser = object_name)]
+    node: Option<String>,
+    /// Confirm that the claim's present data is replaced.
+    #[arg(long, short, conflicts_with = "to")]
+    yes: bool,
+    /// Cancel an unfinished restore, or clear one that has failed.
+    #[arg(long, conflicts_with_all = ["backup", "to", "yes"])]
+    cancel: bool,
+}
+
+pub async fn request(
+    remote: &Remote,
+    namespace: &str,
+    claim: &str,
+    backup: &str,
+    abandon: bool,
+) -> Result<ClaimBackups, VolumeError> {
+    let mut body = RestoreRequest::default();
+    (body.backup, body.abandon) = (backup.to_owned(), abandon);
+    Ok(remote.call(RestoreVolume { namespace: namespace.to_owned(), claim: claim.to_owned(), body }).await?.body)
+}
+
+pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<(), VolumeError> {
+    let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
+    if args.cancel {
+        let before =
+            remote.call(CancelVolumeRestore { namespace: namespace.clone(), claim: claim.clone() }).await?.body;
+        let text =
+            if before.restore.is_some() { "The restore is cancelled." } else { "The claim has no unfinished restore." };
+        output.print(&json!({"namespace": namespace, "claim": claim, "cancelled": before.restore.is_some()}), text);
+        return Ok(());
+    }
+    let list = claim_backups::fetch(remote, &namespace, "").await?;
+    let (owner, backup) = backups::choose(&list, claim, args.backup.as_deref())?;
+    output.note(format!("Backup of claim {namespace}/{}: {}", owner.claim, backups::describe(backup)));
+    let target = args.to.as_ref().unwrap_or(claim);
+    let is_done = if args.to.is_some() {
+        create_claim(remote, owner, backup, target, args.node.as_deref()).await?;
+        args.node.is_some() && wait(remote, &namespace, target, None, output).await?
+    } else if args.yes {
+        let id = request(remote, &namespace, claim, &backup.id, false).await?.restore.map(|restore| restore.id);
+        wait(remote, &namespace, claim, id, output).await?
+    } else {
+        return Err(VolumeError::UnconfirmedRestore);
+    };
+    let state = if is_done { "has" } else { "gets, before its next Pod starts," };
+    let result = json!({"namespace": namespace, "claim": target, "backup": backup, "restored": is_done});
+    output.print(&result, format!("Claim {namespace}/{target} {state} the data of backup {}.", backup.id));
+    Ok(())
+}
+
+/// With the user's own rights, as `kubectl create` would.
+async fn create_claim(
+    remote: &Remote,
+    owner: &ClaimBackups,
+    backup: &VolumeBackup,
+    name: &str,
+    node: Option<&str>,
+) -> Result<(), VolumeError> {
+    let original = api::get(remote, &claim_path(&owner.namespace, &owner.claim)).await?;
+    let size = original.and_then(|claim| claim.get(&["spec", "resources", "requests", "storage"]).cloned());
+    let size = size.unwrap_or_else(|| json!(format!("{}Gi", backup.bytes.unwrap_or(0) / (1 << 29) + 1)));
+    let source =
+        json!({"apiGroup": SOURCE_GROUP, "kind": SOURCE_KIND, "name": format!("{}@{}", owner.claim, backup.id)});
+    let mut claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"], "storageClassName": "node-local", "dataSourceRef": source,
+            "resources": {"requests": {"storage": size}},
+        },
+    });
+    if let Some(node) = node {
+        claim["metadata"]["annotations"] = json!({"volume.kubernetes.io/selected-node": node});
+    }
+    let path = claim_path(&owner.namespace, "");
+    remote.json(Method::POST, path.trim_end_matches('/'), Some(&claim)).await?;
+    for _ in (0..BINDING_POLLS).filter(|_| node.is_some()) {
+        let Some(claim) = api::get(remote, &claim_path(&owner.namespace, name)).await? else { break };
+        if !claim.text(&["spec", "volumeName"]).is_empty() {
+            return Ok(());
+        }
+        if claim.annotation("volume.kubernetes.io/selected-node").is_none() {
+            break;
+        }
+        tokio::time::sleep(claim_backups::POLL).await;
+    }
+    node.map_or(Ok(()), |_| Err(VolumeError::Unprovisioned(format!("{name} -n {}", owner.namespace))))
+}
+
+/// Follows a restore to its end. False if it waits for a Pod.
+async fn wait(
+    remote: &Remote,
+    namespace: &str,
+    claim: &str,
+    id: Option<String>,
+    output: Output,
+) -> Result<bool, VolumeError> {
+    let mut shown = None;
+    loop {
+        let Some(restore) = claim_backups::poll(remote, namespace, claim).await?.restore else { return Ok(true) };
+        if id.as_ref().is_some_and(|id| *id != restore.id) {
+            return Err(VolumeError::Step("another restore has taken the place of this one".to_owned()));
+        }
+        let text = match (restore.phase, restore.error) {
+            (Phase::Failed, why) => {
+                remote.call(CancelVolumeRestore { namespace: namespace.to_owned(), claim: claim.to_owned() }).await?;
+                return Err(VolumeError::RestoreFailed(why.unwrap_or_default()));
+            }
+            (Phase::Filling, Some(why)) => {
+                return Err(VolumeError::Step(format!("the restore fails, and is tried again: {why}")));
+            }
+            (Phase::Unplaced | Phase::Awaiting, _) => return Ok(false),
+            (Phase::Switching, _) => "Stopping the Pods, and replacing the data",
+            (Phase::Copying | Phase::Filling, _) => {
+                "Writing and verifying a copy; this goes on if the command is interrupted"
+            }
+        };
+        if shown.replace(text) != Some(text) {
+            output.note(text);
+        }
+    }
+}

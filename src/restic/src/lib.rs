@@ -1,0 +1,40 @@
+//! Runs the machine's `restic`, 0.14 or newer, on the repository of one claim.
+//!
+//! A snapshot has either the directory `/data` or one file with a command's output. Its host is the claim's UID.
+//! Its tags hold its consistency and a sequence number, which orders the backups whatever the clocks said.
+
+mod backups;
+mod error;
+mod holes;
+mod process;
+mod session;
+#[cfg(test)]
+mod tests;
+
+pub use backups::{Backup, Consistency, expired};
+pub use error::Error;
+pub use session::{DATA, Label, Restic, Summary};
+
+/// Where a repository is, and what opens it. It has no `Debug`, because most of that is secret.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Repository {
+    /// As `restic --repo` takes it.
+    pub url: String,
+    /// The bucket's region.
+    pub region: String,
+    /// The bucket's credentials.
+    pub access_key_id: String,
+    /// Their secret.
+    pub secret_access_key: String,
+    /// Their token, or nothing.
+    pub session_token: String,
+    /// The CA of the server's certificate, or nothing for the machine's.
+    pub ca_pem: String,
+    /// They are tried in turn. A backup changes the repository's to the first.
+    pub passwords: Vec<String>,
+    /// The most CPUs to use; 0 for all.
+    pub cpus: u64,
+    /// The most to upload; 0 is no limit.
+    pub mib_per_second: u64,
+}

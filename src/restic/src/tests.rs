@@ -1,0 +1,65 @@
+//! The machine's restic, on a repository in a directory.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::Path;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+
+use super::*;
+
+async fn open(root: &Path, passwords: &[&str], create: bool) -> Result<Restic, Error> {
+    let passwords = passwords.iter().map(|it| (*it).to_owned()).collect();
+    let repository =
+        Repository { url: root.join("repository").display().to_string(), passwords, ..Repository::default() };
+    Restic::open(repository, root, None, create).await
+}
+
+fn label(consistency: Consistency) -> Label<'static> {
+    Label { claim_uid: "claim", time: 1_800_000_000, consistency }
+}
+
+#[tokio::test]
+async fn files_and_streams_come_back_and_a_broken_stream_leaves_no_backup() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let absent = open(root, &["old"], false).await.err();
+    if !barque_prerequisites::check(!matches!(absent, Some(Error::NotInstalled)), "restic") {
+        return;
+    }
+    assert!(matches!(absent, Some(Error::NoRepository)), "{absent:?}");
+    let data = root.join(DATA);
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("rows"), "1").unwrap();
+    fs::hard_link(data.join("rows"), data.join("hard")).unwrap();
+    symlink("/nowhere", data.join("soft")).unwrap();
+    File::create(data.join("sparse")).unwrap().write_all_at(b"x", 1 << 24).unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o750)).unwrap();
+
+    let mut restic = open(root, &["old"], true).await.unwrap();
+    restic.back_up_files(root, label(Consistency::Stopped)).await.unwrap();
+    let stream = |end: Result<Bytes, String>| futures::stream::iter([Ok(Bytes::from("half ")), end]).boxed();
+    let broken = restic.back_up_stream("dump", stream(Err("lost".to_owned())), label(Consistency::Command)).await;
+    assert!(matches!(broken, Err(Error::Input(_))), "{broken:?}");
+    restic.back_up_stream("dump", stream(Ok(Bytes::from("whole"))), label(Consistency::Command)).await.unwrap();
+
+    // The killed run may have left a lock.
+    let mut restic = open(root, &["new", "old"], false).await.unwrap();
+    restic.renew_password().await.unwrap();
+    assert!(matches!(open(root, &["old"], true).await.err(), Some(Error::WrongPassword)));
+    let [dump, files] = &restic.backups[..] else { panic!("{:?}", restic.backups) };
+    assert_eq!(
+        (dump.consistency, files.consistency, files.time),
+        (Consistency::Command, Consistency::Stopped, 1_800_000_000)
+    );
+    let (output, mut chunks) = tokio::sync::mpsc::channel(4);
+    restic.dump(dump, &output).await.unwrap();
+    assert_eq!(chunks.recv().await.unwrap(), "half whole");
+
+    restic.restore(files, &root.join("copy")).await.unwrap();
+    let of_copy = |name: &str| root.join("copy").join(DATA).join(name).symlink_metadata().unwrap();
+    assert_eq!((of_copy("").mode() & 0o777, of_copy("hard").nlink(), of_copy("soft").is_symlink()), (0o750, 2, true));
+    assert!(of_copy("sparse").len() > 1 << 24 && of_copy("sparse").blocks() < 4_096, "{:?}", of_copy("sparse"));
+    assert_eq!(of_copy("sparse").mtime(), data.join("sparse").metadata().unwrap().mtime());
+}

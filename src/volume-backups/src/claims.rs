@@ -1,0 +1,161 @@
+//! All that a snapshot says about each claim's backups. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use barque_admin::volume_backups::VolumeBackup;
+use barque_api::node_volumes::{self, UNUSED};
+use barque_api::volume_restore::{self, Restore};
+use barque_api::{Object, volume_move};
+use barque_config::VolumeBackupsConfig;
+use barque_operations::volume::api::mounts;
+use barque_runtime::fencing::is_ready;
+use barque_store::Snapshot;
+use barque_store::tables::DecodeError;
+
+use crate::policy::Policy;
+use crate::record::{RECORDS, Record};
+
+pub const CLAIMS: &str = "persistentvolumeclaims";
+pub const VOLUMES: &str = "persistentvolumes";
+
+/// A claim, or the repository that a deleted one has left.
+pub struct Claim {
+    /// `NAMESPACE/CLAIM/ID`
+    pub repository: String,
+    pub object: Option<Arc<Object>>,
+    /// The volume that it is bound to.
+    pub volume: Option<Arc<Object>>,
+    pub policy: Policy,
+    pub record: Record,
+    is_enabled: bool,
+}
+
+/// Why no node can take a claim's backup now.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    #[error("no running Pod mounts it")]
+    Unmounted,
+    #[error("its node {0} is not ready")]
+    NotReady(String),
+    #[error("the agent of its node {0} is too old or simulated")]
+    TooOld(String),
+}
+
+/// Sorted by repository, and so by namespace and name.
+pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Claim>, DecodeError> {
+    let mut records: BTreeMap<&str, Record> = RECORDS.all(snapshot)?.into_iter().collect();
+    let mut found = Vec::new();
+    for object in snapshot.list(CLAIMS, None).map(|record| record.object()) {
+        let Some(namespace) = snapshot.find("namespaces", "", object.namespace()).map(|it| it.object()) else {
+            continue;
+        };
+        let repository = volume_restore::repository(namespace, object.name());
+        let volume = snapshot.find(VOLUMES, "", object.text(&["spec", "volumeName"])).map(|it| it.object());
+        found.push(Claim {
+            record: records.remove(repository.as_str()).unwrap_or_default(),
+            repository,
+            volume: volume.filter(|volume| volume.text(&["spec", "claimRef", "uid"]) == object.uid()).cloned(),
+            policy: Policy::of(config, [Some(namespace), Some(object)]),
+            object: Some(Arc::clone(object)),
+            is_enabled: config.enabled,
+        });
+    }
+    found.extend(records.into_iter().map(|(repository, record)| {
+        let (repository, policy) = (repository.to_owned(), Policy::of(config, [None, None]));
+        Claim { repository, object: None, volume: None, policy, record, is_enabled: config.enabled }
+    }));
+    found.sort_by(|a, b| a.repository.cmp(&b.repository));
+    Ok(found)
+}
+
+impl Claim {
+    fn part(&self, index: usize) -> &str {
+        self.repository.split('/').nth(index).unwrap_or_default()
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.part(0)
+    }
+
+    pub fn name(&self) -> &str {
+        self.part(1)
+    }
+
+    pub fn uid(&self) -> Option<&str> {
+        self.object.as_ref().map(|object| object.uid())
+    }
+
+    /// Whether it is of today's namespace with its name, and not of an earlier one.
+    pub fn is_of_present_namespace(&self, snapshot: &Snapshot) -> bool {
+        let namespace = snapshot.find("namespaces", "", self.namespace());
+        namespace.is_some_and(|it| volume_restore::repository(it.object(), self.name()) == self.repository)
+    }
+
+    pub fn restore(&self) -> Option<Restore> {
+        Restore::of(self.volume.as_ref()?)
+    }
+
+    pub fn newest(&self) -> Option<&VolumeBackup> {
+        self.record.backups.iter().find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
+    }
+
+    /// Whether a Pod may have written to it, and it is to stay.
+    pub fn holds_data(&self) -> bool {
+        let is_used = self.volume.as_ref().is_some_and(|it| it.annotation(UNUSED).is_none() && !it.is_terminating());
+        is_used && self.object.as_ref().is_some_and(|object| !object.is_terminating())
+    }
+
+    pub fn is_scheduled(&self) -> bool {
+        self.is_enabled && self.policy.is_wanted && self.holds_data()
+    }
+
+    /// Whether its data is on the way somewhere. A backup waits for that.
+    pub fn is_in_transit(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| volume.annotation(volume_move::MOVE).is_some())
+            || self.restore().is_some_and(|restore| restore.phase != volume_restore::Phase::Failed)
+    }
+
+    /// Its Pods that have a node and have not ended.
+    pub fn pods(&self, snapshot: &Snapshot) -> Vec<Arc<Object>> {
+        let Some(claim) = &self.object else { return Vec::new() };
+        // Most Pods have no claim, and need not be decoded.
+        let may_mount = |pod: &&Arc<barque_store::Record>| {
+            std::str::from_utf8(pod.bytes())
+                .is_ok_and(|json| json.contains("\"claimName\"") || json.contains("\"ephemeral\""))
+        };
+        let pods = snapshot.list("pods", Some(claim.namespace())).filter(may_mount).map(|pod| pod.object_once());
+        let is_live = |pod: &Object| {
+            !pod.text(&["spec", "nodeName"]).is_empty()
+                && !matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")
+        };
+        pods.filter(|pod| mounts(pod, claim) && is_live(pod)).collect()
+    }
+
+    /// The node that runs it. No other gets its repository's password.
+    pub fn node(&self, snapshot: &Snapshot) -> Result<String, Unavailable> {
+        if let Some(node) = self.volume.as_ref().and_then(|volume| node_volumes::node(volume)) {
+            return check_node(snapshot, node).map(|()| node.to_owned());
+        }
+        let mut pods = self.pods(snapshot);
+        pods.retain(|pod| pod.text(&["status", "phase"]) == "Running" && !pod.is_terminating());
+        // One that names commands takes the more consistent backup.
+        let has_commands = |pod: &Object| {
+            ["command", "before", "after"].iter().any(|it| pod.annotation(&format!("barque.dev/backup-{it}")).is_some())
+        };
+        pods.sort_by_key(|pod| (!has_commands(pod), check_node(snapshot, pod.text(&["spec", "nodeName"])).is_err()));
+        let node = pods.first().ok_or(Unavailable::Unmounted)?.text(&["spec", "nodeName"]);
+        check_node(snapshot, node).map(|()| node.to_owned())
+    }
+}
+
+/// Whether a node can be given a task.
+pub fn check_node(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
+    match snapshot.find("nodes", "", name).filter(|node| is_ready(node)) {
+        None => Err(Unavailable::NotReady(name.to_owned())),
+        Some(node) if node.object_once().label(volume_restore::NODE_LABEL).is_none() => {
+            Err(Unavailable::TooOld(name.to_owned()))
+        }
+        Some(_) => Ok(()),
+    }
+}

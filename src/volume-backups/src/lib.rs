@@ -1,0 +1,64 @@
+//! The masters' part in the backups of volumes: the leader's schedule, restores, the routes and the findings.
+//! Nodes do the work with restic. docs/rfd/0020-volume-backups.md has the design.
+
+mod claims;
+mod controller;
+mod findings;
+mod policy;
+mod record;
+mod repositories;
+mod restores;
+mod routes;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use barque_apiserver::{Pipeline, Router};
+use barque_config::BackupConfig;
+use barque_master::nodes::NodeStreams;
+use barque_raft::RaftStore;
+use barque_runtime::Duty;
+
+pub use crate::findings::findings;
+
+/// What a master needs for them.
+pub struct VolumeBackups {
+    config: BackupConfig,
+    store: RaftStore,
+    pipeline: Arc<Pipeline>,
+    nodes: Arc<NodeStreams>,
+}
+
+impl VolumeBackups {
+    /// Reaches agents through `nodes`.
+    pub fn new(config: BackupConfig, store: RaftStore, pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>) -> Arc<Self> {
+        Arc::new(Self { config, store, pipeline, nodes })
+    }
+
+    /// The leader's controller.
+    pub fn duty(self: &Arc<Self>) -> Arc<dyn Duty> {
+        Arc::clone(self) as Arc<dyn Duty>
+    }
+
+    /// Adds the routes.
+    pub fn register(self: &Arc<Self>, router: &mut Router) {
+        router.route(self, Self::list);
+        router.route(self, Self::take);
+        router.route_raw(self, Self::dump);
+        router.route(self, Self::restore);
+        router.route(self, Self::cancel_restore);
+        router.route(self, Self::delete);
+    }
+}
+
+/// The repositories that should have a backup, each with the UID of its claim.
+pub fn repositories(
+    snapshot: &barque_store::Snapshot,
+    config: &BackupConfig,
+) -> Result<Vec<(String, String)>, barque_store::tables::DecodeError> {
+    let all = claims::all(snapshot, &config.volumes)?;
+    let expected = all.iter().filter(|claim| claim.is_scheduled() || claim.newest().is_some());
+    Ok(expected.filter_map(|claim| Some((claim.repository.clone(), claim.uid()?.to_owned()))).collect())
+}

@@ -1,0 +1,82 @@
+//! The next step of a restore; see [`barque_api::volume_restore`]. Pure.
+
+use std::sync::Arc;
+
+use barque_api::Object;
+use barque_api::node_volumes::{self, DIRECTORY};
+use barque_api::volume_restore::{Phase, RESTORE, Restore};
+use barque_proto::v1::backup_task_state::Phase as Reported;
+use barque_proto::v1::{BackupTaskState, Presence};
+use barque_store::Snapshot;
+
+use crate::claims::{Claim, check_node};
+use crate::record::message;
+
+/// The volume with another state of its restore, or with none.
+pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
+    restore.map_or_else(
+        || {
+            let mut volume = volume.clone();
+            volume.remove(&["metadata", "annotations", RESTORE]);
+            volume
+        },
+        |restore| restore.applied_to(volume),
+    )
+}
+
+/// The volume after a step that needs no node's word. `presence` is what its node has of it, if that is known.
+pub fn advanced(snapshot: &Snapshot, claim: &Claim, presence: Option<Presence>) -> Option<Object> {
+    let (volume, restore) = (claim.volume.as_ref()?, claim.restore()?);
+    match restore.phase {
+        Phase::Awaiting if !claim.is_scheduled() && claim.newest().is_none() => Some(with(volume, None)),
+        Phase::Awaiting => {
+            let is_deleted = node_volumes::node(volume).is_none_or(|node| snapshot.find("nodes", "", node).is_none());
+            match presence {
+                // Another machine has joined under the name.
+                _ if is_deleted || presence == Some(Presence::Absent) => {
+                    Some(restore.at(Phase::Unplaced).applied_to(volume))
+                }
+                // Its disk may only be unmounted.
+                None | Some(Presence::Lost) => None,
+                Some(_) => Some(with(volume, None)),
+            }
+        }
+        Phase::Unplaced => claim.pods(snapshot).iter().filter(|pod| !pod.is_terminating()).find_map(|pod| {
+            let name = pod.text(&["spec", "nodeName"]);
+            let node = check_node(snapshot, name).ok().and(snapshot.find("nodes", "", name))?.object_once();
+            Some(restore.placed_on(volume, &node, node.annotation(DIRECTORY)?))
+        }),
+        _ => None,
+    }
+}
+
+/// The Pods that are in a restore's way, and whose controllers make new ones.
+pub fn pods_to_delete(snapshot: &Snapshot, claim: &Claim) -> Vec<Arc<Object>> {
+    let Some((volume, restore)) = claim.volume.as_ref().zip(claim.restore()) else { return Vec::new() };
+    let mut pods =
+        if matches!(restore.phase, Phase::Switching | Phase::Filling) { claim.pods(snapshot) } else { Vec::new() };
+    // Two Pods of a volume without a node may have been scheduled apart.
+    let is_in_the_way = |pod: &Object| {
+        restore.phase == Phase::Switching || node_volumes::node(volume) != Some(pod.text(&["spec", "nodeName"]))
+    };
+    pods.retain(|pod| is_in_the_way(pod) && pod.controller().is_some() && !pod.is_terminating());
+    pods
+}
+
+/// What follows from a node's report, or from the reason why there is none. `None` is the end.
+pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>) -> Option<Restore> {
+    let (phase, error) = match (restore.phase, report.map(|state| (state.phase(), state.message.as_str()))) {
+        (_, Ok((Reported::Done, _))) => return None,
+        (Phase::Copying, Ok((Reported::Copied, _))) => (Phase::Switching, None),
+        // It is not tried again: nobody expects the data to go back hours later.
+        (Phase::Copying | Phase::Switching, Ok((Reported::Failed, why))) | (Phase::Copying, Err(why)) => {
+            (Phase::Failed, Some(why))
+        }
+        // The last failure stays in sight during the next attempt.
+        (_, Ok((_, ""))) => return Some(restore.clone()),
+        (phase, Ok((_, why)) | Err(why)) => (phase, Some(why)),
+    };
+    let mut next = restore.at(phase);
+    next.error = error.map(message);
+    Some(next)
+}

@@ -1,0 +1,155 @@
+//! The data of claims goes to a bucket and comes back, as in docs/operate/volume-backups.md: in place, into a new
+//! claim, after the loss of its node, and after the loss of all machines.
+
+use barque_tests::hosts::Role;
+use barque_tests::markdown::Page;
+use barque_tests::{docker, s3, tools};
+use serde_json::{Value, json};
+
+use crate::site::{KUBECTL, Site, assert_has};
+
+/// The bucket is on `h4`.
+const BUCKET: &str = "s3://vault/site --s3-endpoint http://10.0.0.4:9000 --s3-credentials-file s3.env";
+
+/// A Deployment with a claim of the same name at `/data`.
+fn application(name: &str, annotations: Value) -> [Value; 2] {
+    let labels = json!({"app": name});
+    let mounts = json!([{"name": "data", "mountPath": "/data"}]);
+    // What it finds at its start shows that no Pod ran before the data was there.
+    let command = ["sh", "-c", "cat /data/rows >/tmp/at-start; exec sleep 9999"];
+    let pod = json!({
+        "terminationGracePeriodSeconds": 1, "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}],
+        "containers": [{"name": "main", "image": docker::IMAGE, "command": command, "volumeMounts": mounts}],
+    });
+    let template = json!({"metadata": {"labels": labels, "annotations": annotations}, "spec": pod});
+    let spec = json!({"selector": {"matchLabels": labels}, "strategy": {"type": "Recreate"}, "template": template});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    [
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}),
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": claim}),
+    ]
+}
+
+fn exec(name: &str, script: &str) -> String {
+    format!("{KUBECTL} --request-timeout=10s exec --pod-running-timeout=2s deploy/{name} -- sh -ec '{script}'")
+}
+
+async fn build_cluster(site: &Site) {
+    site.step("a master, and a node with two applications");
+    let settings = "backup.s3.endpoint=http://10.0.0.4:9000 backup.s3.bucket=vault backup.s3.prefix=site \
+                    backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true backup.volumes.keep=1";
+    site.sh("h1", "barque install --disable ingress").await.ok();
+    site.sh("h1", &format!("until barque cluster config set {settings}; do sleep 0.5; done")).await.ok();
+    site.until("h1", &format!("{KUBECTL} cordon h1")).await;
+    site.sh("h2", "barque install --server 10.0.0.1 NODE_TOKEN --role node").await.ok();
+    let hooks = json!({"barque.dev/backup-before": "touch /data/locked", "barque.dev/backup-after": "rm /data/locked"});
+    let dump = json!({"barque.dev/backup-command": "cat /data/rows && test ! -e /tmp/broken", "barque.dev/backup-file": "rows"});
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": ([application("files", hooks), application("db", dump)].concat())});
+    site.until("h1", &format!("echo '{list}' | {KUBECTL} apply --validate=false -f -")).await;
+    site.until("h1", &exec("files", "echo first >/data/rows; chown 1234 /data /data/rows; ln -sf /etc /data/link"))
+        .await;
+    site.until("h1", &exec("db", "echo dumped >/data/rows")).await;
+    site.sh("h1", &format!("{KUBECTL} uncordon h1")).await.ok();
+}
+
+async fn backups_say_how_they_were_taken(site: &Site) {
+    site.step("backups, of which one fails");
+    site.until("h1", &format!("! {KUBECTL} get pv -o yaml | grep barque.dev/unused")).await;
+    let printed = site.sh("h1", "barque volume backup").await.ok();
+    assert_has(&printed, "the files, between the Pod's commands");
+    assert_has(&printed, "the output of the Pod's command");
+    assert_has(&site.sh("h1", "barque volume dump files | tar -t").await.ok(), "data/locked");
+    site.sh("h1", &exec("files", "test ! -e /data/locked")).await.ok();
+
+    site.sh("h1", &exec("db", "echo half >/data/rows; touch /tmp/broken")).await.ok();
+    site.refused("h1", "barque volume backup db", "barque.dev/backup-command exited with 1").await;
+    assert_eq!(site.sh("h1", "barque volume dump db").await.ok(), "dumped\n");
+    for command in ["volume list", "cluster status", "cluster survive --production"] {
+        assert_has(&site.sh("h1", &format!("barque {command} 2>&1 || true")).await.ok(), "the last attempt failed");
+    }
+    site.sh("h1", &exec("db", "echo whole >/data/rows; rm /tmp/broken")).await.ok();
+}
+
+async fn a_claim_goes_back_only_on_request(site: &Site) {
+    site.step("restores into a new claim and in place");
+    site.sh("h1", &exec("files", "echo second >/data/rows")).await.ok();
+    site.refused("h1", "barque volume restore files", "pass --yes").await;
+    site.sh("h1", "barque volume restore files --to copy --node h1").await.ok();
+    assert_eq!(site.sh("h1", "cat /var/lib/barque-agent/volumes/*/rows").await.ok(), "first\n");
+    site.sh("h1", &format!("{KUBECTL} delete pvc copy; {}", exec("files", "grep second /data/rows"))).await.ok();
+    site.sh("h1", "barque volume restore files --yes").await.ok();
+    site.until("h1", &exec("files", "grep first /tmp/at-start && echo third >/data/rows")).await;
+    let script = "stat -c %u /data /data/rows; readlink /data/link";
+    assert_eq!(site.sh("h1", &exec("files", script)).await.ok(), "1234\n1234\n/etc\n");
+
+    site.step("another team sees nothing");
+    let grant = format!(
+        "{KUBECTL} create namespace team; {KUBECTL} -n team create rolebinding edit --clusterrole edit --serviceaccount team:default"
+    );
+    site.sh("h1", &grant).await.ok();
+    let as_team = format!(
+        "cp /etc/barque/kubeconfig team; k='{} --kubeconfig team'
+         $k config set-credentials team --token \"$({KUBECTL} -n team create token default)\"; $k config set-context --current --user team",
+        tools::KUBECTL.path().display()
+    );
+    site.until("h1", &format!("{KUBECTL} -n team get serviceaccount default")).await;
+    site.sh("h1", &format!("{as_team}; barque volume backups --kubeconfig team -n team")).await.ok();
+    for command in ["backups", "dump files", "restore files --yes"] {
+        site.refused("h1", &format!("barque volume {command} --kubeconfig team -n default"), "forbidden").await;
+    }
+}
+
+async fn restic_alone_reads_them_after_a_rotation(site: &Site) {
+    site.step("a new recovery key, and the manual's commands");
+    site.sh("h1", "barque cluster recovery-key --rotate >recovery.key; barque cluster backup now").await.ok();
+    let listed: Value = serde_json::from_str(&site.sh("h1", "barque volume backups db -o json").await.ok()).unwrap();
+    assert_eq!(listed["items"][0]["backups"].as_array().unwrap().len(), 1, "older ones are removed: {listed}");
+    let commands = Page::read("docs/operate/volume-backups.md").commands("Restore with restic alone");
+    let script = commands.iter().map(|command| command.text.as_str()).collect::<Vec<_>>().join("\n");
+    let script = script
+        .replace("shop/data/3f9c01d7b2e4", listed["items"][0]["repository"].as_str().unwrap())
+        .replace("https://s3.eu-central-1.amazonaws.com/backups/prod", "http://10.0.0.4:9000/vault/site")
+        .replace("c38e1d93c5cbc466", "$(ls storage/vault/site/barque-volumes)");
+    site.sh("h4", &format!("export RESTIC_CACHE_DIR=$PWD/cache\n{script}\ngrep whole restored/rows")).await.ok();
+    let drill = site.sh("h1", "barque drill --restore --recovery-key recovery.key").await.ok();
+    assert_has(&drill, "default/files: ");
+}
+
+async fn has_its_data(site: &Site, host: &str) {
+    site.until(host, &exec("files", "grep third /tmp/at-start")).await;
+    site.until(host, &exec("db", "grep whole /tmp/at-start")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_and_a_bucket_bring_the_data_back() {
+    let Some(rclone) = s3::rclone() else { return };
+    if !(tools::RESTIC.available() && tools::OPENSSL.available() && tools::KUBECTL.available()) {
+        return;
+    }
+    let Some(site) = Site::boot(&[Role::Spare, Role::Spare, Role::Spare, Role::Outside]).await else { return };
+    std::fs::write(site.hosts.bed().dir().join("s3.env"), s3::CREDENTIALS).unwrap();
+    site.serve_bucket(&rclone, "h4", "vault").await;
+    build_cluster(&site).await;
+    backups_say_how_they_were_taken(&site).await;
+    a_claim_goes_back_only_on_request(&site).await;
+    restic_alone_reads_them_after_a_rotation(&site).await;
+
+    site.power_off("h2");
+    site.until("h1", &format!("{KUBECTL} get node h2 | grep NotReady")).await;
+    site.refused("h1", "barque volume abandon --node h2", " min old").await;
+    site.sh("h1", "barque volume abandon --node h2 --restore --yes").await.ok();
+    has_its_data(&site, "h1").await;
+    site.until("h1", "barque cluster backup now").await;
+
+    site.power_off("h1");
+    site.sh("h3", &format!("barque install --restore {BUCKET} --recovery-key recovery.key --delete-absent-nodes"))
+        .await
+        .ok();
+    has_its_data(&site, "h3").await;
+
+    site.step("backups are deleted on request");
+    site.refused("h3", "barque volume forget db", "pass --yes").await;
+    site.sh("h3", &format!("{KUBECTL} annotate pvc db barque.dev/backup=false")).await.ok();
+    site.until("h3", "barque volume forget db --yes").await;
+    assert_eq!(site.sh("h4", "find storage -path '*/default/db/*' -type f").await.ok(), "");
+}
