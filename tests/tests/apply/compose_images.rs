@@ -20,7 +20,11 @@ services:
     command:
       - sh
       - -c
-      - echo ${TAG} >>/data/starts; httpd -p store:8080 -h /data; touch /tmp/up; while sleep 1; do [ ! -e /tmp/crash ] || exit 1; done
+      - |
+        echo ${TAG} >>/data/starts
+        # It binds to its own name.
+        own=$$(ping -c 1 store | grep -oE '[0-9]+([.][0-9]+){3}' | head -1)
+        httpd -p $$own:8080 -h /data; touch /tmp/up; sleep 3600
   proxy:
     <<: *common
     image: barque-test/busybox:1

@@ -116,10 +116,12 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     }
     let mut rows = vec![["CLAIM", "SIZE", "POLICY", "PODS"].map(str::to_owned).to_vec()];
     rows.extend(losses.iter().map(Loss::row));
-    output.note(format!("These claims lose their data, and their Pods are deleted by force:\n\n{}", table(&rows)));
+    let lost = if args.restore { "what was written since their last backups" } else { "their data" };
+    output.note(format!("These claims lose {lost}, and their Pods are deleted by force:\n\n{}", table(&rows)));
+    let kept = if args.restore { "Those with Retain, and restored ones," } else { "Those with Retain" };
     output.note(format!(
         "If node {node} still runs, these Pods run twice until it reaches a master. When it does, it stops them\n\
-         and deletes the directories of volumes with the policy Delete. Those with Retain are kept.\n"
+         and deletes the directories of volumes with the policy Delete. {kept} are kept.\n"
     ));
     if args.restore || losses.iter().any(|loss| loss.backup.is_some()) {
         let line = |loss: &Loss| {
