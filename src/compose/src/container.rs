@@ -68,7 +68,7 @@ pub fn convert(
         inputs.push(object.clone());
         env_from.push(json!({"secretRef": {"name": project.add(service, &format!("{name}-env"), object)?}}));
     }
-    let container = json!({
+    let mut container = json!({
         "name": object_name(name), "image": image, "imagePullPolicy": pull,
         "command": command, "args": args, "env": env, "envFrom": env_from,
         "workingDir": service.get("working_dir").text()?,
@@ -78,6 +78,13 @@ pub fn convert(
         "resources": resources(service)?,
         "securityContext": security(service)?,
     });
+    // Pod Security's level `restricted` demands it. A service that could not pass that anyway is not restarted for it.
+    let context = &mut container["securityContext"];
+    let drops_all = context["capabilities"]["drop"].as_array().is_some_and(|all| all.contains(&json!("ALL")));
+    let is_restricted = drops_all && context["allowPrivilegeEscalation"] == false;
+    if is_restricted && context["runAsUser"].as_u64() > Some(0) && !project.keeps_earlier_form(name) {
+        context["runAsNonRoot"] = json!(true);
+    }
     Ok((container, probe.has_variables))
 }
 

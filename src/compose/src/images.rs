@@ -183,6 +183,10 @@ impl Images {
         self.service(service).is_some_and(|it| it.is_of_earlier_release && it.image.is_none())
     }
 
+    pub(crate) fn has_claim(&self, service: &str, path: &str) -> bool {
+        self.service(service).is_some_and(|it| it.claimed.iter().any(|claimed| claimed == path))
+    }
+
     pub(crate) fn is_scaled(&self, service: &str) -> bool {
         self.service(service).is_some_and(|it| it.is_scaled)
     }

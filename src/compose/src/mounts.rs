@@ -88,7 +88,15 @@ fn collect<'a>(
 
 /// The `VOLUME`s of a service's image, as anonymous volumes.
 fn of_image<'a>(project: &Project<'a>, name: &str, service: &Node<'a>) -> Result<Vec<Mount<'a>>, Error> {
-    if service.get("x-image-volumes").flag()? == Some(false) {
+    let wanted = service.get("x-image-volumes");
+    if wanted.flag()? == Some(false) {
+        for path in project.images.volumes(name) {
+            let claim = anonymous_name(name, path);
+            if project.images.has_claim(name, path) {
+                wanted
+                    .warn(format!("the service starts without the data at {path}, which stays in the claim {claim:?}"));
+            }
+        }
         return Ok(Vec::new());
     }
     let tmpfs = service.get("tmpfs").texts()?;

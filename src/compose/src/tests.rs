@@ -64,6 +64,10 @@ impl Converted {
     fn variable(&self, name: &str) -> String {
         let env = self.container()["env"].as_array().unwrap();
         let entry = env.iter().find(|entry| entry["name"] == name).unwrap_or_else(|| panic!("no {name} in {env:?}"));
+        self.value_of(entry)
+    }
+
+    fn value_of(&self, entry: &Value) -> String {
         let source = &entry["valueFrom"]["secretKeyRef"];
         let Some(secret) = source["name"].as_str() else { return entry["value"].as_str().unwrap().replace("$$", "$") };
         let encoded = self.find("Secret", secret)["data"][source["key"].as_str().unwrap()].as_str().unwrap();
@@ -103,6 +107,7 @@ fn keys_become_container_fields() {
         ("environment: [SET]", "/env/0/valueFrom/secretKeyRef", json!({"name": "web-variables", "key": "SET"})),
         ("environment: {V: '$$(SET) $$$$'}", "/env/0/value", json!("$$(SET) $$$$")),
         ("user: '1000:50'", "/securityContext/runAsGroup", json!(50)),
+        ("user: 9, cap_drop: [all], security_opt: [no-new-privileges]", "/securityContext/runAsNonRoot", json!(true)),
         ("cap_add: [cap_net_admin]", "/securityContext/capabilities/add", json!(["NET_ADMIN"])),
         ("mem_limit: 1.5gb, cpus: 0.5", "/resources/limits", json!({"memory": "1536Mi", "cpu": "500m"})),
         ("mem_limit: 1g", "/resources/requests", json!({"memory": "0"})),

@@ -89,6 +89,7 @@ fn an_image_that_cannot_be_read_unmounts_no_claim() {
     let first = cluster.apply(&web(""), &database());
     assert_eq!(cluster.apply(&web(""), &Value::Null).objects, first.objects);
     assert!(cluster.inspected.is_empty(), "a known image is not pulled again");
+    assert_eq!(cluster.apply(&web("x-image-volumes: false"), &Value::Null).warned(), ["x-image-volumes"]);
     let update = web("").replace("image: i", "image: j");
     assert_eq!((mounts(&cluster.apply(&update, &Value::Null)), cluster.inspected.len()), (vec!["/data"], 1));
     cluster.objects = cluster.all(&["PersistentVolumeClaim"]);

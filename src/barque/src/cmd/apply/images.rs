@@ -60,7 +60,7 @@ pub async fn inspect(
             Outcome::Untried(why) => why,
         };
         let (image, why) = (&inspection.image, why.replace(char::is_control, " "));
-        errln!("Warning: cannot read the VOLUME and HEALTHCHECK of {image}; apply again once a node can: {why}");
+        errln!("Warning: cannot read the VOLUME and HEALTHCHECK of {image}: {why}. Apply again once that is fixed.");
     }
     Ok(())
 }
@@ -73,7 +73,9 @@ async fn run(remote: &Remote, pods: &str, inspection: &Inspection) -> Result<Out
         created = remote.json(Method::POST, pods, Some(&pod)).await;
     }
     let path = match created {
-        Err(RemoteError::Refused { message, .. }) => return Ok(Outcome::Untried(message)),
+        Err(RemoteError::Refused { message, .. }) => {
+            return Ok(Outcome::Untried(format!("that takes the right and the quota for one more Pod: {message}")));
+        }
         created => format!("{pods}/{}", created?["metadata"]["name"].as_str().unwrap_or("-")),
     };
     let outcome = wait(remote, &path, &inspection.image).await;
