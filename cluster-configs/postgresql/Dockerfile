@@ -1,5 +1,5 @@
 # PostgreSQL and Patroni from Debian's packages, for both manifests here. See docs/applications/postgresql.md.
-# The tutorial's application uses psycopg2, and its database backups use curl.
+# The tutorial's application uses psycopg2, and Patroni's backup command uses curl.
 FROM debian:trixie-slim
 # The user's ID is fixed, because it owns the files on the volumes.
 RUN groupadd --gid 999 postgres && \

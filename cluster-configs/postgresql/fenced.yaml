@@ -18,7 +18,10 @@ spec:
   template:
     metadata:
       labels: {app: postgresql}
-      annotations: {barque.dev/failover: fence}
+      annotations:
+        barque.dev/failover: fence
+        barque.dev/backup-command: pg_dumpall
+        barque.dev/backup-file: dump.sql
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60

@@ -69,9 +69,12 @@ data:
         - local all all peer
         - host all all all scram-sha-256
         - host replication replicator all scram-sha-256
+      # Or the primary's vacuum would cancel a standby's dump.
+      parameters: {hot_standby_feedback: "on"}
     # Read only once. Change these later with `patronictl edit-config`.
     bootstrap:
-      initdb: [data-checksums]
+      method: script
+      script: {command: bash /config/bootstrap.sh, no_params: true}
       dcs:
         # The primary's lock lasts 20 s, the least that Patroni allows.
         ttl: 20
@@ -87,6 +90,20 @@ data:
           parameters:
             # Limits the WAL that is kept for an absent standby.
             max_slot_wal_keep_size: 4GB
+  # Creates the database, with the contents of a dump if Barque has restored one into the volume.
+  # The directory gets its name only when it is complete, so half a database is never served.
+  bootstrap.sh: |
+    set -euo pipefail
+    new=/data/postgresql.new
+    rm -rf $new
+    initdb --pgdata=$new --data-checksums --auth-local=peer --auth-host=scram-sha-256
+    if [ -e /data/dump.sql ]; then
+      pg_ctl --pgdata=$new --timeout=3600 --options="-c listen_addresses= -c unix_socket_directories=/tmp" start
+      trap 'pg_ctl --pgdata=$new --mode=immediate stop' ERR
+      sed '0,/^CREATE ROLE postgres;$/{//d}' /data/dump.sql | psql --host=/tmp --quiet --set=ON_ERROR_STOP=1 --output=/dev/null
+      pg_ctl --pgdata=$new --timeout=3600 stop
+    fi
+    mv -T $new /data/postgresql
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -109,6 +126,10 @@ spec:
   template:
     metadata:
       labels: {app: patroni, cluster-name: patroni}
+      annotations:
+        # A standby that has lost its primary would dump old data as new.
+        barque.dev/backup-command: curl -fsS -o /dev/null localhost:8008/readiness && pg_dumpall
+        barque.dev/backup-file: dump.sql
     spec:
       serviceAccountName: patroni
       # The variables of the Service `patroni` would begin like Patroni's own.

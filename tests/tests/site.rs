@@ -12,6 +12,11 @@ use tokio::time::Instant;
 /// `kubectl` as the administrator, on a master.
 pub const KUBECTL: &str = "kubectl --kubeconfig /etc/barque/kubeconfig";
 
+async fn turn_off_eviction(hosts: &Hosts, host: &str) {
+    let variable = NO_EVICTION.replace("--set", "BARQUE_SET");
+    hosts.sh(host, &format!("echo {variable} >/etc/barque-agent/environment")).await.ok();
+}
+
 #[track_caller]
 pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is missing from:\n{text}");
@@ -31,13 +36,7 @@ impl Site {
         let hosts = Hosts::with_systemd(Plan { ingress: true, ..Plan::new(roles) }).await?;
         std::os::unix::fs::symlink(process::barque(), hosts.bed().dir().join("barque")).unwrap();
         for host in hosts.bed().names() {
-            hosts
-                .sh(
-                    host,
-                    &format!("echo {} >/etc/barque-agent/environment", NO_EVICTION.replace("--set", "BARQUE_SET")),
-                )
-                .await
-                .ok();
+            turn_off_eviction(&hosts, host).await;
         }
         Some(Self { hosts, booted: Instant::now(), token: OnceLock::new(), node_token: OnceLock::new() })
     }
@@ -126,6 +125,13 @@ impl Site {
     pub fn power_on(&self, host: &str) {
         self.step(&format!("power on {host}"));
         self.hosts.bed().boot(host).unwrap();
+    }
+
+    /// Boots a host that is off with an empty disk.
+    pub async fn erase_and_boot(&self, host: &str) {
+        std::fs::remove_dir_all(self.hosts.bed().disk(host).unwrap()).unwrap();
+        self.power_on(host);
+        turn_off_eviction(&self.hosts, host).await;
     }
 
     /// Reads a YAML file of a host.

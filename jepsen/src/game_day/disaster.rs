@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::observers::Observers;
+use super::operations;
 use super::plan::{Fault, Round};
 use super::site::{BUCKET_HOST, MASTERS, NODES, Site};
 use crate::cluster::Harness;
@@ -90,13 +91,14 @@ async fn go_back(site: &Site, backup: &Backup) -> Harness<()> {
     Ok(())
 }
 
-async fn restore_on_new_machine(site: &Site, backup: &Backup) -> Harness<()> {
+/// Returns the new master's host.
+async fn restore_on_new_machine(site: &Site, backup: &Backup, flags: &str) -> Harness<&'static str> {
     MASTERS.into_iter().try_for_each(|host| site.destroy(host))?;
     let (host, name) = site.new_machine(&[])?.ok_or("no host is free")?;
     let bucket = format!("--s3-endpoint http://{}:9000 --s3-credentials-file s3.env", site.address(BUCKET_HOST));
     let mut outcome = Err("there is no recovery key".to_owned());
     for key in keys(site) {
-        let source = format!("s3://vault/{} {bucket} --recovery-key {key}", backup.key);
+        let source = format!("s3://vault/{} {bucket} --recovery-key {key} {flags}", backup.key);
         outcome = site.run(host, &format!("barque install --role master --name {name} --restore {source}")).await;
         if !outcome.as_ref().is_err_and(|error| error.contains("wrong recovery key")) {
             break;
@@ -104,8 +106,27 @@ async fn restore_on_new_machine(site: &Site, backup: &Backup) -> Harness<()> {
     }
     outcome?;
     site.set_installed(host, true);
+    Ok(host)
+}
+
+async fn replace_masters(site: &Site, backup: &Backup) -> Harness<()> {
+    let host = restore_on_new_machine(site, backup, "").await?;
     for node in NODES {
         site.insist(Some(node), &format!("barque install --server {}", site.address(host))).await?;
+    }
+    Ok(())
+}
+
+/// The old Nodes are deleted, or else the new machines take their names.
+async fn replace_everything(site: &Site, backup: &Backup, deletes_nodes: bool) -> Harness<()> {
+    NODES.into_iter().try_for_each(|node| site.power_off(node))?;
+    let flags = if deletes_nodes { "--delete-absent-nodes" } else { "" };
+    let host = restore_on_new_machine(site, backup, flags).await?;
+    for node in NODES {
+        let serial = site.state().next_serial();
+        site.erase_and_boot(node, &format!("{node}-{serial}"))?;
+        site.turn_off_eviction(node).await?;
+        operations::join_node(site, node, host).await?;
     }
     Ok(())
 }
@@ -136,7 +157,10 @@ pub async fn strike(site: &Site, round: &Round, observers: &Observers, backups: 
     let backup = backups.choose(round.choice)?;
     let kept = match round.fault {
         Fault::GoBack => go_back(site, backup).await.map(|()| backup.writes.clone())?,
-        Fault::LoseMasters => restore_on_new_machine(site, backup).await.map(|()| backup.writes.clone())?,
+        Fault::LoseMasters => replace_masters(site, backup).await.map(|()| backup.writes.clone())?,
+        Fault::LoseEverything => {
+            replace_everything(site, backup, round.cancels).await.map(|()| backup.writes.clone())?
+        }
         _ => up_to(&writes, recover(site).await?),
     };
     observers.resume(kept);

@@ -41,7 +41,7 @@ pub struct Options {
     /// The operations in their order, two for each round (default: all, shuffled).
     #[arg(long, value_enum, value_delimiter = ',')]
     operations: Vec<Operation>,
-    /// The fault of each round (default: two power cuts and two disasters).
+    /// The fault of each round (default: two power cuts and three disasters).
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// Where the verdict goes; a directory for this run is made in it.

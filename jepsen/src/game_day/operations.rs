@@ -10,6 +10,7 @@ use crate::cluster::Harness;
 
 /// An installation that a power cut interrupts is repeated so often.
 const INSTALL_ATTEMPTS: usize = 3;
+pub const BACK_UP_VOLUME: &str = "timeout 150 barque volume backup ledger";
 
 fn application() -> Value {
     let (metadata, labels) = (json!({"name": "ledger"}), json!({"app": "ledger"}));
@@ -39,22 +40,27 @@ pub async fn set_up(site: &Site) -> Harness<()> {
     let (first, name) = site.new_machine(&[])?.ok_or("no host is free")?;
     site.run(first, &format!("barque install --role master --name {name} --disable ingress")).await?;
     site.set_installed(first, true);
-    let join_node = async |node: &'static str| {
-        let token = site.insist(Some(first), "barque cluster token create --role node").await?;
-        site.run(node, &format!("barque install --server {} {} --role node", site.address(first), token.trim())).await
-    };
-    let (one, other, masters) = tokio::join!(join_node(NODES[0]), join_node(NODES[1]), async {
-        join(site, None).await?;
-        join(site, None).await
-    });
+    let (one, other, masters) =
+        tokio::join!(join_node(site, NODES[0], first), join_node(site, NODES[1], first), async {
+            join(site, None).await?;
+            join(site, None).await
+        });
     masters?;
     one.and(other)?;
     site.insist(None, &format!("echo '{}' | kubectl apply --validate=false -f -", application())).await?;
     site.insist(None, &in_pod("touch /data/rounds")).await?;
     let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", site.address(BUCKET_HOST));
-    site.insist(None, &format!("barque cluster config set {bucket} backup.s3.credentialsFile=./s3.env")).await?;
+    let rest = "backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true backup.volumes.keep=2";
+    site.insist(None, &format!("barque cluster config set {bucket} {rest}")).await?;
+    site.insist(None, &format!("{BACK_UP_VOLUME}; barque cluster backup now")).await?;
     site.insist(None, "barque cluster recovery-key >keys/0").await?;
     Ok(())
+}
+
+/// Installs a node on an empty machine.
+pub async fn join_node(site: &Site, node: &str, master: &str) -> Result<String, String> {
+    let token = site.insist(Some(master), "barque cluster token create --role node").await?;
+    site.run(node, &format!("barque install --server {} {} --role node", site.address(master), token.trim())).await
 }
 
 /// `barque cluster status`, from the first master that reaches a quorum.
@@ -148,6 +154,9 @@ pub async fn carry_out(site: &Site, operation: Operation, host: &str, choice: us
              barque cluster upgrade --binary {file} --sha256 $sum",
             file = binary("$sum")
         ),
+        Operation::BackUpVolume => format!("{BACK_UP_VOLUME}; {BACK_UP_VOLUME}; {BACK_UP_VOLUME}"),
+        // Each round begins with a backup of all the data.
+        Operation::RestoreVolume => "timeout 150 barque volume restore ledger --yes".to_owned(),
         Operation::MoveVolume => format!(
             "to={}; if barque volume list | grep -qw $to; then to={}; fi
              barque volume move ledger --to $to",

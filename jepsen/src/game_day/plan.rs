@@ -22,6 +22,9 @@ pub enum Operation {
     /// A master's machine dies for good.
     Replace,
     MoveVolume,
+    BackUpVolume,
+    /// In place, from its newest backup.
+    RestoreVolume,
 }
 
 /// What happens in the middle of it.
@@ -38,6 +41,8 @@ pub enum Fault {
     LoseMasters,
     /// All masters but one are lost.
     LoseQuorum,
+    /// All masters and nodes are lost. The volume comes back from the bucket too.
+    LoseEverything,
 }
 
 impl Fault {
@@ -45,7 +50,7 @@ impl Fault {
     const DISASTERS: [Self; 3] = [Self::GoBack, Self::LoseMasters, Self::LoseQuorum];
 
     pub fn is_disaster(self) -> bool {
-        Self::DISASTERS.contains(&self)
+        !Self::CUTS.contains(&self)
     }
 }
 
@@ -63,7 +68,7 @@ pub struct Round {
     pub cancels: bool,
 }
 
-/// Each operation once, or as often as it is `named`; every second fault is a disaster unless `faults` are named.
+/// Each operation once, or as often as it is `named`; three of five faults are disasters unless `faults` are named.
 pub fn draw(random: &mut StdRng, named: &[Operation], faults: &[Fault]) -> Vec<Round> {
     let mut operations = if named.is_empty() { Operation::value_variants().to_vec() } else { named.to_vec() };
     if named.is_empty() {
@@ -72,7 +77,7 @@ pub fn draw(random: &mut StdRng, named: &[Operation], faults: &[Fault]) -> Vec<R
     let (mut cuts, mut disasters) = (Fault::CUTS, Fault::DISASTERS);
     cuts.shuffle(random);
     disasters.shuffle(random);
-    let mut drawn = [cuts[0], cuts[1], disasters[0], disasters[1]];
+    let mut drawn = [cuts[0], cuts[1], disasters[0], disasters[1], Fault::LoseEverything];
     drawn.shuffle(random);
     let faults = if faults.is_empty() { &drawn } else { faults };
     let rounds = operations.chunks(2).zip(faults.iter().cycle()).map(|(pair, fault)| {
@@ -104,14 +109,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_every_operation_and_two_disasters() {
+    fn a_seed_has_every_operation_and_three_disasters() {
         let plan = |seed| draw(&mut StdRng::seed_from_u64(seed), &[], &[]);
         for seed in 1..=10 {
             let rounds = plan(seed);
             assert_eq!(rounds, plan(seed));
-            assert_eq!(rounds.iter().flat_map(|it| it.operations).collect::<BTreeSet<_>>().len(), 8);
-            assert_eq!(rounds.iter().filter(|it| it.fault.is_disaster()).count(), 2);
+            assert_eq!(rounds.iter().flat_map(|it| it.operations).collect::<BTreeSet<_>>().len(), 10);
+            assert_eq!(rounds.iter().filter(|it| it.fault.is_disaster()).count(), 3);
         }
-        assert_eq!((1..=10).flat_map(plan).map(|it| it.fault).collect::<BTreeSet<_>>().len(), 6);
+        assert_eq!((1..=10).flat_map(plan).map(|it| it.fault).collect::<BTreeSet<_>>().len(), 7);
     }
 }

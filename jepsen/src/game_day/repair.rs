@@ -16,7 +16,8 @@ use crate::verdict::violation;
 const REPAIR_TIMEOUT: Duration = Duration::from_mins(8);
 
 /// Of the commands that findings name, those that nothing else would bring about.
-const REMEDIES: [&str; 2] = ["barque volume move", "barque cluster rotate-ca"];
+const REMEDIES: [&str; 4] =
+    ["barque volume move", "barque volume backup ", "barque volume restore", "barque cluster rotate-ca"];
 
 fn list<'a>(status: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     status[field].as_array().into_iter().flatten()
@@ -141,6 +142,7 @@ pub async fn check(site: &Site, observers: &Observers, rounds: usize) -> Harness
     }
     let append = format!("grep -qx {rounds} /data/rounds || echo {rounds} >>/data/rounds; sync /data/rounds");
     site.insist(None, &in_pod(&append)).await?;
+    site.insist(None, operations::BACK_UP_VOLUME).await?;
 
     let mut missing = observers.seen().writes.clone();
     let client = site.admin(0).and_then(|host| site.client(host)).ok_or("no master is up")?;

@@ -88,10 +88,14 @@ impl Site {
         );
         site.run(BUCKET_HOST, &script).await?;
         for node in NODES {
-            let variable = NO_EVICTION.replace("--set", "BARQUE_SET");
-            site.run(node, &format!("echo {variable} >/etc/barque-agent/environment")).await?;
+            site.turn_off_eviction(node).await?;
         }
         Ok(site)
+    }
+
+    pub async fn turn_off_eviction(&self, node: &str) -> Result<String, String> {
+        let variable = NO_EVICTION.replace("--set", "BARQUE_SET");
+        self.run(node, &format!("echo {variable} >/etc/barque-agent/environment")).await
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
@@ -214,12 +218,16 @@ impl Site {
         let is_used = machine.off_since.is_some();
         drop(state);
         if is_used {
-            let old = self.dir().join(format!("journal-before-{name}"));
-            let _ = fs::rename(self.file(host, "var/log/journal"), old);
-            fs::remove_dir_all(self.file(host, ""))?;
-            self.power_on(host)?;
+            self.erase_and_boot(host, &name)?;
         }
         Ok(Some((host, name)))
+    }
+
+    /// Boots a host that is off with an empty disk. Its journal is kept as the one before `label`.
+    pub fn erase_and_boot(&self, host: &'static str, label: &str) -> Harness<()> {
+        let _ = fs::rename(self.file(host, "var/log/journal"), self.dir().join(format!("journal-before-{label}")));
+        fs::remove_dir_all(self.file(host, ""))?;
+        self.power_on(host)
     }
 
     pub fn set_installed(&self, host: &'static str, is_installed: bool) {

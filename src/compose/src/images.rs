@@ -128,7 +128,12 @@ impl Images {
             match all.iter_mut().find(|other| other.pod == pod) {
                 Some(other) => other.services.push(name),
                 None => {
-                    all.push(Inspection { image, pod, resources: container["resources"].clone(), services: vec![name] })
+                    all.push(Inspection {
+                        image,
+                        pod,
+                        resources: container["resources"].clone(),
+                        services: vec![name],
+                    });
                 }
             }
         }

@@ -56,7 +56,7 @@ mod tests {
     fn only_the_volumes_of_absent_nodes_may_go_back() {
         let mut snapshot = Snapshot::default();
         let mut put = |resource: &str, name: &str, object: Object| {
-            snapshot.stage(&Op::Put(Key::new(resource, "", name), Draft::encode(&object)))
+            snapshot.stage(&Op::Put(Key::new(resource, "", name), Draft::encode(&object)));
         };
         put("namespaces", "ns", Object::from_value(json!({"metadata": {"name": "ns", "uid": "1"}})).unwrap());
         for node in ["alive", "absent"] {

@@ -26,7 +26,7 @@ use tracing::{info, warn};
 
 use crate::claims::{self, CLAIMS, Claim, VOLUMES, check_node};
 use crate::record::{RECORDS, Record};
-use crate::repositories::volume_for_node;
+use crate::repositories::{max_output_bytes, volume_for_node};
 use crate::{VolumeBackups, restores, schedule};
 
 const NAME: &str = "volume-backups";
@@ -154,6 +154,7 @@ fn assignment<'a>(claim: &'a Claim, is_read: bool) -> Option<(String, Assigned<'
             time: task.started,
             keep,
             keep_days: claim.policy.keep_days,
+            max_output_bytes: max_output_bytes(volume),
         };
         (task.node.as_str(), task.id.clone(), Work::Take(take), None)
     } else {
@@ -218,10 +219,10 @@ impl Controller<'_> {
             if self.paused.contains_key(&id) {
                 continue;
             }
-            let name = assigned.restore.as_ref().map_or(&assigned.claim.repository, |restore| &restore.repository);
-            let access = match known.remove(&id) {
-                Some(access) => Ok(access),
-                None => self.master.access(snapshot, name).await,
+            let access = match (known.remove(&id), &assigned.restore) {
+                (Some(access), _) => Ok(access),
+                (None, Some(restore)) => self.master.access(snapshot, &restore.repository).await,
+                (None, None) => self.master.access_to_write(snapshot, &assigned.claim.repository).await,
             };
             match access {
                 Ok(access) => {

@@ -20,6 +20,7 @@ use barque_config::BackupConfig;
 use barque_master::nodes::NodeStreams;
 use barque_raft::RaftStore;
 use barque_runtime::Duty;
+use parking_lot::Mutex;
 
 pub use crate::findings::findings;
 
@@ -29,12 +30,14 @@ pub struct VolumeBackups {
     store: RaftStore,
     pipeline: Arc<Pipeline>,
     nodes: Arc<NodeStreams>,
+    /// The id of the recovery key that the bucket's newest backup had at the last look.
+    off_site_key: Mutex<Option<String>>,
 }
 
 impl VolumeBackups {
     /// Reaches agents through `nodes`.
     pub fn new(config: BackupConfig, store: RaftStore, pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>) -> Arc<Self> {
-        Arc::new(Self { config, store, pipeline, nodes })
+        Arc::new(Self { config, store, pipeline, nodes, off_site_key: Mutex::default() })
     }
 
     /// The leader's controller.

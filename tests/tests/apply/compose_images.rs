@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 const IMAGE: &str = "barque-test/database";
-const COMPOSE: &str = r#"
+const COMPOSE: &str = r"
 name: shop
 x-common: &common {restart: always, stop_grace_period: 1s}
 services:
@@ -31,7 +31,7 @@ services:
     depends_on: {db: {condition: service_healthy}}
     healthcheck: {test: [CMD, grep, -q, '${PASSWORD}', /tmp/password], interval: 1s}
     command: [sh, -c, 'echo ${PASSWORD} >/tmp/password; until wget -O /dev/null http://db:8080/starts 2>/tmp/log; do sleep 1; done; sleep 3600']
-"#;
+";
 
 /// Waits until a script prints these words in a service.
 async fn prints(hosts: &Hosts, service: &str, script: &str, expected: &str) {

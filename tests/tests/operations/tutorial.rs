@@ -31,7 +31,7 @@ const QUERIES: [&str; 3] = ["barque cluster status", "kubectl get ", "patronictl
 /// Errors after which any command is repeated: a busy machine can cause an election at any time.
 const ELECTION: [&str; 2] = ["no leader is known", "does not lead"];
 /// Placeholders for what a reader copies from a command's output, and the patterns of their values.
-const COPIED: [(&str, &str); 2] = [("TOKEN", r"barque1\.\S+"), ("YOUR_DUMP", r"\d{8}T\d{6}Z\.dump")];
+const COPIED: [(&str, &str); 2] = [("TOKEN", r"barque1\.\S+"), ("barque-recovery-YOUR_KEY", r"barque-recovery-\S+")];
 
 /// Text of the page, and what replaces it. Earlier rows apply first.
 fn stand_ins(site: &Site, pebble: &Pebble, traefik: &str) -> Vec<(&'static str, String)> {
@@ -47,7 +47,10 @@ fn stand_ins(site: &Site, pebble: &Pebble, traefik: &str) -> Vec<(&'static str, 
         ),
         ("notes.example.com", "notes.example.test".to_owned()),
         // Packages and images: test hosts have this machine's programs, and reach no mirror or registry.
-        ("apt-get update && apt-get install --yes docker.io nftables openssl", "which docker nft openssl".to_owned()),
+        (
+            "apt-get update && apt-get install --yes docker.io nftables openssl restic",
+            "which docker nft openssl restic".to_owned(),
+        ),
         (
             "docker build --tag localhost/barque/postgresql:17 cluster-configs/postgresql",
             format!("docker load --quiet --input {images}"),
@@ -80,6 +83,8 @@ fn home(site: &Site, host: &str) -> PathBuf {
 /// The reader's shells.
 struct Reader<'a> {
     site: &'a Site,
+    /// What `each$` stands for.
+    machines: &'a [&'a str],
     /// [`stand_ins`], and the latest values of [`COPIED`] before them.
     replacements: Vec<(&'static str, String)>,
     /// Earlier commands that set a variable or define a function.
@@ -135,7 +140,7 @@ impl Reader<'_> {
 
     async fn follow(&mut self, command: Command) {
         let hosts = match command.host.as_str() {
-            "each" => MACHINES.to_vec(),
+            "each" => self.machines.to_vec(),
             "laptop" => vec![LAPTOP],
             host => vec![host],
         };
@@ -184,7 +189,7 @@ async fn copy_files(site: &Site) {
           mkdir -p $host/root; ln barque-1.tar.gz $host/root; cp -r '{configs}' $host/root
         done
         echo next >>release/bin/barque
-        tar -cf h1/root/new/barque-2.tar.gz release
+        tar -cf barque-2.tar.gz release; ln barque-2.tar.gz h1/root/new
         cd h1/root/new; sha256sum barque-2.tar.gz >SHA256SUMS"#,
         machines = MACHINES.join(" "),
         configs = configs.display(),
@@ -192,11 +197,28 @@ async fn copy_files(site: &Site) {
     site.sh(LAPTOP, &script).await.ok();
 }
 
+/// Leaves three empty machines, with the files that step 1 asks for.
+async fn lose_all_machines(site: &Site) {
+    for host in ["h1", "h2", "h4"] {
+        site.sh(host, "cmp release/bin/barque /usr/local/bin/barque").await.ok();
+        site.power_off(host);
+    }
+    for host in &MACHINES[..3] {
+        site.erase_and_boot(host).await;
+        let configs = workspace_root().join("cluster-configs");
+        let script = format!(
+            "mkdir -p {host}/root; ln barque-2.tar.gz {host}/root/barque-2.tar.gz; cp -r '{}' {host}/root",
+            configs.display()
+        );
+        site.sh(LAPTOP, &script).await.ok();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tutorial_works_as_written() {
     let Some(traefik) = traefik_image().await else { return };
     let Some(rclone) = s3::rclone() else { return };
-    if !(tools::KUBECTL.available() && tools::OPENSSL.available()) {
+    if !(tools::KUBECTL.available() && tools::OPENSSL.available() && tools::RESTIC.available()) {
         return;
     }
     tools::fetch("postgresql");
@@ -221,19 +243,25 @@ async fn the_tutorial_works_as_written() {
     for (from, _) in &replacements {
         assert!(text.contains(*from), "{PAGE} lacks {from:?}, which has a stand-in");
     }
-    let mut reader = Reader { site: &site, replacements, definitions: Vec::new() };
+    let mut reader = Reader { site: &site, machines: &MACHINES, replacements, definitions: Vec::new() };
     let page = Page::read(PAGE);
     let headings = text.lines().filter(|line| line.starts_with("##")).map(|line| line.trim_start_matches('#').trim());
     for heading in headings.filter(|heading| *heading != "Next") {
         if heading.ends_with("Lose a machine") {
             site.power_off("h3");
         }
-        for command in page.commands(heading) {
+        let mut commands = page.commands(heading).into_iter();
+        if heading.ends_with("Lose all machines") {
+            reader.follow(commands.next().unwrap()).await;
+            lose_all_machines(&site).await;
+            reader.machines = &MACHINES[..3];
+            reader.definitions.retain(|command| command.host == "laptop");
+            commands =
+                page.commands("1. Prepare the machines").into_iter().chain(commands).collect::<Vec<_>>().into_iter();
+        }
+        for command in commands {
             reader.follow(command).await;
         }
-    }
-    for host in ["h1", "h2", "h4"] {
-        site.sh(host, "cmp release/bin/barque /usr/local/bin/barque").await.ok();
     }
 }
 

@@ -99,9 +99,8 @@ async fn a_claim_goes_back_only_on_request(site: &Site) {
     }
 }
 
-async fn restic_alone_reads_them_after_a_rotation(site: &Site) {
-    site.step("a new recovery key, and the manual's commands");
-    site.sh("h1", "barque cluster recovery-key --rotate >recovery.key; barque cluster backup now").await.ok();
+/// The manual's commands, with the key in `recovery.key`.
+async fn restic_alone_reads_the_dump(site: &Site) {
     let listed: Value = serde_json::from_str(&site.sh("h1", "barque volume backups db -o json").await.ok()).unwrap();
     assert_eq!(listed["items"][0]["backups"].as_array().unwrap().len(), 1, "older ones are removed: {listed}");
     let commands = Page::read("docs/operate/volume-backups.md").commands("Restore with restic alone");
@@ -110,7 +109,25 @@ async fn restic_alone_reads_them_after_a_rotation(site: &Site) {
         .replace("shop/data/3f9c01d7b2e4", listed["items"][0]["repository"].as_str().unwrap())
         .replace("https://s3.eu-central-1.amazonaws.com/backups/prod", "http://10.0.0.4:9000/vault/site")
         .replace("c38e1d93c5cbc466", "$(ls storage/vault/site/barque-volumes)");
-    site.sh("h4", &format!("export RESTIC_CACHE_DIR=$PWD/cache\n{script}\ngrep whole restored/rows")).await.ok();
+    site.sh("h4", &format!("export RESTIC_CACHE_DIR=$PWD/cache\n{script}\ngrep whole restored/rows; rm -r restored"))
+        .await
+        .ok();
+}
+
+async fn passwords_follow_the_key_in_the_bucket(site: &Site) {
+    site.step("a new recovery key, at first without a cluster backup");
+    let directory = "/var/lib/barque/backups";
+    site.sh(
+        "h1",
+        &format!("barque cluster recovery-key >recovery.key; mv {directory} {directory}.away; touch {directory}"),
+    )
+    .await
+    .ok();
+    site.sh("h1", "! barque cluster recovery-key --rotate >new.key; barque volume backup db").await.ok();
+    restic_alone_reads_the_dump(site).await;
+    site.sh("h1", &format!("rm {directory}; mv {directory}.away {directory}; mv new.key recovery.key")).await.ok();
+    site.sh("h1", "barque cluster backup now; barque volume backup").await.ok();
+    restic_alone_reads_the_dump(site).await;
     let drill = site.sh("h1", "barque drill --restore --recovery-key recovery.key").await.ok();
     assert_has(&drill, "default/files: ");
 }
@@ -132,7 +149,7 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     build_cluster(&site).await;
     backups_say_how_they_were_taken(&site).await;
     a_claim_goes_back_only_on_request(&site).await;
-    restic_alone_reads_them_after_a_rotation(&site).await;
+    passwords_follow_the_key_in_the_bucket(&site).await;
 
     site.power_off("h2");
     site.until("h1", &format!("{KUBECTL} get node h2 | grep NotReady")).await;

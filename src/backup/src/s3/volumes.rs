@@ -4,11 +4,14 @@ use barque_restic::Repository;
 use barque_settings::{S3Config, VolumeBackupsConfig};
 
 use super::{Bucket, S3Error, credentials};
+use crate::format::Backup;
 use crate::key::RecoveryKey;
 
 const FOLDER: &str = "barque-volumes";
 /// Objects that one call deletes.
 const BATCH: usize = 100;
+/// Of a backup: more than the section with its keys takes.
+const START_BYTES: usize = 4 << 20;
 
 /// If a key is of a repository, a text that sorts after all of those. There can be millions of them.
 pub(super) fn end_of_folder(key: &str) -> Option<String> {
@@ -45,6 +48,14 @@ impl Bucket {
         repository.passwords = keys.iter().map(|key| key.volume_password(name)).collect();
         (repository.cpus, repository.mib_per_second) = (options.cpus, options.mib_per_second);
         Ok(repository)
+    }
+
+    /// The id of the recovery key that seals the cluster's newest backup; `None` if the bucket has none.
+    pub async fn newest_key_id(&self, cluster_id: &str) -> Result<Option<String>, S3Error> {
+        let Some(newest) = self.list(Some(cluster_id)).await?.into_iter().next() else { return Ok(None) };
+        let start = self.read_start(&newest.key, START_BYTES).await?;
+        let backup = Backup::open(start.as_slice()).map_err(|_| S3Error::Invalid("its newest backup is damaged"))?;
+        Ok(backup.key_id())
     }
 
     /// Deletes some objects of a repository. Returns whether it had none left.

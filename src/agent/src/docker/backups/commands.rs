@@ -10,6 +10,7 @@ use bollard::exec::{CreateExecOptions, StartExecResults};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use tokio::time::{Instant, timeout_at};
 
 use super::{TaskError, blocking};
 use crate::engine::{Engine, exec, labels, message};
@@ -22,6 +23,8 @@ const FILE: &str = "barque.dev/backup-file";
 const CONTAINER: &str = "barque.dev/backup-container";
 const VOLUME: &str = "barque.dev/backup-volume";
 const HOOK_TIMEOUT: Duration = Duration::from_mins(5);
+/// The node's other backups wait meanwhile.
+const COMMAND_HOURS: u64 = 6;
 /// In a task's directory: the container and command that must follow, even if the agent dies first.
 const PENDING: &str = "after.json";
 const MESSAGE_BYTES: usize = 300;
@@ -127,6 +130,7 @@ pub(super) async fn output(
     engine: &Engine,
     container: &str,
     command: &[String],
+    max_bytes: u64,
 ) -> Result<BoxStream<'static, Result<Bytes, String>>, TaskError> {
     let (attach, cmd) = (Some(true), Some(command.to_vec()));
     let options =
@@ -153,7 +157,29 @@ pub(super) async fn output(
             code => Err(exited(COMMAND, code, &errors)),
         }
     });
-    Ok(chunks.boxed())
+    Ok(bounded(chunks.boxed(), max_bytes))
+}
+
+/// Ends with an error once the output is too large or has taken too long.
+fn bounded(
+    chunks: BoxStream<'static, Result<Bytes, String>>,
+    max_bytes: u64,
+) -> BoxStream<'static, Result<Bytes, String>> {
+    let deadline = Instant::now() + Duration::from_hours(COMMAND_HOURS);
+    let next = move |(mut chunks, sent): (BoxStream<'static, Result<Bytes, String>>, u64)| async move {
+        let late = |_| format!("{COMMAND} has not ended in {COMMAND_HOURS} hours");
+        let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(late)?.transpose()? else {
+            return Ok(None);
+        };
+        let sent = sent + chunk.len() as u64;
+        if sent > max_bytes {
+            return Err(format!(
+                "{COMMAND} has printed more than {max_bytes} bytes; compress it, or enlarge the claim"
+            ));
+        }
+        Ok(Some((chunk, (chunks, sent))))
+    };
+    futures::stream::try_unfold((chunks, 0), next).boxed()
 }
 
 #[cfg(test)]
@@ -164,6 +190,15 @@ mod tests {
 
     use super::*;
     use crate::pods::testing::desired;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_output_that_never_ends_fails() {
+        let last = async |chunks| bounded(chunks, 5).collect::<Vec<_>>().await.pop().unwrap();
+        let chunks = || futures::stream::repeat(Ok(Bytes::from("a")));
+        assert_eq!(last(chunks().take(5).boxed()).await.unwrap(), "a");
+        assert!(last(chunks().boxed()).await.unwrap_err().contains("more than 5 bytes"));
+        assert!(last(futures::stream::pending().boxed()).await.unwrap_err().contains("6 hours"));
+    }
 
     /// For the first of two claims.
     fn commands(annotations: Value) -> Result<Option<Commands>, TaskError> {

@@ -120,7 +120,7 @@ async fn attempt(
         if let Some((commands, pod)) = commands {
             let container = commands.begin(engine, pod, scratch).await?;
             if let Some((command, file)) = &commands.output {
-                stream = Some((commands::output(engine, &container, command).await?, file));
+                stream = Some((commands::output(engine, &container, command, options.max_output_bytes).await?, file));
             }
         }
         Ok::<_, TaskError>(match stream {
