@@ -157,15 +157,15 @@ pub(super) async fn output(
             code => Err(exited(COMMAND, code, &errors)),
         }
     });
-    Ok(bounded(chunks.boxed(), max_bytes))
+    Ok(bounded(chunks.boxed(), max_bytes, Instant::now() + Duration::from_hours(COMMAND_HOURS)))
 }
 
 /// Ends with an error once the output is too large or has taken too long.
 fn bounded(
     chunks: BoxStream<'static, Result<Bytes, String>>,
     max_bytes: u64,
+    deadline: Instant,
 ) -> BoxStream<'static, Result<Bytes, String>> {
-    let deadline = Instant::now() + Duration::from_hours(COMMAND_HOURS);
     let next = move |(mut chunks, sent): (BoxStream<'static, Result<Bytes, String>>, u64)| async move {
         let late = |_| format!("{COMMAND} has not ended in {COMMAND_HOURS} hours");
         let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(late)?.transpose()? else {
@@ -191,9 +191,9 @@ mod tests {
     use super::*;
     use crate::pods::testing::desired;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn an_output_that_never_ends_fails() {
-        let last = async |chunks| bounded(chunks, 5).collect::<Vec<_>>().await.pop().unwrap();
+        let last = async |chunks| bounded(chunks, 5, Instant::now()).collect::<Vec<_>>().await.pop().unwrap();
         let chunks = || futures::stream::repeat(Ok(Bytes::from("a")));
         assert_eq!(last(chunks().take(5).boxed()).await.unwrap(), "a");
         assert!(last(chunks().boxed()).await.unwrap_err().contains("more than 5 bytes"));
