@@ -66,7 +66,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -340,6 +340,11 @@ bench-network: packages ## Measure the Pod network against hand-made VXLAN and W
 bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
+
+bench-volume-backups: build clients ## Measure a volume's backup against restic by hand, as root (ARGS="FILES ROUNDS")
+	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 1 --masters 1 --disable ingress --base-port 26443 \
+	  --run '$(BARQUE) dev load barque-bench/busybox:1 && $(BARQUE) dev exec h1 -- bash $(CURDIR)/benches/volume-backups.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the baseline (ARGS="--accept" updates it)
 	@$(call need,valgrind)

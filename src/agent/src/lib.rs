@@ -25,6 +25,7 @@ pub mod engine;
 pub mod error;
 mod fencing;
 mod frozen;
+mod hash;
 mod hosts;
 mod hugepages;
 mod identity;

@@ -13,6 +13,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::typed::{Decode, Encode};
 
 use super::backoff;
+pub use crate::hash::stable_hash;
 
 /// Default of `spec.terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
@@ -187,11 +188,6 @@ fn init_kind(container: &Container) -> Kind {
 pub fn spec_hash(container: &Container) -> String {
     let image = container.image.as_deref().unwrap_or_default();
     format!("{:016x}", stable_hash(container.name.bytes().chain([0]).chain(image.bytes())))
-}
-
-/// A hash (FNV-1a) that is the same in every version of the agent.
-pub fn stable_hash(bytes: impl Iterator<Item = u8>) -> u64 {
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// The name of the claim behind a volume, and whether the claim must be the

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{Services, names};
+use crate::hash::stable_hash;
 use crate::options::Options;
-use crate::pods::model::stable_hash;
 
 /// The DNS process's directory, below the agent's.
 const DIRECTORY: &str = "dns";

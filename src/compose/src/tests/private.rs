@@ -34,7 +34,7 @@ fn included_and_extended_files_and_configs_hide_them_too() {
     let other = "services: {db: {image: i, environment: [PW], configs: [a, b]}}
 configs: {a: {content: 'password ${PW}'}, b: {environment: PW}}";
     let files =
-        [DOTENV[0], ("./other.yaml", other), ("./base.yaml", "services: {base: {image: i, environment: ['V=$PW']}}")];
+        [DOTENV[0], ("./other.yaml", other), ("base.yaml", "services: {base: {image: i, environment: ['V=$PW']}}")];
     let converted = run(&[main], &files).unwrap();
     assert!(!is_readable(&converted));
     let db = &converted.find("Deployment", "db")["spec"]["template"]["spec"];
