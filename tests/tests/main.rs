@@ -43,6 +43,7 @@ mod revocation;
 mod scheduling;
 mod site;
 mod storage_quota;
+mod teams;
 mod upgrade;
 mod user_files;
 mod workloads;

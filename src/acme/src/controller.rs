@@ -13,6 +13,7 @@ use barque_model::backoff::Backoff;
 use barque_process::errors::chain;
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, Loop, LoopError, Pass, drive, record_event};
 use barque_store::{Op, Revision, Snapshot};
+use barque_teams::limits;
 use futures::future::select_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -37,12 +38,17 @@ const REMINDER: Duration = Duration::from_hours(1);
 
 /// The controller. It also runs without `acme.server`, to tell annotated Ingresses so.
 pub fn duty(config: &ServerConfig) -> Arc<dyn Duty> {
-    Arc::new(Acme { config: config.acme.clone(), publish: config.publish.clone() })
+    Arc::new(Acme {
+        config: config.acme.clone(),
+        publish: config.publish.clone(),
+        is_isolated: config.isolates_namespaces(),
+    })
 }
 
 struct Acme {
     config: AcmeConfig,
     publish: PublishConfig,
+    is_isolated: bool,
 }
 
 /// What was read from one snapshot.
@@ -53,9 +59,14 @@ struct Observed {
     states: BTreeMap<String, State>,
     /// Events about Secrets that could not be written.
     copy_failures: Vec<EventNote>,
+    is_isolated: bool,
 }
 
 impl Observed {
+    fn max_hosts(&self, snapshot: &Snapshot, namespace: &str) -> Option<usize> {
+        self.is_isolated.then(|| limits::HOSTS.of(snapshot, namespace))
+    }
+
     fn is_unused(&self) -> bool {
         self.requests.wanted.is_empty() && self.requests.invalid.is_empty() && self.states.is_empty()
     }
@@ -156,7 +167,14 @@ impl Acme {
         let api_name = self.publish.api_name.as_deref();
         let requests = Requests::read(snapshot, self.config.directory_url(), api_name, &check_dns);
         let states = State::all(snapshot);
-        Observed { stamps: stamps(snapshot), at: Instant::now(), requests, states, copy_failures: Vec::new() }
+        Observed {
+            stamps: stamps(snapshot),
+            at: Instant::now(),
+            requests,
+            states,
+            copy_failures: Vec::new(),
+            is_isolated: self.is_isolated,
+        }
     }
 }
 
@@ -171,7 +189,14 @@ fn start_attempts(
     let (requests, now) = (&observed.requests, pass.context.world.now());
     let answers_http = !requests.wanted.is_empty() && barque_controllers::answers_challenges(snapshot);
     let busy: Vec<&Wanted> = running.iter().map(|(wanted, _)| wanted).collect();
-    let plan = schedule::plan(&requests.wanted, &observed.states, &busy, answers_http, now);
+    let plan = schedule::plan(
+        &requests.wanted,
+        &observed.states,
+        &busy,
+        answers_http,
+        &|it| observed.max_hosts(snapshot, it),
+        now,
+    );
     for wanted in plan.start {
         let task = tokio::spawn(Arc::clone(issuer).attempt(wanted.clone()));
         running.push((wanted.clone(), AbortOnDropHandle::new(task)));
@@ -192,6 +217,7 @@ fn start_attempts(
         let (reason, cause) = match hold {
             Hold::Ingress => ("WaitingForIngress", "http-01 needs the built-in Traefik, ready and fully rolled out"),
             Hold::RateLimit => ("WaitingForRateLimit", "the cluster has placed too many orders in three hours"),
+            Hold::Share => ("WaitingForRateLimit", "the namespace has placed its share of the orders of three hours"),
         };
         notes.extend(wanted.events(EventType::Normal, reason, &format!("{}: {cause}", wanted.title())));
     }
@@ -283,8 +309,10 @@ async fn clean_up(
         context.commit(Vec::new(), finished).await?;
     }
     let now = context.world.now();
+    let wanted = &observed.requests.wanted;
+    let surplus = schedule::surplus(wanted, &observed.states, &|it| observed.max_hosts(snapshot, it), now);
     for (name, state) in &observed.states {
-        if observed.requests.wanted.contains_key(name) || !state.is_obsolete(now) {
+        if surplus != Some(name) && (wanted.contains_key(name) || !state.is_obsolete(now)) {
             continue;
         }
         if let Some(open) = &state.order {

@@ -16,6 +16,8 @@ use super::error::Failure;
 use super::secrets::{self, SYSTEM};
 use super::wanted::{STATE_PREFIX, Wanted};
 
+/// The label of a state Secret that names its certificate's namespace.
+const NAMESPACE: &str = "barque.dev/acme-namespace";
 /// The period over which new orders are counted.
 const ORDER_WINDOW: Duration = Duration::from_hours(3);
 /// Doubled twice for each failed order. That allows four in the first hour, where Let's Encrypt allows five.
@@ -71,6 +73,9 @@ pub struct State {
     /// Of the Secret that this was read from.
     #[serde(skip)]
     pub revision: Option<Revision>,
+    /// Whom it is charged to, as that Secret's label says.
+    #[serde(skip)]
+    pub namespace: String,
 }
 
 /// In either direction, so that a clock that was wrong blocks nothing for long.
@@ -96,14 +101,15 @@ impl State {
     fn read(record: &Record) -> Option<Self> {
         let state: Self = secrets::read(record)?;
         let inspected = state.certificate.as_ref().and_then(|certificate| inspect::first(&certificate.chain));
-        Some(Self { inspected, revision: Some(record.revision()), ..state })
+        let namespace = record.text(&["metadata", "labels", NAMESPACE]);
+        Some(Self { inspected, revision: Some(record.revision()), namespace, ..state })
     }
 
     /// Fails if the Secret has changed since [`State::load`].
     pub async fn save(self, context: &DutyContext, wanted: &Wanted) -> Result<(), StatusError> {
         let mut fields = secrets::own(&self);
         fields["metadata"] = json!({
-            "labels": {"barque.dev/acme-namespace": wanted.namespace},
+            "labels": {NAMESPACE: wanted.namespace},
             "annotations": {"barque.dev/acme-hosts": wanted.hosts.join(",")},
         });
         secrets::put(context, SYSTEM, &wanted.state, self.revision, fields).await

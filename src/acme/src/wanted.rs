@@ -16,7 +16,7 @@ use super::secrets;
 pub const INGRESSES: &str = "ingresses.networking.k8s.io";
 /// The beginning of a state Secret's name.
 pub const STATE_PREFIX: &str = "acme-certificate-";
-const ANNOTATION: &str = "barque.dev/acme";
+const ANNOTATION: &str = barque_teams::hosts::ACME;
 /// Let's Encrypt's limit.
 const MAX_HOSTS: usize = 100;
 

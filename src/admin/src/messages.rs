@@ -148,6 +148,18 @@ pub struct Survival {
     #[serde(flatten)]
     pub report: SurvivalReport,
     pub safeguards: Option<Safeguards>,
+    pub teams: Option<Teams>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Teams {
+    /// Whether the admission plugin `NamespaceIsolation` is on.
+    pub isolation: bool,
+    pub count: usize,
+    pub problems: Vec<String>,
+    /// Namespaces that are no team's, though people have roles in them.
+    pub open: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use barque_api::{Reason, StatusError};
 use barque_apiserver::history::{Change, History, Version};
 use barque_apiserver::{OwnAnswer, Pipeline, RequestContext, Router, Target, User};
 use barque_store::Revision;
+use barque_teams::rights::Right;
 use futures::StreamExt;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -43,6 +44,7 @@ impl BackupPaths {
     }
 
     async fn backup(&self, user: &User, StreamBackup { rate, format }: StreamBackup) -> Result<OwnAnswer, StatusError> {
+        self.pipeline.require_right(user, Right::Backups).await?;
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             let text = format!("this master is already streaming {BACKUPS_AT_ONCE} backups");
             let mut error = StatusError::new(Reason::TooManyRequests, text);

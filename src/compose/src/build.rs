@@ -132,7 +132,7 @@ fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: Strin
     }
     for (key, value) in section.get("args").entries()? {
         // Without any value, the Dockerfile's default applies.
-        if let Some(value) = value.text()?.or(project.variables.get(key).map(String::as_str)) {
+        if let Some(value) = value.text()?.or(section.log.variable(project.variables, key)?.map(String::as_str)) {
             build.args.insert(key.to_owned(), value.to_owned());
         }
     }

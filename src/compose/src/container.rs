@@ -49,7 +49,11 @@ pub fn convert(
     };
     let mut private = Private::of(project, name);
     for (variable, value) in service.get("environment").entries()? {
-        match value.text()?.map(str::to_owned).or(project.variables.get(variable).map(|text| mark(variable, text))) {
+        match value
+            .text()?
+            .map(str::to_owned)
+            .or(service.log.variable(project.variables, variable)?.map(|text| mark(variable, text)))
+        {
             Some(text) => private.set(variable, &text),
             None => value.warn("not carried over: it has no value here or in the environment"),
         }

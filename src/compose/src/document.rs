@@ -8,7 +8,7 @@ use barque_api::yaml::decode_yaml_verbatim;
 use serde_json::Value;
 
 use crate::interpolate::Interpolator;
-use crate::node::Log;
+use crate::node::{Log, weight};
 use crate::tags::Tags;
 use crate::{Error, Files, Variables, merge, paths};
 
@@ -74,6 +74,8 @@ impl<'a> Reader<'a> {
         let file =
             self.files.read(Path::new(path)).map_err(|error| Error::new(location, format!("{path}: {error}")))?;
         let text = barque_input::text::decode(&file.content).map_err(|error| Error::new(path, error))?;
-        Document::parse(path, &text)
+        let documents = Document::parse(path, &text)?;
+        self.log.charge(location, documents.iter().map(|document| weight(&document.value)).sum())?;
+        Ok(documents)
     }
 }

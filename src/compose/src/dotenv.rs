@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::interpolate::Interpolator;
-use crate::node::Log;
+use crate::node::{BYTES_PER_VALUE, Log};
 use crate::{Error, Files, Variables};
 
 pub struct EnvFile<'a> {
@@ -27,6 +27,7 @@ impl EnvFile<'_> {
             Err(error) => return Err(Error::new(self.path.display(), error)),
         };
         let text = barque_input::text::decode(&file.content).map_err(|error| Error::new(self.path.display(), error))?;
+        log.charge(self.path.display(), text.len() + text.lines().count() * BYTES_PER_VALUE)?;
         let mut lines = text.lines().zip(1_usize..);
         while let Some((line, number)) = lines.next() {
             let location = format!("{}:{number}", self.path.display());
@@ -41,7 +42,7 @@ impl EnvFile<'_> {
                 return Err(Error::new(location, "expected NAME=value"));
             }
             let value = match value {
-                None => outer.get(name).cloned(),
+                None => log.variable(outer, name)?.cloned(),
                 Some(value) if self.raw => Some(value.to_owned()),
                 Some(value) => {
                     let template = unquote(value, lines.by_ref().map(|(line, _)| line));

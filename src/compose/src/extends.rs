@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::document::{Document, Reader};
 use crate::merge::merge;
+use crate::node::weight;
 use crate::{Error, Variables, paths};
 
 /// Length of a chain of `extends`.
@@ -25,6 +26,9 @@ fn extended(
     reader: &Reader<'_>,
     depth: usize,
 ) -> Result<Value, Error> {
+    if depth > 0 {
+        reader.log.charge(format_args!("services.{name}"), weight(&document.value["services"][name]))?;
+    }
     let mut service = document.value["services"][name].clone();
     let extends = service.as_object_mut().and_then(|service| service.remove("extends"));
     let Some(extends) = extends.filter(|extends| !extends.is_null()) else { return Ok(service) };

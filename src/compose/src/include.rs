@@ -48,7 +48,7 @@ impl Include {
         imported: &mut Value,
         log: &Log,
     ) -> Result<(), Error> {
-        self.bind(&mut project, variables);
+        self.bind(&mut project, variables, log)?;
         let Value::Object(project) = project else { return Ok(()) };
         let file = self.files.first().map_or("", String::as_str);
         for (section, definitions) in project {
@@ -76,19 +76,20 @@ impl Include {
     }
 
     /// Fills in what the conversion would take from the main project's directory and variables.
-    fn bind(&self, project: &mut Value, variables: &Variables) {
+    fn bind(&self, project: &mut Value, variables: &Variables, log: &Log) -> Result<(), Error> {
         let fill = |mapping: &mut Value, key: &str| {
             for (name, value) in paths::entries(mapping, key) {
                 if value.is_null() {
                     let marked = |text: &String| if key == "environment" { mark(name, text) } else { text.clone() };
-                    *value = json!(variables.get(name).map(marked));
+                    *value = json!(log.variable(variables, name)?.map(marked));
                 }
             }
+            Ok::<(), Error>(())
         };
         for (_, service) in paths::entries(project, "services") {
-            fill(service, "environment");
+            fill(service, "environment")?;
             if let Some(build) = service.get_mut("build").filter(|build| build.is_object()) {
-                fill(build, "args");
+                fill(build, "args")?;
                 if build["context"].is_null() {
                     build["context"] = json!(self.directory);
                 }
@@ -96,8 +97,8 @@ impl Include {
         }
         for section in ["secrets", "configs"] {
             for (_, definition) in paths::entries(project, section) {
-                if let Some(text) =
-                    definition["environment"].as_str().and_then(|name| Some(mark(name, variables.get(name)?)))
+                if let Some(name) = definition["environment"].as_str()
+                    && let Some(text) = log.variable(variables, name)?.map(|text| mark(name, text))
                     && let Some(definition) = definition.as_object_mut()
                 {
                     definition.remove("environment");
@@ -105,5 +106,6 @@ impl Include {
                 }
             }
         }
+        Ok(())
     }
 }

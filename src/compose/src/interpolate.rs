@@ -89,6 +89,7 @@ impl Interpolator<'_> {
             return Err(malformed(location));
         }
         let value = self.scopes.iter().find_map(|scope| scope.get(name));
+        self.log.charge(location, value.map_or(0, String::len))?;
         let inserted = |value: &String| if marks { private::mark(name, value) } else { value.clone() };
         if modifier.is_empty() {
             if value.is_none() {

@@ -57,6 +57,7 @@ fn read_variables(
     for path in env_files.iter().map(PathBuf::as_path).chain((!required).then_some(default)) {
         EnvFile { path, required, raw: false }.read(reader.files, outer, &mut variables, reader.log)?;
     }
+    reader.log.charge(default.display(), outer.iter().map(|(name, value)| name.len() + value.len()).sum())?;
     variables.extend(outer.clone());
     Ok(variables)
 }

@@ -2,17 +2,35 @@
 //! All scalars are text, as they are after interpolation.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
 use serde_json::Value;
 
-use crate::{Error, Warning};
+use crate::{Error, Variables, Warning};
+
+/// All that a project may grow by, through variables, `extends` and `include`. A release has far less room.
+const MAX_EXPANSION_MIB: usize = 32;
+/// What a value or a key takes in memory beyond its text.
+pub const BYTES_PER_VALUE: usize = 64;
+
+/// About what a copy of a value takes in memory.
+pub fn weight(value: &Value) -> usize {
+    let own = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(map) => map.iter().map(|(key, item)| key.len() + weight(item)).sum(),
+        _ => 0,
+    };
+    own + BYTES_PER_VALUE
+}
 
 #[derive(Default)]
 pub struct Log {
+    /// In bytes.
+    expansion: Cell<usize>,
     used: RefCell<BTreeSet<String>>,
     /// Keys that are accounted for with everything below them.
     closed: RefCell<BTreeSet<String>>,
@@ -25,6 +43,23 @@ pub struct Log {
 impl Log {
     pub fn new(waived: &[String]) -> Self {
         Self { waived: waived.to_vec(), ..Self::default() }
+    }
+
+    /// Counts a copy that the key at `location` causes.
+    pub fn charge(&self, location: impl Display, bytes: usize) -> Result<(), Error> {
+        self.expansion.set(self.expansion.get().saturating_add(bytes));
+        if self.expansion.get() > MAX_EXPANSION_MIB << 20 {
+            let why =
+                format!("variables, `extends` and `include` make the project larger than {MAX_EXPANSION_MIB} MiB");
+            return Err(Error::new(location, why));
+        }
+        Ok(())
+    }
+
+    /// A variable's value, for a copy.
+    pub fn variable<'a>(&self, variables: &'a Variables, name: &str) -> Result<Option<&'a String>, Error> {
+        let value = variables.get(name);
+        self.charge(name, value.map_or(0, String::len)).map(|()| value)
     }
 
     /// One error for all refused keys, so that the user meets them at once.

@@ -281,6 +281,7 @@ impl Storage {
             let (file, has_variables) = content(project, &definition)?;
             is_secret |= has_variables && !project.keeps_earlier_form(service);
             check_size(file.content.len()).map_err(|error| definition.error(error))?;
+            definition.log.charge(key, file.content.len())?;
             if file.executable {
                 default_mode = EXECUTABLE;
             }

@@ -206,6 +206,13 @@ impl ServerConfig {
         self.load_balancers.is_enabled(self.defaults)
     }
 
+    /// Whether the admission plugin that keeps namespaces apart is on. It is by default from `defaults: 4` on.
+    #[must_use]
+    pub fn isolates_namespaces(&self) -> bool {
+        let lists = |plugins: &[String]| plugins.iter().any(|plugin| plugin == barque_teams::PLUGIN);
+        lists(&self.admission.enable) || (self.defaults >= Defaults::V4 && !lists(&self.admission.disable))
+    }
+
     /// The `backup` section in effect. Without one, backups are scheduled from `defaults: 3` on.
     #[must_use]
     pub fn backups(&self) -> BackupConfig {

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::job::{INGRESSES, Kind, Machine, Problem, SERVICES, Subject};
 
 /// On a Service or an Ingress: names with commas, or `true` for the hosts of an Ingress's rules.
-pub const ANNOTATION: &str = "barque.dev/publish";
+pub const ANNOTATION: &str = barque_teams::hosts::PUBLISH;
 /// Storage name of Nodes.
 pub const NODES: &str = "nodes";
 const MAX_NAMES: usize = 16;

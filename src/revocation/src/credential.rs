@@ -93,3 +93,8 @@ impl Credential {
         }
     }
 }
+
+/// The last second in which a DER certificate is valid, in Unix time.
+pub fn not_after(der: &[u8]) -> Option<i64> {
+    Some(X509Certificate::from_der(der).ok()?.1.validity().not_after.timestamp())
+}

@@ -14,5 +14,5 @@ pub mod records;
 #[cfg(test)]
 mod tests;
 
-pub use credential::{Credential, Holder, Revoked};
+pub use credential::{Credential, Holder, Revoked, not_after};
 pub use monitor::{Monitor, Monitored};

@@ -15,6 +15,7 @@ use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, drive};
 use barque_sessions::{MachineMonitor, SessionOptions};
+use barque_teams::Reserved;
 
 use crate::outside::{AskedMetrics, AskedNamespaces, AskedOwners};
 
@@ -90,14 +91,35 @@ pub fn all(
 }
 
 /// The controller of LoadBalancer Services.
-pub fn load_balancers(config: &ServerConfig, store: RaftStore, liveness: Arc<MachineMonitor>) -> Arc<dyn Duty> {
+pub fn load_balancers(
+    config: &ServerConfig,
+    store: RaftStore,
+    liveness: Arc<MachineMonitor>,
+) -> LoadBalancers<ServerConfig> {
     let masters = Arc::new(move || {
         let members = store.status().members.into_iter().map(|status| status.member);
         members
             .flat_map(|member| [member.address, member.url.trim_start_matches("https://").to_owned()])
             .collect::<Vec<_>>()
     });
-    Arc::new(LoadBalancers { config: Arc::new(config.clone()), liveness, masters })
+    LoadBalancers { config: Arc::new(config.clone()), liveness, masters }
+}
+
+/// What no namespace may take: all that load balancers leave alone, and the cluster's names.
+pub fn reserved(balancers: LoadBalancers<ServerConfig>) -> impl Fn() -> Reserved + Send + Sync + 'static {
+    move || {
+        let (config, mut reserved) = (&balancers.config, Reserved::default());
+        let (ports, addresses) = balancers.own();
+        reserved.ports = ports
+            .into_iter()
+            .map(|((protocol, port), user)| ((protocol.to_string().to_uppercase(), port), user))
+            .collect();
+        reserved.addresses = addresses.into_iter().chain(config.vip).collect();
+        reserved.node_ports = config.services.node_ports().ok();
+        reserved.names.extend(config.publish.api_name.clone());
+        reserved.names.extend(config.publish.dns.as_ref().map(|dns| dns.zone.clone()));
+        reserved
+    }
 }
 
 /// What every cluster has from its first moment: namespaces, the API's

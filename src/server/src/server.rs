@@ -180,6 +180,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     if config.failover.enforces_read_write_once(config.defaults) {
         agents.enforce_read_write_once();
     }
+    if config.isolates_namespaces() {
+        agents.restrict_labels();
+    }
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
@@ -226,7 +229,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     all.push(volume_backups.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
-    all.push(duties::load_balancers(&config, store.clone(), machines));
+    let balancers = duties::load_balancers(&config, store.clone(), machines);
+    pipeline.reserve(duties::reserved(balancers.clone()));
+    all.push(Arc::new(balancers));
     all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;
@@ -407,13 +412,15 @@ fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
 fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerError> {
     let ports = config.services.node_ports()?;
     let (service_cidr, second_service_cidr) = config.services.blocks()?;
+    let mut admission = config.admission.options(access::signing_key(config).is_some())?;
+    admission.enable.extend(config.isolates_namespaces().then(|| barque_teams::PLUGIN.to_owned()));
     Ok(PipelineOptions {
         write_timeout: Duration::from_millis(config.timings.request_timeout_ms),
         read_timeout: Duration::from_millis(config.timings.request_timeout_ms),
         service_cidr,
         second_service_cidr,
         node_ports: ports,
-        admission: config.admission.options(access::signing_key(config).is_some())?,
+        admission,
         ..PipelineOptions::default()
     })
 }

@@ -11,6 +11,8 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::machine::MachineIdentity;
 use barque_api::world::format_time;
 use barque_runtime::Record;
+use barque_store::Snapshot;
+use barque_teams::node_labels;
 use serde_json::{Map, Value, json};
 
 /// Annotation with the labels that the agent asked for last.
@@ -47,7 +49,9 @@ pub enum NodeError {
 /// See [`NodeError`].
 pub fn parse(json: &[u8], node: &str) -> Result<Object, NodeError> {
     let object: Map<String, Value> = barque_api::json::from_untrusted(json).map_err(|_| NodeError::Malformed)?;
-    let object = Object(object);
+    let mut object = Object(object);
+    // With it, an agent could pass any label off as its own.
+    object.remove(&["metadata", "annotations", AGENT_LABELS]);
     if object.name() != node {
         return Err(NodeError::OtherName(object.name().to_owned()));
     }
@@ -56,6 +60,19 @@ pub fn parse(json: &[u8], node: &str) -> Result<Object, NodeError> {
         return Err(NodeError::RestrictedLabel(label.clone()));
     }
     Ok(object)
+}
+
+/// Refuses a label that a kubelet could not set, unless the agent had it before this rule held.
+pub(crate) fn check_labels(agent: &Object, snapshot: &Snapshot) -> Result<(), NodeError> {
+    let had = |label: &str, value: &Value| {
+        let last =
+            snapshot.find("nodes", "", agent.name()).map(|node| node.text(&["metadata", "annotations", AGENT_LABELS]));
+        last.and_then(|text| serde_json::from_str::<Value>(&text).ok())
+            .is_some_and(|last| last.get(label) == Some(value))
+    };
+    let mut labels = agent.labels().into_iter().flatten();
+    let new = labels.find(|(label, value)| node_labels::is_forbidden(label) && !had(label, value));
+    new.map_or(Ok(()), |(label, _)| Err(NodeError::RestrictedLabel(label.clone())))
 }
 
 /// The machine that a stored Node was last given to. One that cannot be decoded is like no other machine.
@@ -219,6 +236,27 @@ pub fn is_unknown(stored: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_agent_keeps_a_forbidden_label_but_gets_no_new_one() {
+        let role = "node-role.kubernetes.io/control-plane";
+        let ask = |labels: Value| {
+            let annotations = json!({AGENT_LABELS: labels.to_string()});
+            parse(
+                json!({"metadata": {"name": "n", "labels": labels, "annotations": annotations}}).to_string().as_bytes(),
+                "n",
+            )
+            .unwrap()
+        };
+        let (agent, mut snapshot) =
+            (ask(json!({role: "", "kubernetes.io/os": "linux", "disk": "ssd"})), Snapshot::default());
+        assert_eq!(agent.annotation(AGENT_LABELS), None);
+        assert_eq!(check_labels(&agent, &snapshot), Err(NodeError::RestrictedLabel(role.to_owned())));
+        let stored = barque_store::Draft::encode(&create(&agent, Timestamp::UNIX_EPOCH));
+        snapshot.stage(&barque_store::Op::Put(barque_store::Key::new("nodes", "", "n"), stored));
+        assert_eq!(check_labels(&agent, &snapshot), Ok(()));
+        assert!(check_labels(&ask(json!({role: "other"})), &snapshot).is_err());
+    }
 
     fn agent(labels: Value) -> Object {
         let value = json!({

@@ -71,6 +71,7 @@ pub struct Inner {
     active: Mutex<Option<Arc<Active>>>,
     places: Arc<Semaphore>,
     enforces_read_write_once: AtomicBool,
+    pub(crate) restricts_labels: AtomicBool,
 }
 
 impl Inner {
@@ -113,6 +114,7 @@ impl SessionServer {
             active: Mutex::default(),
             places,
             enforces_read_write_once: AtomicBool::new(false),
+            restricts_labels: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner), store, client, world }
     }
@@ -139,6 +141,11 @@ impl SessionServer {
     /// From the next term on, a Pod does not start while a Pod on another node has its `ReadWriteOnce` claim.
     pub fn enforce_read_write_once(&self) {
         self.inner.enforces_read_write_once.store(true, Ordering::Relaxed);
+    }
+
+    /// Refuses an agent that asks for a new label which Kubernetes forbids a kubelet.
+    pub fn restrict_labels(&self) {
+        self.inner.restricts_labels.store(true, Ordering::Relaxed);
     }
 
     /// Says who makes tokens for Pods; only the first word counts. Until then

@@ -123,6 +123,14 @@ async fn converse(
         Ok(agent) => agent,
         Err(error) => return End::Refused("InvalidNode", error.to_string()),
     };
+    if inner.restricts_labels.load(std::sync::atomic::Ordering::Relaxed)
+        && let Err(error) = node::check_labels(&agent, &active.context.store.view().snapshot())
+    {
+        return End::Refused(
+            "InvalidNode",
+            format!("{error}; remove it from the agent's labels, and use `kubectl label node`"),
+        );
+    }
     settling::mark_if_new(&active, &hello, &mut agent);
     let process = Process { id: hello.process, heartbeat: hello.last_heartbeat };
     let entry = match MachineIdentity::of(&agent) {

@@ -100,6 +100,21 @@ impl Claim {
         self.record.backups.iter().find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
     }
 
+    /// Those that deleted claims of its name have left. No retention removes them.
+    pub fn old_backups(&self) -> usize {
+        self.record.backups.iter().filter(|backup| Some(backup.claim_uid.as_str()) != self.uid()).count()
+    }
+
+    /// Whether it is deleted, and has left only failures.
+    pub fn is_obsolete(&self) -> bool {
+        let record = &self.record;
+        self.object.is_none()
+            && record.backups.is_empty()
+            && record.task.is_none()
+            && record.failures > 0
+            && !record.is_deleting
+    }
+
     /// Whether a Pod may have written to it, and it is to stay.
     pub fn holds_data(&self) -> bool {
         let is_used = self.volume.as_ref().is_some_and(|it| it.annotation(UNUSED).is_none() && !it.is_terminating());

@@ -94,6 +94,11 @@ impl Loop for Controller<'_> {
         for (index, record) in &changes {
             write_record(context, &snapshot, &claims[*index], record).await?;
         }
+        for claim in claims.iter().filter(|claim| claim.is_obsolete()) {
+            context
+                .commit(vec![RECORDS.unchanged(&snapshot, &claim.repository)], vec![RECORDS.delete(&claim.repository)])
+                .await?;
+        }
         if !changes.is_empty() {
             pass.again_after(Duration::ZERO);
             return Ok(());

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// By the repository's name.
 pub const RECORDS: Table<Record> = Table::new(registry::VOLUME_BACKUPS);
 /// Older ones are listed by restic alone.
-const MAX_BACKUPS: usize = 300;
+pub const MAX_BACKUPS: usize = 300;
 const MAX_MESSAGE_CHARS: usize = 600;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes;
 use barque_store::Snapshot;
+use barque_teams::limits::OLD_BACKUPS;
 
 use crate::claims::Claim;
-use crate::record::{Record, Task};
+use crate::record::{MAX_BACKUPS, Record, Task};
 
 /// A new claim's Pod gets this long to start, before its commands are run.
 const FIRST_DELAY_SECONDS: u64 = 60;
 /// After a failure: doubled each time, up to the second.
 const RETRY_SECONDS: (u64, u64) = (60, 15 * 60);
+/// A backup that somebody has asked for goes before scheduled ones, but only once in this time.
+const PRIORITY_SECONDS: u64 = 10 * 60;
 
 /// Seconds since the claim was created. Here and below, a time in the future counts as just as long ago:
 /// a clock that was ahead must not put off the next backup.
@@ -48,6 +51,25 @@ fn is_valid(claim: &Claim, task: &Task) -> bool {
         && node.is_none_or(|it| it == task.node)
 }
 
+/// A namespace that keeps deleting claims must not fill the bucket. A claim that has a backup always gets the next.
+fn check_room(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Result<(), String> {
+    if claim.newest().is_some() {
+        return Ok(());
+    }
+    let old: usize = claims.iter().filter(|it| it.namespace() == claim.namespace()).map(Claim::old_backups).sum();
+    let forget = "an administrator can delete them with `barque volume forget`";
+    if claim.old_backups() >= MAX_BACKUPS {
+        Err(format!("earlier claims of its name have left {MAX_BACKUPS} backups; {forget}"))
+    } else if old >= OLD_BACKUPS.of(snapshot, claim.namespace()).max(1) {
+        Err(format!(
+            "deleted claims have left {old} backups; {forget}, or raise the namespace's {}",
+            OLD_BACKUPS.annotation
+        ))
+    } else {
+        Ok(())
+    }
+}
+
 /// The records to write, by the claims' positions.
 pub fn changes(
     snapshot: &Snapshot,
@@ -67,7 +89,10 @@ pub fn changes(
     let mut due: Vec<(usize, &Claim)> =
         claims.iter().enumerate().filter(|(_, it)| due_in(it, now) == Some(0)).collect();
     due.sort_by_key(|(_, it)| {
-        (it.record.requested <= it.record.served(), it.record.last.as_ref().map(|last| last.started))
+        let started = it.record.last.as_ref().map(|last| last.started);
+        let goes_first =
+            it.record.requested > it.record.served() && started.is_none_or(|at| now.abs_diff(at) >= PRIORITY_SECONDS);
+        (!goes_first, started)
     });
     for (index, claim) in due {
         if busy.len() >= concurrency {
@@ -75,7 +100,7 @@ pub fn changes(
         }
         let record = &claim.record;
         let node = if claim.holds_data() {
-            claim.node(snapshot).map_err(|why| why.to_string())
+            check_room(snapshot, claims, claim).and_then(|()| claim.node(snapshot).map_err(|why| why.to_string()))
         } else {
             Err("it has no data".to_owned())
         };

@@ -209,3 +209,19 @@ fn pods_start_again_only_when_the_node_has_said_which_data_it_has() {
         assert_eq!(next.map(|it| it.phase), expected, "{phase:?} {report:?}");
     }
 }
+
+#[test]
+fn the_backups_of_deleted_claims_are_charged_to_their_namespace() {
+    let mut cluster = Cluster::new();
+    cluster.put("namespaces", "", "ns", json!({"metadata": {"annotations": {"barque.dev/max-old-backups": "1"}}}));
+    cluster.claim("gone", json!({}), json!({NODE: "a"}));
+    cluster.claim("kept", json!({}), json!({NODE: "b"}));
+    cluster.tasks(NOW);
+    cluster.end_tasks(None);
+    cluster.snapshot.stage(&Op::Delete(Key::new(CLAIMS, "ns", "gone")));
+    cluster.claim("new", json!({}), json!({NODE: "a"}));
+    assert_eq!(cluster.tasks(NOW + HOUR), "kept@b");
+    assert!(cluster.problems(NOW + HOUR).contains("deleted claims have left 1 backups"));
+    cluster.snapshot.stage(&Op::Delete(Key::new(CLAIMS, "ns", "new")));
+    assert_eq!(cluster.all().iter().map(Claim::is_obsolete).collect::<Vec<_>>(), [false, false, true]);
+}

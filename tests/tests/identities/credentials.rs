@@ -46,13 +46,14 @@ pub struct Credential {
 impl Credential {
     /// Signs directly with the CA key, past the masters' checks.
     pub fn issue(cluster: &Cluster, name: &str, group: &str, hosts: &[&str]) -> Self {
+        Self::sign(cluster, &subject(name, group, hosts))
+    }
+
+    pub fn sign(cluster: &Cluster, params: &CertificateParams) -> Self {
         let ca = Self::load(cluster, "pki/ca");
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate, KeyPair::from_pem(&ca.key).unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
-        Self {
-            certificate: subject(name, group, hosts).signed_by(&key, &issuer).unwrap().pem(),
-            key: key.serialize_pem(),
-        }
+        Self { certificate: params.signed_by(&key, &issuer).unwrap().pem(), key: key.serialize_pem() }
     }
 
     pub fn load(cluster: &Cluster, stem: &str) -> Self {

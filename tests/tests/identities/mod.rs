@@ -1,7 +1,7 @@
 //! Each credential does its own job and no more. One cluster of two masters, a
 //! witness and a node serves all checks but those that need Docker.
 
-mod credentials;
+pub mod credentials;
 mod table;
 
 use std::process::Stdio;

@@ -287,13 +287,17 @@ impl ClusterPaths {
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
         let leadership = *self.store.leadership().borrow();
         let (epoch, has_fence_command) = (Epoch::of(leadership.term.0).0, !self.config.fencing.command.is_empty());
-        let report = move || SurvivalReport {
-            stateful_pods: stateful_pods(&snapshot, epoch, has_fence_command),
-            ..report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips)
+        let report = move || {
+            let stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
+            let zones = report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips);
+            (SurvivalReport { stateful_pods, ..zones }, barque_teams::review::review(&snapshot))
         };
         let report = tokio::task::spawn_blocking(report).await;
-        let report = report.map_err(|error| StatusError::internal(error.to_string()))?;
-        Ok(Survival { report, safeguards: Some(safeguards(&self.config)) })
+        let (report, review) = report.map_err(|error| StatusError::internal(error.to_string()))?;
+        let mut teams = barque_admin::messages::Teams::default();
+        (teams.isolation, teams.count) = (self.config.isolates_namespaces(), review.teams);
+        (teams.problems, teams.open) = (review.problems, review.open);
+        Ok(Survival { report, safeguards: Some(safeguards(&self.config)), teams: Some(teams) })
     }
 }
 

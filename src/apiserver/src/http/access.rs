@@ -8,10 +8,12 @@ use barque_revocation::{Credential, Revoked};
 use http::Method;
 use http::request::Parts;
 
+use super::expiry::Expiry;
 use super::path::Route;
 use super::{Api, PeerProxy, PeerUser};
 use crate::auth::authn::{Asker, unauthorized};
 use crate::auth::impersonate::{Attempt, Check};
+use crate::auth::proof::Proof;
 use crate::auth::{Attributes, Credentials, User, impersonate};
 use crate::pipeline::{Permission, judge};
 
@@ -44,6 +46,17 @@ impl Api {
         };
         self.refuse_anonymous(route, parts, &asker.0)?;
         Ok(asker)
+    }
+
+    /// What is kept of the credential of a request that was authenticated.
+    pub(super) fn proof(&self, parts: &Parts) -> Proof {
+        let is_by_certificate = parts.extensions.get::<PeerUser>().is_some() || self.named_by_proxy(parts).is_some();
+        match parts.extensions.get::<Arc<Credential>>().filter(|_| is_by_certificate) {
+            Some(credential) => {
+                Proof::of_certificate(credential, parts.extensions.get::<Arc<Expiry>>().and_then(|it| it.get()))
+            }
+            None => Proof::of_token(&parts.headers, &*self.identity, &self.pipeline.store().view().snapshot()),
+        }
     }
 
     /// Finds out on whose behalf somebody asks, if not on their own.

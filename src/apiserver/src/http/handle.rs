@@ -25,6 +25,7 @@ use tracing::error;
 
 use super::apply::{Caller, is_apply};
 use super::body::BodyError;
+use super::expiry::{self, Expiry};
 use super::info::{self, method_verb};
 use super::memory::Reservation;
 use super::metrics::{self, Subject};
@@ -34,8 +35,9 @@ use super::present::encode;
 use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
 use super::stream::{Listener, is_stream};
-use super::{Api, body, console_asset, protobuf, record, review};
+use super::{Api, PeerUser, body, console_asset, protobuf, record, review};
 use crate::audit::{self, Trail};
+use crate::auth::proof::token_expiry;
 use crate::auth::{Attributes, User};
 use crate::fairness::Refused;
 use crate::pipeline::{Decoded, FieldValidation, Fingerprint, Permission, RequestContext};
@@ -213,8 +215,12 @@ impl Api {
         let mut parts = parts;
         if is_apply(&route) {
             let request = self.audit_request(audit_id, &user, &asked, &route, &parts);
-            parts.extensions.insert(Arc::new(Caller { request }));
+            parts.extensions.insert(Arc::new(Caller { request, proof: self.proof(&parts) }));
         }
+        let is_lasting = asked.verb == "watch" || is_stream(&route) || self.extension(&route).is_some();
+        let has_token = is_lasting && parts.extensions.get::<PeerUser>().is_none();
+        let ending = has_token.then(|| token_expiry(&parts.headers)).flatten();
+        let ending = ending.map(|at| (at, parts.extensions.get::<Arc<Expiry>>().cloned()));
         if let Some(acts_as) = self.impersonate(&user, &asked, &parts).await? {
             if let Some(trail) = trail {
                 trail.acts_as(&acts_as.user, acts_as.constraint);
@@ -228,8 +234,14 @@ impl Api {
         let work = Box::pin(self.answer_known(user, query, asked, route, parts, body, subject, trail.as_ref()));
         let work = audit::within(trail.clone(), work);
         let answer = match within {
-            Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(record::gave_up().into())),
+            Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(audit::gave_up().into())),
             None => work.await,
+        };
+        let answer = match ending {
+            Some((at, connection)) => {
+                answer.map(|it| expiry::limit(it, at, connection.as_deref(), self.pipeline.world()))
+            }
+            None => answer,
         };
         if warning.is_empty() { answer } else { warned(answer, warning) }
     }

@@ -7,6 +7,7 @@ mod body;
 mod cork;
 pub mod decoders;
 mod discovery;
+mod expiry;
 mod frames;
 mod handle;
 mod health;
@@ -30,6 +31,7 @@ mod resource;
 mod respond;
 mod review;
 mod router;
+mod secrets;
 mod select;
 mod serve;
 mod stall;
@@ -210,6 +212,7 @@ impl ApiBuilder {
     /// The finished API.
     #[must_use]
     pub fn build(self) -> Arc<Api> {
+        self.pipeline.serve_users(&self.identity, self.audit.clone());
         let options = self.options;
         let fairness = Fairness::new(options.max_in_flight, options.max_queueing);
         let protobuf = {

@@ -80,12 +80,6 @@ pub(super) fn limit(most: Duration, query: &Query, asked: &Attributes) -> Result
     Ok(Some(wanted.map_or(most, |wanted| wanted.min(most))))
 }
 
-/// 504 in upstream's words.
-pub(super) fn gave_up() -> StatusError {
-    let text = "Timeout: request did not complete within requested timeout - context deadline exceeded";
-    StatusError::new(Reason::Timeout, text)
-}
-
 /// How many objects a list is about, for its width.
 pub(super) fn stored(api: &Api, asked: &Attributes, route: &Route, query: &Query, snapshot: &Snapshot) -> usize {
     let Route::Resource(path) = route else { return 0 };

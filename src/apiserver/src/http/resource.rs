@@ -234,7 +234,8 @@ impl Api {
                     return Ok(response);
                 }
                 let accepts = !written.removed && delete.cascades;
-                let mut response = self.written(call, &row, &accepted, &Written { created: false, ..written })?;
+                let written = self.conceal(&context, Written { created: false, ..written }).await;
+                let mut response = self.written(call, &row, &accepted, &written)?;
                 if accepts {
                     *response.status_mut() = StatusCode::ACCEPTED;
                 }
@@ -255,7 +256,7 @@ impl Api {
         let (object, faults) = call.read_object(self, &target.resource.api_version(), &target.resource.kind).await?;
         context.faults = faults;
         let written = self.pipeline.update(&context, &target, door, object).await?;
-        self.written(call, &target.resource, accepted, &written)
+        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await)
     }
 
     async fn patch_object(
@@ -269,7 +270,7 @@ impl Api {
         let mut context = call.writer("PatchOptions", patch.kind == PatchType::Apply)?;
         context.faults = faults;
         let written = self.pipeline.patch(&context, &target, door, &patch).await?;
-        self.written(call, &target.resource, accepted, &written)
+        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await)
     }
 
     fn read_patch(&self, call: &Call) -> Result<(Patch, Faults), StatusError> {

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::cork::Corked;
+use super::expiry::{Expiring, Expiry};
 use super::leave::Departure;
 use super::stall::StallGuard;
 use super::{Api, PeerAddress, PeerProxy, PeerUser};
@@ -185,13 +186,15 @@ async fn connection(
         chain.first().filter(|_| standing.client).and_then(user_of_certificate).map(|user| api.peers.share(user));
     let credential = chain.first().and_then(|der| Credential::from_der(der)).map(Arc::new);
     let is_http2 = session.alpn_protocol() == Some(b"h2");
-    let stream = monitor.watch(stream, credential.clone());
+    let expiry = Expiry::of_connection(chain.first(), api.pipeline.world());
+    let stream = Box::new(Expiring::new(monitor.watch(stream, credential.clone()), Arc::clone(&expiry)));
     let departure = Departure::new(everybody, &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
     let (answering, asked) = (Arc::clone(api), Arc::clone(&departure));
     let service = service_fn(move |mut request: Request<Incoming>| {
         asked.asked();
         request.extensions_mut().insert(PeerAddress(address));
+        request.extensions_mut().insert(Arc::clone(&expiry));
         if standing.proxy {
             request.extensions_mut().insert(PeerProxy);
         }

@@ -112,3 +112,22 @@ fn errors_name_the_file_or_key() {
         assert!(error.starts_with(expected), "{text}: {error}");
     }
 }
+
+#[test]
+fn a_small_project_cannot_expand_without_bounds() {
+    let many = |entry: &dyn Fn(usize) -> String| (0..3_000).map(entry).collect::<Vec<_>>().concat();
+    let services = |keys: &str| format!("services:\n{}", many(&|number| format!("  s{number}: {{{keys}}}\n")));
+    let big = format!("BIG={}\n", "x".repeat(500_000));
+    let wide =
+        format!("{}  base: {{image: i, expose: [{}]}}\n", services("extends: base"), many(&|port| format!("{port}, ")));
+    for (source, dotenv) in [
+        (wide, String::new()),
+        (web(""), format!("{big}{}", many(&|number| format!("V{number}=$BIG\n")))),
+        (services("image: i, environment: [A=$BIG]"), big.clone()),
+        (services("image: i, environment: [BIG]"), big.clone()),
+        (services("image: i, env_file: .env"), big.clone()),
+    ] {
+        let error = run(&[&source], &[(".env", &dotenv)]).map(drop).unwrap_err().to_string();
+        assert!(error.ends_with("make the project larger than 32 MiB"), "{error}");
+    }
+}

@@ -1,5 +1,5 @@
 //! The built-in admission plugins, each named as upstream's and asked in
-//! upstream's order.
+//! upstream's order. `NamespaceIsolation` is Barque's own.
 //!
 //! A plugin is a pure function of the request and a snapshot (see
 //! [`Admission`]). Which ones are asked is a matter of configuration, as with
@@ -11,6 +11,7 @@ mod certificates;
 mod events;
 mod image_policy;
 mod images;
+mod isolation;
 mod lifecycle;
 mod limit_ranger;
 pub mod metrics;
@@ -45,6 +46,7 @@ use crate::request::{Admission, AdmissionRequest, Operation};
 
 pub use events::{DEFAULT_BUCKETS, EventLimit, LimitType};
 pub use image_policy::ImagePolicyOptions;
+pub(crate) use isolation::{Reservations, question};
 pub use node_selector::{CLUSTER_DEFAULT, Labels, parse_labels};
 pub use options::{AdmissionOptions, Exemptions, PluginProblem, PodSecurityOptions};
 pub use pod_security::{InvalidPolicy, Level, LevelVersion, Version};
@@ -66,6 +68,7 @@ pub(crate) struct Parts<'a> {
     pub authorizer: &'a Arc<dyn Authorizer>,
     pub registry: &'a Arc<ArcSwap<Registry>>,
     pub world: &'a World,
+    pub reservations: &'a Arc<Reservations>,
 }
 
 type Make = fn(&Parts<'_>) -> Arc<dyn Admission>;
@@ -127,6 +130,10 @@ const ALL: &[Plugin] = &[
     on("PodTopologyLabels", |_| Arc::new(scheduling::PodTopologyLabels)),
     on("NodeDeclaredFeatureValidator", |_| Arc::new(nodes::NodeDeclaredFeatures)),
     on("PodResizeValidator", |_| Arc::new(nodes::PodResize)),
+    off(barque_teams::PLUGIN, |parts| {
+        let (authorizer, reservations) = (Arc::clone(parts.authorizer), Arc::clone(parts.reservations));
+        Arc::new(isolation::NamespaceIsolation { authorizer, reservations })
+    }),
     on("MutatingAdmissionPolicy", |parts| {
         Arc::new(policy::MutatingPolicies::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer)))
     }),

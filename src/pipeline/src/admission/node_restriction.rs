@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use barque_api::validation::Fields as _;
 use barque_api::{Object, StatusError};
+use barque_teams::node_labels;
 use serde_json::{Map, Value};
 
 use super::{MIRROR, PODS, certificates, is_mirror, service_account, tokens};
@@ -16,23 +17,6 @@ use crate::request::{Admission, AdmissionRequest, Operation};
 
 /// Namespace of the leases of nodes.
 const NODE_LEASES: &str = "kube-node-lease";
-/// Labels under Kubernetes' own domains that a node may set on itself.
-const OWN_LABELS: &[&str] = &[
-    "beta.kubernetes.io/arch",
-    "beta.kubernetes.io/instance-type",
-    "beta.kubernetes.io/os",
-    "failure-domain.beta.kubernetes.io/region",
-    "failure-domain.beta.kubernetes.io/zone",
-    "kubernetes.io/arch",
-    "kubernetes.io/hostname",
-    "kubernetes.io/os",
-    "node.kubernetes.io/instance-type",
-    "node.kubernetes.io/windows-build",
-    "topology.kubernetes.io/region",
-    "topology.kubernetes.io/zone",
-];
-/// The same for whole domains, those below included.
-const OWN_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 /// Signers of the certificates that a node has for itself.
 const NODE_SIGNERS: &[&str] = &["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
 
@@ -267,28 +251,13 @@ fn eviction(request: &AdmissionRequest<'_>, node: &str) -> Result<(), Refusal> {
     Err(Refusal::Forbidden(format!("node {node} can only evict pods with spec.nodeName set to itself")))
 }
 
-/// The domain of a label, "" if it has none.
-fn domain(label: &str) -> &str {
-    label.split_once('/').map_or("", |(domain, _)| domain)
-}
-
-fn is_in(domain: &str, parent: &str) -> bool {
-    domain.strip_suffix(parent).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-}
-
 /// Of the labels that differ, those that are not a node's business.
 fn forbidden_labels(new: Option<&Map<String, Value>>, old: Option<&Map<String, Value>>) -> String {
     let empty = Map::new();
     let (new, old) = (new.unwrap_or(&empty), old.unwrap_or(&empty));
     let changed: BTreeSet<&str> =
         new.keys().chain(old.keys()).filter(|key| new.get(*key) != old.get(*key)).map(String::as_str).collect();
-    let forbidden = |label: &&str| {
-        let domain = domain(label);
-        let official = is_in(domain, "kubernetes.io") || is_in(domain, "k8s.io");
-        let own = OWN_LABELS.contains(label) || OWN_DOMAINS.iter().any(|parent| is_in(domain, parent));
-        is_in(domain, "node-restriction.kubernetes.io") || (official && !own)
-    };
-    changed.into_iter().filter(forbidden).collect::<Vec<_>>().join(", ")
+    changed.into_iter().filter(|label| node_labels::is_forbidden(label)).collect::<Vec<_>>().join(", ")
 }
 
 fn itself(request: &AdmissionRequest<'_>, node: &str, new: &Object) -> Result<(), String> {

@@ -101,7 +101,13 @@ fn most_plugins_have_nothing_to_do_with_a_config_map() {
     let registry = Arc::new(ArcSwap::from_pointee(barque_api::kinds::builtin()));
     let authorizer: Arc<dyn Authorizer> = Arc::new(Only(&[]));
     let (options, world) = (AdmissionOptions::default(), World::system());
-    let parts = Parts { options: &options, authorizer: &authorizer, registry: &registry, world: &world };
+    let parts = Parts {
+        options: &options,
+        authorizer: &authorizer,
+        registry: &registry,
+        world: &world,
+        reservations: &Arc::default(),
+    };
     let plugins = builtin(&parts);
     let rows = registry.load();
     let handled = |storage: &str, operation: Operation| -> Vec<&'static str> {

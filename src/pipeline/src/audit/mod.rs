@@ -16,9 +16,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_micro_time;
+use barque_api::{Object, Reason, StatusError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -277,6 +277,12 @@ impl Trail {
         }
         value
     }
+}
+
+/// 504 in upstream's words, for a request that has timed out or is abandoned.
+pub fn gave_up() -> StatusError {
+    let text = "Timeout: request did not complete within requested timeout - context deadline exceeded";
+    StatusError::new(Reason::Timeout, text)
 }
 
 /// The content of a body or answer for an entry.

@@ -61,6 +61,12 @@ pub trait Identity: Send + Sync + 'static {
         let _ = path;
         false
     }
+
+    /// Whether the file of static tokens has one with this SHA-256, in hex.
+    fn has_static_token(&self, digest: &str) -> bool {
+        let _ = digest;
+        false
+    }
 }
 
 /// Client certificates first, then bearer tokens.
@@ -162,11 +168,15 @@ impl Identity for Authenticator {
     fn allows_anonymous(&self, path: &str) -> bool {
         self.allows_anonymous.read().allows(path)
     }
+
+    fn has_static_token(&self, digest: &str) -> bool {
+        self.file.read().has_digest(digest)
+    }
 }
 
 /// The bearer token of a request. Whoever shows something else, as a password,
 /// shows nothing that counts.
-fn token_of(headers: &HeaderMap) -> Result<Option<String>, StatusError> {
+pub(super) fn token_of(headers: &HeaderMap) -> Result<Option<String>, StatusError> {
     if let Some(header) = headers.get(AUTHORIZATION) {
         let header = header.to_str().map_err(|_| unauthorized())?;
         let token = header

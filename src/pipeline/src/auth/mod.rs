@@ -5,6 +5,7 @@ pub mod authz;
 pub mod front_proxy;
 pub mod impersonate;
 pub mod node;
+pub mod proof;
 pub mod rbac;
 pub mod remote;
 pub mod structured;

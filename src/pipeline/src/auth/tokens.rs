@@ -86,6 +86,11 @@ impl TokenFile {
         self.users.get(&digest(token)).cloned()
     }
 
+    /// Whether a token has this SHA-256, in hex.
+    pub(super) fn has_digest(&self, digest: &str) -> bool {
+        self.users.keys().any(|known| barque_api::hex::encode(known) == digest)
+    }
+
     /// Number of tokens.
     #[must_use]
     pub fn len(&self) -> usize {

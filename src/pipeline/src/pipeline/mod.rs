@@ -41,12 +41,14 @@ mod update;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{Object, Registry, StatusError};
 use barque_store::Store;
+use barque_teams::Reserved;
+use barque_teams::rights::Right;
 
 pub use barque_api::patch::PatchType;
 pub use bootstrap::{
@@ -70,9 +72,9 @@ pub use crate::request::{
 pub use crate::shape::{shown, stored};
 
 use crate::admission::metrics::PluginMeter;
-use crate::admission::{self as plugins, Parts};
+use crate::admission::{self as plugins, Parts, Reservations};
 use crate::audit;
-use crate::auth::{Attributes, Authorizer, Authorizers, Decision, RbacAuthorizer, UserRules, authz};
+use crate::auth::{Attributes, Authorizer, Authorizers, Decision, Identity, RbacAuthorizer, UserRules, authz};
 use crate::options::PipelineOptions;
 use crate::outbound::{JsonCaller, Outbound};
 
@@ -100,6 +102,9 @@ pub struct Pipeline {
     has_custom_admission: bool,
     quorum: Arc<QuorumMonitor>,
     measurements: OnceLock<Arc<dyn Measurements>>,
+    reservations: Arc<Reservations>,
+    /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
+    front: OnceLock<(Weak<dyn Identity>, Option<audit::Audit>)>,
 }
 
 impl Pipeline {
@@ -111,8 +116,14 @@ impl Pipeline {
         let authorizers = Arc::new(Authorizers::standard(Arc::clone(&rbac)));
         let authorizer: Arc<dyn Authorizer> = Arc::clone(&authorizers) as _;
         let catalog = custom::Catalog::new(registry);
-        let parts =
-            Parts { options: &options.admission, authorizer: &authorizer, registry: catalog.shared(), world: &world };
+        let reservations = Arc::default();
+        let parts = Parts {
+            options: &options.admission,
+            authorizer: &authorizer,
+            registry: catalog.shared(),
+            world: &world,
+            reservations: &reservations,
+        };
         let admission = plugins::builtin(&parts);
         let meters = admission.iter().map(|plugin| PluginMeter::new(plugin.name())).collect();
         let outbound = Arc::new(Outbound::new(Arc::clone(&store)));
@@ -136,7 +147,33 @@ impl Pipeline {
             has_custom_admission: false,
             quorum: Arc::default(),
             measurements: OnceLock::new(),
+            reservations,
+            front: OnceLock::new(),
         }
+    }
+
+    /// Says which names and ports are the cluster's own. Only the first call counts.
+    pub fn reserve(&self, reserved: impl Fn() -> Reserved + Send + Sync + 'static) {
+        self.reservations.get_or_init(|| Box::new(reserved));
+    }
+
+    /// Says how users are authenticated and audited. Only the first call counts.
+    pub fn serve_users(&self, identity: &Arc<dyn Identity>, log: Option<audit::Audit>) {
+        self.front.get_or_init(|| (Arc::downgrade(identity), log));
+    }
+
+    /// Whether the rules of [`barque_teams`] hold.
+    pub fn isolates_namespaces(&self) -> bool {
+        self.options.admission.is_on(barque_teams::PLUGIN, false)
+    }
+
+    /// Refuses a user who lacks a right in the whole cluster, if namespaces are isolated.
+    pub async fn require_right(&self, user: &crate::auth::User, right: Right) -> Result<(), StatusError> {
+        if !self.isolates_namespaces() {
+            return Ok(());
+        }
+        let asked = plugins::question(right, "");
+        judge(user, &asked, self.decide_finally(user, &asked).await)
     }
 
     /// What makes requests fail quickly without a quorum.

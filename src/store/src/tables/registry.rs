@@ -79,6 +79,8 @@ tables! {
     PUBLISHED_NAMES: "publishednames.barque", Keep, Namespace, Value;
     /// The same for the address hook.
     PUBLISHED_HOOKS: "publishedhooks.barque", Keep, Namespace, Value;
+    /// When a host name or an external IP was last taken.
+    NAMES_TAKEN: "namestaken.barque", Drop, Cluster, Value;
     /// The node ports of Services. The pipeline writes them as it does objects.
     NODE_PORTS: "portallocations", Keep, Namespace, Fields("");
 

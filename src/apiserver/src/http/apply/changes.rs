@@ -5,10 +5,8 @@ use serde_json::{Value, json};
 
 use crate::auth::User;
 use crate::http::Api;
+use crate::http::secrets::LAST_APPLIED;
 use crate::pipeline::releases::{Changed, Release};
-
-/// It repeats the whole object, a Secret's values included.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Both versions as YAML. A Secret shows only which of its values differ.
 fn texts(changed: &Changed) -> [String; 2] {

@@ -7,7 +7,6 @@ mod changes;
 mod history;
 mod options;
 mod rollback;
-mod trails;
 
 use std::sync::Arc;
 
@@ -29,13 +28,14 @@ use super::negotiate::{Accepted, BodyFormat, Offer, accepted, media_type, unsupp
 use super::path::{Route, parse};
 use super::present::encode;
 use super::respond::json_response;
+use super::secrets::{self, SECRETS};
 use crate::audit::{self, Trail};
+use crate::auth::proof::Proof;
 use crate::auth::{Attributes, User, impersonate};
-use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded};
+use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded, Trails};
 use crate::pipeline::releases::Asked;
 use crate::pipeline::{Consistency, Permission, RequestContext};
 use options::{ReleaseOptions, refuse_unknown};
-use trails::Trails;
 
 /// A misspelt `dryRun` must not commit, so other parameters are refused.
 const PARAMETERS: [&str; 14] = [
@@ -62,6 +62,7 @@ const SUMMARIZED_ERRORS: usize = 10;
 /// The request as it was authenticated, before any impersonation.
 pub(super) struct Caller {
     pub request: audit::Request,
+    pub proof: Proof,
 }
 
 pub(super) fn is_apply(route: &Route) -> bool {
@@ -115,7 +116,8 @@ impl Api {
             let mut asked = Asked::default();
             (asked.name, asked.is_default, asked.namespace, asked.context) =
                 (&name, is_default, home.as_deref(), namespace);
-            let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?);
+            let intent = intent
+                .insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(caller.proof.clone()));
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }
@@ -134,7 +136,7 @@ impl Api {
         intent: Option<&Intent>,
     ) -> Result<Response<Body>, StatusError> {
         let impersonated = impersonate::wanted(&call.headers)?;
-        let mut trails = Trails::begin(self, caller, &items).await;
+        let mut trails = Trails::begin(self.audit.as_ref(), self.pipeline.world(), &caller.request, &items).await;
         for (index, item) in items.iter_mut().enumerate() {
             let Ok(address) = &item.address else { continue };
             let asked = Arc::clone(&address.attributes);
@@ -247,11 +249,20 @@ impl Api {
             }
             // The right to delete is not the right to read.
             if !item.deletes() {
-                if let Some(object) = self.pipeline.applied_object(applied).await {
-                    entry["object"] = Value::Object(object.0);
-                }
-                if let Some(object) = self.pipeline.previous_object(applied).await {
-                    entry["previous"] = Value::Object(object.0);
+                let is_hidden = match item.address.as_ref().ok().map(|address| &address.key) {
+                    Some(key) if &*key.resource == SECRETS => {
+                        !self.may_get_secret(&item.context.user, &key.object.namespace, &key.object.name).await
+                    }
+                    _ => false,
+                };
+                let (new, old) =
+                    (self.pipeline.applied_object(applied).await, self.pipeline.previous_object(applied).await);
+                for (field, object) in [("object", new), ("previous", old)] {
+                    let Some(mut object) = object else { continue };
+                    if is_hidden {
+                        secrets::remove_values(&mut object);
+                    }
+                    entry[field] = Value::Object(object.0);
                 }
             }
             trails.finish(index, item, code.as_u16(), entry.get("object")).await;

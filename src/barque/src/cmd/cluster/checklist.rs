@@ -3,7 +3,7 @@
 //! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
 
 use barque_admin::findings::{Area, Health};
-use barque_admin::messages::{Status, Survival};
+use barque_admin::messages::{Status, Survival, Teams};
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListBackups;
 use barque_admin::status::ClusterStatus;
@@ -23,6 +23,7 @@ struct Facts {
     is_single_endpoint: bool,
     recovery_key_id: Result<Option<String>, String>,
     safeguards: Option<Safeguards>,
+    teams: Option<Teams>,
 }
 
 /// Checks a cluster, given its full status and its response to `/cluster/survive`.
@@ -35,6 +36,7 @@ pub async fn check(remote: &Remote, status: Status, survival: &Survival, is_sing
         is_single_endpoint,
         recovery_key_id: backups.map(|reply| reply.body.recovery_key_id).map_err(|error| chain(&error)),
         safeguards: survival.safeguards,
+        teams: survival.teams.clone(),
     })
 }
 
@@ -60,6 +62,7 @@ fn judge(facts: &Facts) -> Report {
         Some(it) => findings.extend([at_rest(it), audit(it), auth(it), admission(it), wireguard(it)]),
         None => findings.push(unchecked("security", TOO_OLD)),
     }
+    findings.push(teams(facts.teams.as_ref()));
     findings.into_iter().collect()
 }
 
@@ -175,6 +178,31 @@ fn wireguard(safeguards: Safeguards) -> Finding {
     Finding::warn("wireguard", "wireguard.enabled is not on", "turn it on unless you trust the nodes' network")
 }
 
+/// A cluster of one team needs none of this, so it fails only once it has a team's namespace.
+fn teams(teams: Option<&Teams>) -> Finding {
+    const SHOWN: usize = 5;
+    let some = |all: &[String], separator: &str| {
+        let more = if all.len() > SHOWN { format!("{separator}and {} more", all.len() - SHOWN) } else { String::new() };
+        format!("{}{more}", all[..all.len().min(SHOWN)].join(separator))
+    };
+    let Some(teams) = teams else { return Finding::warn("teams", format!("not checked: {TOO_OLD}"), ASK_AS_ADMIN) };
+    let (problem, remedy) = if !teams.isolation {
+        let problem = "a user of one namespace can take another's host names and ports".to_owned();
+        (problem, "add NamespaceIsolation to admission.enable; see docs/operate/teams.md")
+    } else if !teams.problems.is_empty() {
+        (
+            some(&teams.problems, "; "),
+            "`barque cluster team create NAME --existing`, or list a shared host in each namespace",
+        )
+    } else if !teams.open.is_empty() {
+        let problem = format!("people have roles in namespaces that are no team's: {}", some(&teams.open, ", "));
+        return Finding::warn("teams", problem, "`barque cluster team create NAME --existing`");
+    } else {
+        return Finding::ok("teams", format!("namespaces are isolated, and {} belong to teams", teams.count));
+    };
+    if teams.count > 0 { Finding::fail("teams", problem, remedy) } else { Finding::warn("teams", problem, remedy) }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -196,7 +224,10 @@ mod tests {
         let mut health = Health::default();
         health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
         health.summary.insert(Area::VolumeBackups, "well".to_owned());
+        let mut teams = Teams::default();
+        teams.isolation = true;
         Facts {
+            teams: Some(teams),
             status: serde_json::from_value(status).unwrap(),
             health: Some(health),
             survives: true,
@@ -257,6 +288,22 @@ mod tests {
         expect("warn auth", |it| it.safeguards.as_mut().unwrap().static_tokens = true);
         expect("warn admission", |it| it.safeguards.as_mut().unwrap().pod_security = false);
         expect("warn wireguard", |it| it.safeguards.as_mut().unwrap().pod_encryption = false);
+    }
+
+    #[test]
+    fn isolation_is_required_once_there_are_teams() {
+        for (count, level) in [(0, "warn teams"), (1, "fail teams")] {
+            let changes: [fn(&mut Teams); 2] =
+                [|it| it.isolation = false, |it| it.problems.push("no quota".to_owned())];
+            for change in changes {
+                expect(level, |it| {
+                    it.teams.as_mut().unwrap().count = count;
+                    change(it.teams.as_mut().unwrap());
+                });
+            }
+        }
+        expect("warn teams", |it| it.teams.as_mut().unwrap().open.push("shop".to_owned()));
+        expect("warn teams", |it| it.teams = None);
     }
 
     #[test]

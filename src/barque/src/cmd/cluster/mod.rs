@@ -14,6 +14,7 @@ mod operations;
 mod revoke;
 mod rotate;
 mod survive;
+mod team;
 mod top;
 mod ttl;
 mod upgrade;
@@ -29,6 +30,7 @@ use crate::cmd::cluster::config::ConfigAction;
 use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
 use crate::cmd::cluster::revoke::RevocationAction;
+use crate::cmd::cluster::team::TeamAction;
 use crate::cmd::cluster::top::TopArgs;
 use crate::cmd::cluster::upgrade::UpgradeArgs;
 use crate::cmd::output::Output;
@@ -64,6 +66,9 @@ pub enum ClusterAction {
     /// Grant, list and revoke the access of people.
     #[command(subcommand)]
     Access(AccessAction),
+    /// Give a team a namespace of its own.
+    #[command(subcommand)]
+    Team(TeamAction),
     /// Upgrade all masters and agents, one at a time.
     Upgrade(UpgradeArgs),
     /// Show and change the settings that all masters share.
@@ -88,6 +93,7 @@ pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<
         ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
         ClusterAction::Access(action) => access::run(remote, action, output).await,
+        ClusterAction::Team(action) => Ok(team::run(remote, action, output).await?),
         ClusterAction::Upgrade(args) => Ok(upgrade::run(args, remote, output).await?),
         ClusterAction::Config(action) => config::run(remote, action, output).await,
         ClusterAction::Members(action) => members::run(remote, action, output).await,

@@ -41,7 +41,7 @@ const TEMPLATES: &[(&str, &[&str])] = &[
 ];
 
 /// Where objects of a kind have the template of the Pods that they make.
-fn template_of(storage: &str) -> Option<&'static [&'static str]> {
+pub(super) fn template_of(storage: &str) -> Option<&'static [&'static str]> {
     TEMPLATES.iter().find(|(kind, _)| *kind == storage).map(|(_, path)| *path)
 }
 

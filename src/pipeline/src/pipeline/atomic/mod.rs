@@ -9,6 +9,7 @@
 //! The same transaction can record a [release](super::releases), prune, or roll back.
 
 mod action;
+mod delegated;
 mod hold;
 mod order;
 mod ownership;
@@ -17,6 +18,7 @@ mod resolve;
 mod rollback;
 mod sparing;
 mod stage;
+mod trails;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +34,7 @@ pub(super) use hold::DelayBudget;
 pub use recording::{Intent, Recorded};
 pub use resolve::{Address, resolve};
 pub(crate) use stage::uncommitted;
+pub use trails::Trails;
 
 use super::execute::{Attempts, Plan, Planned, fenced, remaining};
 use super::patch::{Manner, read_intent};

@@ -12,10 +12,11 @@ use super::ownership::{Handover, Touched};
 use super::stage::Stage;
 use super::{Change, Item, MAX_STORED_BYTES, addresses};
 use crate::admission::NAMESPACES;
+use crate::auth::proof::Proof;
 use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
 use crate::pipeline::releases::identity::{Asked, Identity, identify};
 use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
-use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, revert};
+use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, retention, revert};
 use crate::pipeline::{Pipeline, RequestContext};
 
 /// Objects that a release remembers, including those that are left for pruning.
@@ -50,6 +51,8 @@ pub struct Intent {
     pub(super) is_removal: bool,
     /// The revision's first message.
     pub(super) message: String,
+    /// Of the request's credential.
+    pub(super) proof: Option<Proof>,
 }
 
 /// What only a rollback records.
@@ -83,6 +86,12 @@ impl Intent {
             waits,
             ..Self::default()
         }
+    }
+
+    /// The same for a request with this credential, which an automatic rollback checks again.
+    #[must_use]
+    pub fn proven_by(self, proof: Proof) -> Self {
+        Self { proof: Some(proof), ..self }
     }
 
     /// Leaves an object alone without an item.
@@ -237,7 +246,7 @@ impl Pipeline {
             message: intent.message.clone(),
             revision: newest + 1,
             created: self.world.now().as_second(),
-            user: Applier::from(&*request.user),
+            user: Applier::new(&request.user, intent.proof.as_ref().filter(|_| intent.policy.rollback)),
             policy: intent.policy,
             phase: Phase::Progressing,
             undoes: intent.undoing.as_ref().map(|_| newest),
@@ -247,7 +256,23 @@ impl Pipeline {
             kept: intent.kept.iter().cloned().chain(kept).take(MAX_KEPT).collect(),
             pruned: items.iter().filter(|item| item.is_pruned()).filter(is_deleted).map(Item::display).collect(),
         };
+        if head.is_none() && self.isolates_namespaces() && !self.may_begin(&request.user, &release).await {
+            let why = format!(
+                "none of the objects is in namespace {:?}, where this user cannot create ConfigMaps",
+                intent.namespace
+            );
+            return intent.unrecorded(StatusError::new(Reason::Forbidden, why));
+        }
+        let end = release.created.saturating_add_unsigned(intent.policy.timeout_seconds + intent.policy.stable_seconds);
         let mut recorded = stage_revision(intent, head, release, &contents, stage)?;
+        if intent.policy.rollback
+            && self.isolates_namespaces()
+            && intent.proof.as_ref().is_some_and(|it| it.expires_before(end))
+        {
+            recorded
+                .warnings
+                .push("your credential expires before the timeout; a failure after that is not rolled back".to_owned());
+        }
         if recorded.created {
             handover.stage(stage);
             recorded.warnings.extend(handover.warnings);
@@ -343,17 +368,32 @@ fn stage_revision(
     if used > MAX_STORED_BYTES && intent.undoing.is_none() {
         return intent.unrecorded(too_large("the release's records"));
     }
-    if !contents.is_empty() {
-        let op = release.put_contents(contents);
-        if used + size(&op) <= MAX_STORED_BYTES {
-            ops.push(op);
-        } else if intent.policy.rollback {
-            return Err(too_large("the copies for a rollback"));
-        } else {
-            release.restorable = false;
-            warnings.push(format!("revision {} is too large to be rolled back", release.revision));
-        }
+    let make_room = |ops: &[Op], release: &Release, copies: Option<&Op>| {
+        let mut after = Snapshot::clone(&stage.base);
+        ops.iter().chain(copies).chain([&release.put()]).for_each(|op| after.stage(op));
+        retention::make_room(&after, &release.namespace_uid)
+    };
+    let mut copies = (!contents.is_empty()).then(|| release.put_contents(contents));
+    let is_too_large = copies.as_ref().is_some_and(|op| used + size(op) > MAX_STORED_BYTES);
+    if is_too_large && intent.policy.rollback {
+        return Err(too_large("the copies for a rollback"));
     }
+    let mut room = make_room(&ops, &release, copies.as_ref());
+    if copies.is_some() && !intent.policy.rollback && (is_too_large || room.is_full) {
+        (copies, release.restorable) = (None, false);
+        warnings.push(format!("revision {} is too large to be rolled back", release.revision));
+        room = make_room(&ops, &release, None);
+    }
+    // Neither adds a release, and both are the way to get room.
+    if room.is_full && intent.undoing.is_none() && !intent.is_removal {
+        let (namespace, bounds) = (&release.namespace, retention::bounds());
+        let why = format!(
+            "the history of namespace {namespace:?} is full ({bounds}); wait for its rollouts to end, or remove releases"
+        );
+        return intent.unrecorded(StatusError::new(Reason::Forbidden, why));
+    }
+    ops.extend(copies);
+    ops.extend(room.expired.into_iter().map(Op::Delete));
     // Last, where `Pipeline::recorded` looks for it.
     ops.push(release.put());
     stage.preconditions.extend(preconditions);

@@ -12,7 +12,7 @@ use super::recording::{Intent, Undoing, forbidden};
 use super::{Item, Outcome};
 use crate::pipeline::releases::protect::{Protected, is_lasting};
 use crate::pipeline::releases::{self, Changed, Health, Member, Phase, Policy, Release, health};
-use crate::pipeline::{Permission, Pipeline, RequestContext, judge};
+use crate::pipeline::{Pipeline, RequestContext};
 
 impl Pipeline {
     /// The items that undo the revisions after `to`, up to `latest`. [`Pipeline::apply_release`]
@@ -103,38 +103,6 @@ impl Pipeline {
         Ok(items)
     }
 
-    /// Rolls a release back for the leader, with the rights of the request's user. What that user may
-    /// not delete stays, so that the rest is still restored. Returns the objects that were kept.
-    pub async fn roll_back(
-        &self,
-        request: &RequestContext,
-        head: &Release,
-        to: u64,
-        reason: &str,
-    ) -> Result<Vec<String>, StatusError> {
-        let (all, mut intent) =
-            self.prepare_rollback(request, &head.namespace, &head.name, head.revision, to, reason).await?;
-        let mut items = Vec::with_capacity(all.len());
-        for mut item in all {
-            let asked = item.address.clone()?.attributes;
-            let decision = self.decide_fully(&request.user, &asked).await;
-            match judge(&request.user, &asked, decision) {
-                Ok(()) => {
-                    item.context.permission = Some(Permission { user: Arc::clone(&request.user), asked });
-                    items.push(item);
-                }
-                Err(_) if item.deletes() => {
-                    intent.kept.push(format!("{}: the applier may not delete it", item.display()));
-                    intent.held.push(item.address?.key);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        let (outcome, recorded) = self.apply_release(request, &mut items, Some(&intent)).await?;
-        first_error(&outcome, &items)?;
-        Ok(recorded.release.map(|release| release.kept).unwrap_or_default())
-    }
-
     /// Replaces a workload's Pod template and returns the workload; `None` if that would overwrite a change
     /// since this version. Who owns which field stays as it is, so the next apply meets no conflict.
     pub async fn restore_template(
@@ -158,8 +126,8 @@ impl Pipeline {
             ..Changed::default()
         };
         let mut items: Vec<Item> = self.item_for(request, &member, Action::Undo(vec![step])).into_iter().collect();
-        let outcome = self.apply_atomically(request, &mut items).await?;
-        first_error(&outcome, &items)?;
+        let origin = self.leaders_request(request, String::new());
+        let (outcome, _) = self.apply_audited(request, &origin, &mut items, None).await?;
         let Outcome::Applied(results) = outcome else { return Ok(None) };
         Ok(results.into_iter().find_map(|applied| applied.record).map(|record| record.object_once()))
     }
@@ -190,14 +158,4 @@ fn former_members(head: &Release, changes: &BTreeMap<Key, Vec<Changed>>) -> Vec<
     let untouched = head.objects.iter().filter(|member| !changes.contains_key(&member.key()));
     let restored = changes.values().filter_map(|steps| steps.last()).filter(|oldest| oldest.before.is_some());
     untouched.chain(restored.map(|oldest| &oldest.member)).cloned().collect()
-}
-
-fn first_error(outcome: &Outcome, items: &[Item]) -> Result<(), StatusError> {
-    let rejected = items.iter().find_map(|item| Some((item, item.error()?)));
-    match (outcome, rejected) {
-        (Outcome::Rejected, Some((item, error))) => {
-            Err(StatusError::new(error.reason, format!("{}: {}", item.display(), error.message)))
-        }
-        _ => Ok(()),
-    }
 }

@@ -1,10 +1,21 @@
 //! Who may see or continue a release. It has no permissions of its own: those on its objects count.
 
-use super::record::Release;
+use super::record::{Member, Release};
+use crate::admission::NAMESPACES;
 use crate::auth::{Decision, User};
 use crate::pipeline::{Pipeline, attributes};
 
 impl Pipeline {
+    /// Whether a user may begin a release in its namespace, whose history it then fills.
+    pub(in crate::pipeline) async fn may_begin(&self, user: &User, release: &Release) -> bool {
+        let is_home = |it: &Member| {
+            it.namespace == release.namespace || (it.storage == NAMESPACES && it.name == release.namespace)
+        };
+        let Ok(target) = self.target("configmaps", &release.namespace, "") else { return false };
+        release.objects.iter().any(is_home)
+            || self.decide_fully(user, &attributes("create", &target, "")).await == Decision::Allow
+    }
+
     /// Whether a user may do `verb` to every object that a revision applied. Kinds that are no longer
     /// served are left out. A revision without objects counts as a ConfigMap in its namespace, except
     /// for its applier.

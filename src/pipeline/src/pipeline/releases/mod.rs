@@ -10,7 +10,7 @@ pub(super) mod identity;
 pub(super) mod needs;
 pub(super) mod protect;
 mod record;
-mod retention;
+pub(super) mod retention;
 pub(super) mod revert;
 mod watcher;
 

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Key, ObjectName, Op, Record, Snapshot};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::admission::NAMESPACES;
 use crate::auth::User;
+use crate::auth::proof::Proof;
 
 const REVISIONS: Table<Release> = Table::new(registry::RELEASES);
 const CHANGES: Table<Vec<Changed>> = Table::new(registry::RELEASE_CONTENTS);
@@ -21,6 +22,8 @@ const CHANGES: Table<Vec<Changed>> = Table::new(registry::RELEASE_CONTENTS);
 pub const RELEASES: &str = REVISIONS.resource();
 /// The internal resource that holds a list of [`Changed`] under the name of its [`Release`].
 pub const CONTENTS: &str = CHANGES.resource();
+/// The key of an applier's [`Proof`].
+const PROOF: &str = "barque.dev/proof";
 
 /// One revision of a release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -83,8 +86,23 @@ impl From<&User> for Applier {
 
 impl From<&Applier> for User {
     fn from(applier: &Applier) -> Self {
-        let Applier { name, uid, groups, extra } = applier.clone();
+        let Applier { name, uid, groups, mut extra } = applier.clone();
+        extra.remove(PROOF);
         Self { name, uid, groups, extra }
+    }
+}
+
+impl Applier {
+    /// A user who has shown this credential. It goes into [`Applier::extra`], which earlier versions pass on unread.
+    pub(in crate::pipeline) fn new(user: &User, proof: Option<&Proof>) -> Self {
+        let mut applier = Self::from(user);
+        applier.extra.remove(PROOF);
+        applier.extra.extend(proof.map(|proof| (PROOF.to_owned(), vec![json!(proof).to_string()])));
+        applier
+    }
+
+    pub(in crate::pipeline) fn proof(&self) -> Result<Option<Proof>, serde_json::Error> {
+        self.extra.get(PROOF).map(|texts| serde_json::from_str(&texts.concat())).transpose()
     }
 }
 
@@ -220,8 +238,12 @@ pub(super) fn identity(record: &Record) -> (&str, &str) {
 fn stored(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Arc<Record>> {
     let Some(uid) = snapshot.find(NAMESPACES, "", namespace).map(|record| record.uid()) else { return Vec::new() };
     let prefix = name.map_or_else(|| format!("{uid}."), |name| format!("{uid}.{name}."));
-    let following = snapshot.list_after(RELEASES, None, Some(&ObjectName::new("", prefix.as_str())));
-    following.take_while(|record| record.key().object.name.starts_with(&prefix)).cloned().collect()
+    with_prefix(snapshot, &prefix)
+}
+
+pub(super) fn with_prefix(snapshot: &Snapshot, prefix: &str) -> Vec<Arc<Record>> {
+    let following = snapshot.list_after(RELEASES, None, Some(&ObjectName::new("", prefix)));
+    following.take_while(|record| record.key().object.name.starts_with(prefix)).cloned().collect()
 }
 
 /// The revisions of one release or of all in a namespace, by name and then ascending.

@@ -58,15 +58,35 @@ pub struct GrantArgs {
     force: bool,
 }
 
+impl GrantArgs {
+    /// For a user who is named like the namespace.
+    pub fn in_own_namespace(name: &str, role: RoleName, ttl: u64, to: Option<PathBuf>) -> Self {
+        Self {
+            name: name.to_owned(),
+            role,
+            namespace: Some(name.to_owned()),
+            cluster_wide: false,
+            ttl,
+            to,
+            force: false,
+        }
+    }
+
+    /// Finds a bad path before anything changes, and leaves no file that would block another run.
+    pub fn check_file(&self) -> Result<PathBuf, AccessError> {
+        let file = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{}.kubeconfig", self.name)));
+        create_empty(&file)?;
+        files::remove(&file)?;
+        Ok(file)
+    }
+}
+
 /// Runs the command.
 pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, output: Output) -> Result<(), AccessError> {
-    let GrantArgs { name, role, namespace, cluster_wide, ttl, to, force } = args;
+    let file = args.check_file()?;
+    let GrantArgs { name, role, namespace, cluster_wide, ttl, force, .. } = args;
     debug_assert_eq!(cluster_wide, namespace.is_none(), "clap requires exactly one");
     let namespace = namespace.as_deref();
-    let file = to.unwrap_or_else(|| PathBuf::from(format!("{name}.kubeconfig")));
-    // Finds a bad path before anything changes, and leaves no file that would block another run.
-    create_empty(&file)?;
-    files::remove(&file)?;
     let template = Template::of(connection).map_err(RemoteError::from)?;
 
     let inventory = api::inventory(remote).await?;

@@ -8,9 +8,9 @@
 //! - The record is a ConfigMap in `kube-system` that keeps the certificate for
 //!   revocation. The binding cannot keep it: a namespace's admin may edit that.
 
-mod api;
-mod grant;
-mod input;
+pub(super) mod api;
+pub(super) mod grant;
+pub(super) mod input;
 mod inventory;
 
 use std::error::Error;
@@ -70,7 +70,7 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
     if grants.is_empty() && untrusted.is_empty() {
         return Err(AccessError::NoGrant(name.to_owned()));
     }
-    // Expired ones too: a connection outlives its certificate.
+    // Expired ones too: on a master of 0.2.0, a connection outlives its certificate.
     for grant in &grants {
         remote.call(AddRevocation { body: Revoke::Certificate { certificate: grant.certificate.clone() } }).await?;
     }

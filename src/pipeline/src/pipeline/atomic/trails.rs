@@ -7,30 +7,29 @@ use std::sync::Arc;
 use barque_api::world::World;
 use serde_json::Value;
 
-use super::Caller;
-use crate::audit::{self, Stage, Trail};
+use super::Item;
+use crate::audit::{self, Audit, Stage, Trail};
 use crate::auth::Attributes;
-use crate::http::{Api, record};
-use crate::pipeline::atomic::Item;
 
 /// The unfinished trails, by the index of their item.
-pub(super) struct Trails {
+pub struct Trails {
     open: Vec<Option<Arc<Trail>>>,
     world: World,
 }
 
 impl Trails {
-    pub(super) async fn begin(api: &Api, caller: &Caller, items: &[Item]) -> Self {
+    /// Records that the items of a request were received.
+    pub async fn begin(log: Option<&Audit>, world: &World, request: &audit::Request, items: &[Item]) -> Self {
         let begin = |item: &Item| {
-            let (log, asked) = (api.audit.as_ref()?, &item.address.as_ref().ok()?.attributes);
+            let (log, asked) = (log?, &item.address.as_ref().ok()?.attributes);
             let (attributes, version) = (Attributes::clone(asked), asked.version.clone());
-            let trail = log.trail(audit::Request { attributes, version, ..caller.request.clone() })?;
+            let trail = log.trail(audit::Request { attributes, version, ..request.clone() })?;
             if trail.wants_body() && !item.deletes() {
                 trail.body(item.document.clone());
             }
             Some(trail)
         };
-        let trails = Self { open: items.iter().map(begin).collect(), world: api.pipeline.world().clone() };
+        let trails = Self { open: items.iter().map(begin).collect(), world: world.clone() };
         for trail in &trails.open {
             let Some(trail) = trail else { continue };
             trail.stage(Stage::RequestReceived, trail.received(), None).await;
@@ -38,11 +37,13 @@ impl Trails {
         trails
     }
 
-    pub(super) fn get(&self, index: usize) -> Option<Arc<Trail>> {
+    /// An item's trail, if the policy records it.
+    pub fn get(&self, index: usize) -> Option<Arc<Trail>> {
         self.open[index].clone()
     }
 
-    pub(super) async fn finish(&mut self, index: usize, item: &Item, code: u16, response: Option<&Value>) {
+    /// Records how an item has ended.
+    pub async fn finish(&mut self, index: usize, item: &Item, code: u16, response: Option<&Value>) {
         let Some(trail) = self.get(index) else { return };
         for (key, value) in &item.report.annotations {
             trail.annotate(key, value.clone());
@@ -59,7 +60,7 @@ impl Drop for Trails {
         if !open.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (now, error) = (self.world.now(), record::gave_up());
+            let (now, error) = (self.world.now(), audit::gave_up());
             runtime.spawn(async move {
                 for trail in open {
                     trail.stage(Stage::ResponseComplete, now, Some((error.code(), Some(error.to_value())))).await;

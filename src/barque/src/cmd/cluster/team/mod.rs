@@ -1,0 +1,231 @@
+//! `barque cluster team`: namespaces for people who do not administer the cluster. The commands write ordinary
+//! objects with the caller's own rights.
+
+mod manifests;
+
+use std::path::PathBuf;
+
+use barque_admin::call::CallError;
+use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::GetSurvival;
+use barque_admin::routes::releases::Apply;
+use barque_api::quantity::Quantity;
+use barque_teams::rights::Right;
+use barque_teams::{PLUGIN, hosts, review};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use self::manifests::Team;
+use super::access::api::{self, AccessError, RBAC};
+use super::access::grant::{self, GrantArgs};
+use super::access::input::{self, RoleName};
+use crate::cmd::output::Output;
+
+const FIELD_MANAGER: &str = "barque-team";
+
+/// What `barque cluster team` does.
+#[derive(Debug, Subcommand)]
+pub enum TeamAction {
+    /// Create a namespace with a quota, default limits, Pod Security, a NetworkPolicy, host names and a kubeconfig.
+    Create(Box<CreateArgs>),
+    /// Let all who can write to a namespace use what reaches beyond it.
+    Allow(RightsArgs),
+    /// Take such rights back. What already uses them stays.
+    Deny(RightsArgs),
+}
+
+/// Options of `barque cluster team create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// The name of the namespace, and of the kubeconfig's user.
+    #[arg(value_parser = name)]
+    name: String,
+    /// The host names that it may route, publish and get certificates for, such as shop.example.com,*.shop.example.com.
+    #[arg(long, value_delimiter = ',', value_name = "HOST", value_parser = host)]
+    hosts: Vec<String>,
+    /// The CPUs that its Pods may request together.
+    #[arg(long, default_value = "4", value_parser = quantity)]
+    cpu: String,
+    /// The sum of its Pods' memory limits.
+    #[arg(long, default_value = "8Gi", value_parser = quantity)]
+    memory: String,
+    /// The sum of its claims' sizes.
+    #[arg(long, default_value = "50Gi", value_parser = quantity)]
+    storage: String,
+    /// How many LoadBalancer Services it may have.
+    #[arg(long, default_value_t = 0, value_name = "COUNT")]
+    load_balancers: u16,
+    /// The Pod Security level to enforce.
+    #[arg(long, default_value = "baseline", value_parser = ["baseline", "restricted"])]
+    pod_security: String,
+    /// The role of the kubeconfig.
+    #[arg(long, default_value = "edit", value_parser = ["edit", "admin"])]
+    role: String,
+    /// How long the kubeconfig is valid, from 10m to 365d.
+    #[arg(long, default_value = "30d", value_name = "DURATION", value_parser = input::ttl_seconds)]
+    ttl: u64,
+    /// The kubeconfig to create; without it, NAME.kubeconfig.
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// Make an existing namespace a team's, or replace a team's settings. Running applications get the NetworkPolicy at once.
+    #[arg(long)]
+    existing: bool,
+    /// Print the objects, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Options of `barque cluster team allow` and `deny`.
+#[derive(Debug, Args)]
+pub struct RightsArgs {
+    /// The namespace.
+    #[arg(value_parser = input::namespace)]
+    namespace: String,
+    /// The rights.
+    #[arg(required = true, value_parser = right())]
+    rights: Vec<Right>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum TeamError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error("the namespace {0} exists; pass --existing to apply these settings to it")]
+    Exists(String),
+    #[error(
+        "the masters would not keep teams apart; upgrade them, and add {PLUGIN} to admission.enable \
+         (see docs/operate/teams.md)"
+    )]
+    NoIsolation,
+    #[error(
+        "the namespace is ready, but has no kubeconfig; run `barque cluster access grant {name} --role {role} -n {name}`"
+    )]
+    NoKubeconfig {
+        name: String,
+        role: String,
+        #[source]
+        source: AccessError,
+    },
+}
+
+fn name(text: &str) -> Result<String, String> {
+    if text.starts_with("kube-") {
+        return Err("names that begin with kube- are the cluster's own".to_owned());
+    }
+    input::user(text)?;
+    input::namespace(text)
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let host = text.trim().to_ascii_lowercase();
+    if hosts::is_pattern(&host) { Ok(host) } else { Err("expected a host name, or a wildcard such as *.example.com") }
+}
+
+fn quantity(text: &str) -> Result<String, &'static str> {
+    let is_valid = Quantity::from_json(&json!(text)).is_ok_and(|quantity| quantity.signum() >= 0);
+    if is_valid { Ok(text.to_owned()) } else { Err("expected a quantity such as 2, 500m or 8Gi") }
+}
+
+fn right() -> impl TypedValueParser<Value = Right> {
+    let find = |name: String| Right::OF_NAMESPACE.into_iter().find(|right| right.resource() == name).ok_or("unknown");
+    PossibleValuesParser::new(Right::OF_NAMESPACE.map(Right::resource)).try_map(find)
+}
+
+/// Runs a command.
+pub async fn run(connection: RemoteArgs, action: TeamAction, output: Output) -> Result<(), TeamError> {
+    let remote = Remote::open(&connection)?;
+    match action {
+        TeamAction::Create(args) => create(&remote, &connection, *args, output).await,
+        TeamAction::Allow(args) => change_rights(&remote, &args, true, output).await,
+        TeamAction::Deny(args) => change_rights(&remote, &args, false, output).await,
+    }
+}
+
+/// All or nothing.
+async fn apply(remote: &Remote, objects: Vec<Value>) -> Result<(), CallError> {
+    let options = [("fieldManager", FIELD_MANAGER), ("force", "true")].map(|(name, value)| (name.into(), value.into()));
+    let body = json!({"apiVersion": "v1", "kind": "List", "items": objects});
+    for warning in
+        remote.call(Apply { options: options.into(), body }).await?.body.items.iter().flat_map(|it| &it.warnings)
+    {
+        barque_process::errln!("Warning: {warning}");
+    }
+    Ok(())
+}
+
+async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, output: Output) -> Result<(), TeamError> {
+    let CreateArgs {
+        name,
+        hosts,
+        cpu,
+        memory,
+        storage,
+        load_balancers,
+        pod_security,
+        role,
+        ttl,
+        to,
+        existing,
+        dry_run,
+    } = args;
+    let summary = format!(
+        "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, Pod Security {pod_security}, hosts: {}",
+        if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
+    );
+    let objects = Team { name: &name, hosts, cpu, memory, storage, load_balancers, pod_security }.objects();
+    if dry_run {
+        let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
+        output
+            .print(&json!({"apiVersion": "v1", "kind": "List", "items": objects}), documents.join("---\n").trim_end());
+        return Ok(());
+    }
+    if !remote.call(GetSurvival {}).await?.body.teams.is_some_and(|teams| teams.isolation) {
+        return Err(TeamError::NoIsolation);
+    }
+    let found = api::find(remote, &format!("/api/v1/namespaces/{name}")).await?;
+    if found.is_some() && !existing {
+        return Err(TeamError::Exists(name));
+    }
+    // A team that only gets other settings has its kubeconfigs.
+    if to.is_none() && found.is_some_and(|namespace| namespace["metadata"]["labels"].get(review::LABEL).is_some()) {
+        apply(remote, objects).await?;
+        output.print(&json!({"name": name, "namespace": name}), summary);
+        return Ok(());
+    }
+    let role_name = RoleName { kind: Some("ClusterRole"), name: role.clone() };
+    let grant = GrantArgs::in_own_namespace(&name, role_name, ttl, to);
+    grant.check_file()?;
+    apply(remote, objects).await?;
+    output.note(summary);
+    grant::run(remote, connection, grant, output).await.map_err(|source| TeamError::NoKubeconfig { name, role, source })
+}
+
+async fn change_rights(remote: &Remote, args: &RightsArgs, is_allowed: bool, output: Output) -> Result<(), TeamError> {
+    let RightsArgs { namespace, rights } = args;
+    if api::find(remote, &format!("/api/v1/namespaces/{namespace}")).await?.is_none() {
+        return Err(AccessError::NoNamespace(namespace.clone()).into());
+    }
+    if is_allowed {
+        apply(remote, rights.iter().flat_map(|right| manifests::grant(namespace, *right)).collect()).await?;
+    } else {
+        for right in rights {
+            for resource in ["rolebindings", "roles"] {
+                api::delete(
+                    remote,
+                    &format!("{RBAC}/namespaces/{namespace}/{resource}"),
+                    &manifests::grant_name(*right),
+                )
+                .await?;
+            }
+        }
+    }
+    let names: Vec<&str> = rights.iter().map(|right| right.resource()).collect();
+    let text = format!("namespace {namespace} may {}use {}", if is_allowed { "" } else { "not " }, names.join(", "));
+    output.print(&json!({"namespace": namespace, "rights": names, "allowed": is_allowed}), text);
+    Ok(())
+}

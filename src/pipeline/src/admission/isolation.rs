@@ -1,0 +1,123 @@
+//! `NamespaceIsolation`: applies the rules of [`barque_teams`] to what users write.
+
+use std::fmt::Display;
+use std::sync::{Arc, OnceLock};
+
+use barque_api::{Object, StatusError};
+use barque_store::Revision;
+use barque_store::tables::{Table, registry};
+use barque_teams::ports::Wanted;
+use barque_teams::rights::{self, GROUP, Right, VERB};
+use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits};
+
+use super::pod_security::template_of;
+use super::{PODS, forbidden};
+use crate::auth::{Attributes, Authorizer, Decision};
+use crate::request::{Admission, AdmissionRequest, Admitted};
+
+/// Its one record changes whenever a name or an address is taken. Of two writes that have both seen a name free,
+/// the second is therefore planned again.
+const TAKEN: Table<u64> = Table::new(registry::NAMES_TAKEN);
+const LAST: &str = "last";
+
+/// Tells the cluster's own names and ports, once the master knows them.
+pub(crate) type Reservations = OnceLock<Box<dyn Fn() -> Reserved + Send + Sync>>;
+
+/// The authorizer's question about a right. Without a namespace it is about the whole cluster.
+pub(crate) fn question(right: Right, namespace: &str) -> Attributes {
+    let (verb, group, resource) = (VERB.to_owned(), GROUP.to_owned(), right.resource().to_owned());
+    Attributes { verb, group, resource, namespace: namespace.to_owned(), ..Attributes::default() }
+}
+
+pub(super) struct NamespaceIsolation {
+    pub authorizer: Arc<dyn Authorizer>,
+    pub reservations: Arc<Reservations>,
+}
+
+/// Where an object has its Pod; a Pod is its own.
+fn pod_path(storage: &str) -> Option<&'static [&'static str]> {
+    if storage == PODS { Some(&[]) } else { template_of(storage) }
+}
+
+fn check_namespace(request: &AdmissionRequest<'_>, namespace: &Object) -> Result<(), StatusError> {
+    let problem = |namespace: &Object| {
+        let host =
+            hosts::invalid(namespace).map(|it| format!("{it:?} in {} is no host name or wildcard", hosts::ANNOTATION));
+        host.or_else(|| limits::invalid(namespace).map(|key| format!("the annotation {key} must be a number")))
+    };
+    // One from before the rules must not keep the namespace from being deleted.
+    let new = problem(namespace).filter(|new| request.old.and_then(problem).as_ref() != Some(new));
+    new.map_or(Ok(()), |why| Err(StatusError::bad_request(why)))
+}
+
+impl NamespaceIsolation {
+    fn has(&self, request: &AdmissionRequest<'_>, right: Right) -> bool {
+        let asked = question(right, &request.target.namespace);
+        self.authorizer.authorize(&request.context.user, &asked, request.snapshot) == Decision::Allow
+    }
+
+    fn reserved(&self) -> Reserved {
+        self.reservations.get().map(|reserved| reserved()).unwrap_or_default()
+    }
+}
+
+impl Admission for NamespaceIsolation {
+    fn name(&self) -> &'static str {
+        PLUGIN
+    }
+
+    /// Controllers only copy templates that were admitted.
+    fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
+        let storage = &*request.target.resource.storage;
+        let is_checked = matches!(storage, NAMESPACES | SERVICES | INGRESSES) || pod_path(storage).is_some();
+        // A status can bring annotations along.
+        let is_whole = matches!(request.subresource, "" | "status");
+        !request.context.trusted && request.operation.is_write() && is_whole && is_checked
+    }
+
+    fn validate(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {
+        let (storage, namespace) = (&*request.target.resource.storage, request.target.namespace.as_str());
+        let (old, snapshot) = (request.old, request.snapshot);
+        let refuse = |why: &dyn Display| forbidden(request, object, why);
+        let (needed, ports) = match (storage, pod_path(storage)) {
+            (NAMESPACES, _) => return check_namespace(request, object).map(|()| Admitted::default()),
+            (_, Some(path)) => (rights::for_pod(object, old, path), Wanted::by_pod(object, old, path)),
+            (SERVICES, _) => {
+                let needed = rights::adds_external_ip(object, old).then_some((Right::ExternalIps, "an external IP"));
+                (needed.into_iter().collect(), Wanted::by_service(object, old))
+            }
+            _ => (Vec::new(), Wanted::default()),
+        };
+        if let Some((right, what)) = needed.into_iter().find(|(right, _)| !self.has(request, *right)) {
+            let right = right.resource();
+            return Err(refuse(&format_args!(
+                "{what} reaches beyond the namespace, and needs the right to {VERB} {right}.{GROUP}; \
+                 an administrator grants it with `barque cluster team allow {namespace} {right}`"
+            )));
+        }
+        let takes_names = matches!(storage, SERVICES | INGRESSES) && hosts::grows(object, old);
+        let needs_plain_paths = storage == INGRESSES && old.is_none_or(|old| hosts::check_paths(old).is_ok());
+        let paths = if needs_plain_paths { hosts::check_paths(object) } else { Ok(()) };
+        if !takes_names && ports.is_empty() && paths.is_ok() {
+            return Ok(Admitted::default());
+        }
+        let (reserved, is_bound) = (self.reserved(), !self.has(request, Right::AnyAddress));
+        if !ports.is_empty() {
+            ports.check_own(snapshot, &reserved).map_err(|why| refuse(&why))?;
+        }
+        if is_bound {
+            paths.map_err(|why| refuse(&why))?;
+            ports.check_foreign(snapshot, &reserved, namespace).map_err(|why| refuse(&why))?;
+            if takes_names {
+                hosts::check(snapshot, &reserved, storage, object).map_err(|why| refuse(&why))?;
+            }
+        }
+        let mut admitted = Admitted::default();
+        if takes_names || ports.is_exclusive() {
+            let Revision(seen) = snapshot.revision();
+            admitted.conditions.extend(is_bound.then(|| TAKEN.unchanged(snapshot, LAST)));
+            admitted.ops.push(TAKEN.put(LAST, &seen));
+        }
+        Ok(admitted)
+    }
+}
