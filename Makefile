@@ -104,7 +104,8 @@ install: packages ## Build and install the release binary (PREFIX=/usr/local)
 	$(call compile,--bin barque)
 	$(SUDO) install -D -m 755 $(BARQUE) $(DESTDIR)$(PREFIX)/bin/barque
 
-dist: packages ## Build the release tarball and .deb, with checksums (DIST=dist; see docs/internals/packaging.md)
+dist: packages ## Build the release tarball, .deb and .rpm, with checksums (DIST=dist; see docs/internals/packaging.md)
+	@$(call need,rpm)
 	$(call compile,--bin barque)
 	cluster-configs/packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
 

@@ -30,9 +30,9 @@ jobs:
             sh -ec 'git config --global safe.directory /src; make dist'
       - name: Install the package and start a cluster on each distribution
         run: |
-          for image in debian:12 debian:stable ubuntu:22.04 ubuntu:24.04 ubuntu:latest; do
+          for image in debian:12 debian:stable ubuntu:22.04 ubuntu:24.04 ubuntu:latest almalinux:9; do
             docker run --rm --init -e COMMIT="${GITHUB_SHA::12}" -v "$PWD/dist:/dist:ro" "$image" sh -ec '
-              dpkg -i /dist/*.deb
+              if command -v dpkg; then dpkg -i /dist/*.deb; else rpm -i /dist/*.rpm; fi
               barque --version | grep -F "($COMMIT)"
               barque dev --dir /tmp/cluster --agents 0 --simulated-nodes 1 --run "barque cluster status"'
           done

@@ -1,5 +1,7 @@
 //! Sets `BARQUE_VERSION` to the package version and the commit. Only this crate is
 //! rebuilt for it, and only when `HEAD` moves. `BARQUE_COMMIT` overrides the commit.
+//!
+//! Also links libstdc++ statically, so that the binary starts on distributions with an older one.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,11 +14,35 @@ fn main() {
     let given = std::env::var("BARQUE_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(head).or_else(cargo_checkout).unwrap_or_else(|| "unknown commit".to_owned());
     println!("cargo::rustc-env=BARQUE_VERSION={} ({commit})", env!("CARGO_PKG_VERSION"));
+    if link_static_libstdcxx().is_none() {
+        println!("cargo::warning=linking libstdc++ dynamically: static linking needs a C compiler with libstdc++.a");
+    }
+}
+
+/// librocksdb-sys passes `-lstdc++`, on which `-static-libstdc++` has no effect. A linker script
+/// of that name, earlier in the search path than the shared library, selects the archive.
+fn link_static_libstdcxx() -> Option<()> {
+    println!("cargo::rerun-if-changed=arc4random.c");
+    let is_native = std::env::var("HOST") == std::env::var("TARGET");
+    let compiler = std::env::var("RUSTC_LINKER").ok().or_else(|| is_native.then(|| "cc".to_owned()))?;
+    // The compiler prints the bare name of a file that it does not find.
+    let archive = run(&compiler, &["-print-file-name=libstdc++.a"]).filter(|path| Path::new(path).is_absolute())?;
+    println!("cargo::rerun-if-changed={archive}");
+    let out = std::env::var("OUT_DIR").expect("Cargo sets OUT_DIR");
+    run(&compiler, &["-c", "-O2", "-fPIC", "arc4random.c", "-o", &format!("{out}/arc4random.o")])?;
+    let script = format!("INPUT(arc4random.o \"{archive}\")\n");
+    std::fs::write(format!("{out}/libstdc++.a"), script).expect("OUT_DIR is writable");
+    println!("cargo::rustc-link-search=native={out}");
+    Some(())
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
+    run("git", arguments)
+}
+
+fn run(program: &str, arguments: &[&str]) -> Option<String> {
     #[expect(clippy::disallowed_methods, reason = "a build script does not link the runner")]
-    let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
+    let output = Command::new(program).args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }
 

@@ -3,7 +3,7 @@
 
 use barque_tests::hosts::{Hosts, NO_EVICTION, Plan, Role};
 use barque_tests::wait::DEADLINE;
-use barque_tests::{docker, eventually, process, workspace_root};
+use barque_tests::{docker, eventually, process, tools, workspace_root};
 use tokio::process::Command;
 
 /// A host shares `/usr` with this machine until it has an overlay.
@@ -11,10 +11,12 @@ const PRIVATE_USR: &str = "mkdir /run/upper /run/work
     mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr";
 /// Container images configure dpkg to drop manual pages.
 const INSTALL: &str = "dpkg --no-triggers --path-include='*' -i /run/dist/*.deb";
+/// The host's libraries are in no RPM database.
+const RPM: &str = "rpm --dbpath /run/rpmdb --nodeps --noplugins";
 
 #[tokio::test]
-async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
-    if !barque_prerequisites::check(process::on_path("dpkg-deb"), "dpkg") {
+async fn packages_run_a_pod_and_keep_data_on_removal() {
+    if !barque_prerequisites::check(process::on_path("dpkg-deb"), "dpkg") || !tools::RPM.available() {
         return;
     }
     let Some(hosts) = Hosts::with_systemd(Plan::new(&[Role::Spare])).await else { return };
@@ -30,6 +32,8 @@ async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
     sh(PRIVATE_USR).await;
     assert!(sh(INSTALL).await.contains("sudo barque install"));
     assert!(sh("dpkg-query -W -f '${Conffiles}' barque").await.contains("/etc/needrestart/conf.d/barque.conf"));
+    assert!(!sh("objdump -p /usr/bin/barque").await.contains("libstdc++"), "libstdc++ is linked statically");
+    assert!(!sh("objdump -T /usr/bin/barque").await.contains("arc4random"), "RHEL 9 has no arc4random");
     sh("tar -xzOf /run/dist/*.tar.gz --wildcards '*/bin/barque' | cmp - /usr/bin/barque").await;
     assert!(sh("zcat /usr/share/man/man1/barque-cluster-token-create.1.gz").await.contains("ttl"));
     sh("bash -ec '. /usr/share/bash-completion/completions/barque; complete -p barque'").await;
@@ -53,5 +57,14 @@ async fn the_deb_runs_a_pod_and_keeps_data_on_removal() {
     assert!(sh(INSTALL).await.contains("one machine at a time"));
     assert_eq!(sh(pids).await, before, "an upgrade restarts nothing");
     sh("dpkg --no-triggers --purge barque; test ! -e /usr/bin/barque; test -s /var/lib/barque/identity.json").await;
+    assert_eq!(sh(pids).await.trim(), "0 0");
+
+    sh(&format!("{RPM} --install /run/dist/*.rpm")).await;
+    sh("cmp /usr/lib/systemd/system/barque.service /run/systemd/system/barque.service").await;
+    sh("systemctl start barque").await;
+    let before = sh(pids).await;
+    assert!(sh(&format!("{RPM} --reinstall /run/dist/*.rpm")).await.contains("one machine at a time"));
+    assert_eq!(sh(pids).await, before, "an upgrade restarts nothing");
+    sh(&format!("{RPM} --erase barque; test ! -e /usr/bin/barque; test -s /var/lib/barque/identity.json")).await;
     assert_eq!(sh(pids).await.trim(), "0 0");
 }
