@@ -23,6 +23,8 @@ const WRITE_EXCLUSIVE: &str = "--prout-type=1";
 const ILLEGAL_REQUEST: i32 = 5;
 const UNIT_ATTENTION: i32 = 6;
 const INVALID_OPERATION: i32 = 9;
+/// An illegal request that version 1.48 tells apart, and 1.46 does not.
+const INVALID_PARAMETER: i32 = 19;
 const CONFLICT: i32 = 24;
 /// A target reports each change since a session's last command by failing one command.
 const MAX_UNIT_ATTENTIONS: u32 = 8;
@@ -197,7 +199,9 @@ impl Lun {
                 }
                 Err(
                     failure @ (Failure::NotInstalled { .. }
-                    | Failure::Program { status: ILLEGAL_REQUEST | INVALID_OPERATION, .. }),
+                    | Failure::Program {
+                        status: ILLEGAL_REQUEST | INVALID_OPERATION | INVALID_PARAMETER, ..
+                    }),
                 ) => return Err(Failure::NoReservations(failure.to_string())),
                 result => return result,
             }

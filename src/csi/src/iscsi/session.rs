@@ -18,6 +18,8 @@ use crate::Strings;
 const DATABASES: [&str; 2] = ["etc/iscsi", "var/lib/iscsi"];
 /// iscsiadm's exit statuses if there is no such session or record.
 const NOT_FOUND: [i32; 2] = [2, 21];
+/// iscsiadm's exit status for an invalid argument or record.
+const INVALID: i32 = 7;
 /// Without a portal group tag, all interfaces would share one record. The login learns the real tag.
 const GROUP_TAG: u16 = 1;
 const NODE_SETTINGS: [(&str, &str); 5] = [
@@ -153,9 +155,15 @@ impl Lun {
         }
     }
 
+    /// Searches only a database that has this unit's interface. The other may be left from an earlier version.
     async fn find_record(&self, path: &str) -> Result<Option<PathBuf>, Failure> {
-        let places = DATABASES.map(|database| self.root.join(database).join(path));
-        blocking("search", &self.root, move |_| Ok(places.into_iter().find(|place| place.is_file()))).await
+        let (interface, path) = (format!("ifaces/{}", self.disk.name()), path.to_owned());
+        blocking("search", &self.root, move |root| {
+            let mut databases = DATABASES.iter().map(|database| root.join(database));
+            let current = databases.find(|database| database.join(&interface).is_file());
+            Ok(current.map(|database| database.join(&path)).filter(|record| record.is_file()))
+        })
+        .await
     }
 
     async fn record(&self, path: &str) -> Result<PathBuf, Failure> {
@@ -163,16 +171,52 @@ impl Lun {
     }
 
     pub async fn log_out(&self, session: &Session) -> Result<(), Failure> {
-        accept(self.run("iscsiadm", &["-m", "session", "-r", session.id.as_str(), "--logout"]).await, &NOT_FOUND)
+        let result = self.run("iscsiadm", &["-m", "session", "-r", session.id.as_str(), "--logout"]).await;
+        // A session that has just ended gives the same status as any failed lookup in sysfs.
+        if result.is_err() && self.session().await?.is_none() {
+            return Ok(());
+        }
+        accept(result, &NOT_FOUND)
     }
 
     /// Deletes the interface and its records, which hold the CHAP secrets.
     pub async fn delete_records(&self) -> Result<(), Failure> {
         let name = self.disk.name();
-        if self.find_record(&format!("ifaces/{name}")).await?.is_some() {
-            let nodes = ["-m", "node", "-T", self.disk.iqn.as_str(), "-I", name.as_str(), "-o", "delete"];
-            accept(self.run("iscsiadm", &nodes).await, &NOT_FOUND)?;
-            self.run("iscsiadm", &["-m", "iface", "-I", name.as_str(), "-o", "delete"]).await?;
+        let path = format!("ifaces/{name}");
+        if self.find_record(&path).await?.is_none() {
+            return Ok(());
+        }
+        // The upgrade to Debian 13 moves node records to the new database, but not the interfaces that
+        // iscsiadm needs to delete them.
+        let interface = ["-m", "iface", "-I", name.as_str()];
+        if self.run("iscsiadm", &join(&interface, &["-o", "show"])).await.is_err() {
+            self.run("iscsiadm", &join(&interface, &["-o", "new"])).await?;
+        }
+        let nodes = ["-m", "node", "-T", self.disk.iqn.as_str(), "-I", name.as_str(), "-o", "delete"];
+        let mut deleted = self.run("iscsiadm", &nodes).await;
+        if matches!(deleted, Err(Failure::Program { status: INVALID, .. })) {
+            self.retype_node_records().await?;
+            deleted = self.run("iscsiadm", &nodes).await;
+        }
+        accept(deleted, &NOT_FOUND)?;
+        self.run("iscsiadm", &join(&interface, &["-o", "delete"])).await?;
+        if let Some(stale) = self.find_record(&path).await? {
+            blocking("remove", &stale, |stale| fs::remove_file(stale)).await?;
+        }
+        Ok(())
+    }
+
+    /// Unless patched, open-iscsi 2.1.9 to 2.1.11 write the type `static` as `fw`, and cannot delete a record
+    /// in which an earlier version has written `static`.
+    async fn retype_node_records(&self) -> Result<(), Failure> {
+        for database in DATABASES {
+            let target = self.root.join(database).join("nodes").join(&self.disk.iqn);
+            for portal in blocking("read", &target, names).await? {
+                let record = target.join(portal).join(self.disk.name());
+                if blocking("read", &record, |record| Ok(record.is_file())).await? {
+                    append(&record, "node.discovery_type = fw\n").await?;
+                }
+            }
         }
         Ok(())
     }

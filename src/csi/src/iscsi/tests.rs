@@ -35,6 +35,8 @@ struct Target {
     /// What blkid prints.
     signature: &'static str,
     no_reservations: bool,
+    /// Commands that contain this text exit with this status.
+    failing: Option<(&'static str, i32)>,
     /// The current session.
     nexus: u32,
     /// By session.
@@ -108,15 +110,22 @@ impl Fake {
         let has = |flag: &str| arguments.contains(&flag);
         let after = |flag: &str| arguments.iter().skip_while(|word| **word != flag).nth(1).copied().unwrap_or_default();
         let (name, portal) = (after("-I"), after("-p").replace(':', ","));
-        let record = self.path(&match after("-m") {
-            "iface" => format!("etc/iscsi/ifaces/{name}"),
-            "node" => format!("etc/iscsi/nodes/{IQN}/{portal}/{name}"),
-            _ => format!("etc/iscsi/send_targets/{portal}/st_config"),
+        let database = self.path(if self.path("var/lib/iscsi").exists() { "var/lib/iscsi" } else { "etc/iscsi" });
+        let record = database.join(match after("-m") {
+            "iface" => format!("ifaces/{name}"),
+            "node" => format!("nodes/{IQN}/{portal}/{name}"),
+            _ => format!("send_targets/{portal}/st_config"),
         });
         if has("new") {
             put(&record, "");
+        } else if !matches!(name, "" | "default") && !database.join("ifaces").join(name).exists() {
+            return (3, String::new());
         } else if has("delete") && has("node") {
-            let _ = fs::remove_dir_all(self.path("etc/iscsi/nodes"));
+            let content = fs::read_to_string(database.join(format!("nodes/{IQN}/up,3260,1/{name}")));
+            if content.is_ok_and(|content| content.ends_with("= static\n")) {
+                return (7, String::new());
+            }
+            let _ = fs::remove_dir_all(database.join("nodes"));
         } else if has("delete") {
             fs::remove_file(record).unwrap();
         } else if has("--logout") {
@@ -165,8 +174,11 @@ impl Fake {
 impl Runner for Fake {
     async fn output(&self, program: &str, arguments: &[&str], _: Duration) -> Result<String, RunError> {
         let mut target = self.target.lock();
-        target.commands.push(format!("{program} {}", arguments.join(" ")));
+        let command = format!("{program} {}", arguments.join(" "));
+        let injected = target.failing.filter(|&(text, _)| command.contains(text)).map_or(0, |(_, status)| status);
+        target.commands.push(command);
         let (status, stdout) = match program {
+            _ if injected != 0 => (injected, String::new()),
             "iscsiadm" => self.iscsiadm(arguments),
             "sg_persist" => target.persist(arguments),
             "blkid" => (if target.signature.is_empty() { 2 } else { 0 }, target.signature.to_owned()),
@@ -337,4 +349,57 @@ async fn a_target_without_reservations_is_mounted_with_a_notice() {
         assert_eq!(matches!(notice, Some(Notice::Unprotected(_))), access.fence);
         assert!(fake.programs().ends_with("mount"));
     }
+}
+
+#[tokio::test]
+async fn an_option_that_the_target_refuses_as_an_invalid_parameter_is_left_out() {
+    for option in ["--param-aptpl", "--preempt-abort"] {
+        let fake = Fake::new(Target { failing: Some((option, 19)), ..Target::default() });
+        fake.reserve_for(PEER);
+        assert_eq!(stage(&lun(&fake, json!({})), FENCED).await.unwrap(), None, "{option}");
+        assert_eq!(fake.holder(), Some(0), "{option}");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_outlasts_an_upgrade_that_moves_only_the_node_records() {
+    for reboot in [false, true] {
+        let fake = Fake::new(Target::default());
+        let lun = lun(&fake, json!({}));
+        stage(&lun, PLAIN).await.unwrap();
+        put(&fake.path("etc/iscsi/send_targets/up,3260/st_config"), "");
+        fs::create_dir_all(fake.path("var/lib/iscsi")).unwrap();
+        fs::rename(fake.path("etc/iscsi/nodes"), fake.path("var/lib/iscsi/nodes")).unwrap();
+        if reboot {
+            fs::remove_dir_all(fake.path("sys")).unwrap();
+            lun.connect(&secret(PASSWORD)).await.unwrap();
+        }
+        lun.unstage().await.unwrap();
+        assert!(!fake.path("var/lib/iscsi/nodes").exists());
+        for interfaces in ["etc/iscsi/ifaces", "var/lib/iscsi/ifaces"] {
+            assert_eq!(fs::read_dir(fake.path(interfaces)).unwrap().count(), 0, "{interfaces}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_static_record_of_an_earlier_version_is_deleted() {
+    let fake = Fake::new(Target::default());
+    let lun = lun(&fake, json!({}));
+    stage(&lun, PLAIN).await.unwrap();
+    let record = fake.path(&format!("etc/iscsi/nodes/{IQN}/up,3260,1/{}", lun.disk.name()));
+    put(&record, "node.discovery_type = static\n");
+    lun.unstage().await.unwrap();
+    assert!(!record.exists());
+}
+
+#[tokio::test]
+async fn a_failed_logout_is_an_error_only_while_the_session_exists() {
+    let fake = Fake::new(Target { failing: Some(("--logout", 22)), ..Target::default() });
+    let lun = lun(&fake, json!({}));
+    stage(&lun, PLAIN).await.unwrap();
+    let session = lun.session().await.unwrap().unwrap();
+    assert!(lun.log_out(&session).await.is_err());
+    fs::remove_dir_all(fake.path("sys")).unwrap();
+    lun.log_out(&session).await.unwrap();
 }
