@@ -46,7 +46,9 @@ fn failure(code: StatusCode, message: &str) -> Response<Body> {
 }
 
 fn no_response(master: &Master, problem: &str) -> Response<Body> {
-    failure(StatusCode::BAD_GATEWAY, &format!("no response from {}: {problem}", master.url))
+    let what =
+        if barque_process::errors::is_tls_refusal(&problem) { "failed TLS handshake with" } else { "no response from" };
+    failure(StatusCode::BAD_GATEWAY, &format!("{what} {}: {problem}", master.url))
 }
 
 impl Proxy {
