@@ -4,7 +4,13 @@ kind: Gateway
 metadata: {name: public}
 spec:
   gatewayClassName: traefik
-  listeners: [{name: http, protocol: HTTP, port: 80, allowedRoutes: {namespaces: {from: Same}}}]
+  listeners:
+    - {name: http, protocol: HTTP, port: 80, allowedRoutes: {namespaces: {from: Same}}}
+    - name: https
+      protocol: HTTPS
+      port: 443
+      allowedRoutes: {namespaces: {from: Same}}
+      tls: {mode: Terminate, certificateRefs: [{group: "", kind: Secret, name: gateway}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute

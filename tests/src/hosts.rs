@@ -19,7 +19,7 @@ use crate::client::Client;
 use crate::cluster::is_ready;
 use crate::kubeconfig::Kubeconfig;
 use crate::kubectl::{self, Kubectl, Output};
-use crate::wait::{DEADLINE, eventually};
+use crate::wait::{DEADLINE, eventually, eventually_by_command};
 use crate::{docker, process, tools};
 
 /// Keeps the state of this machine's disk from making an agent evict Pods or remove images.
@@ -241,6 +241,15 @@ impl Hosts {
     /// Runs a shell script (`sh -e`) on a host, with `KUBECONFIG` set.
     pub async fn sh(&self, host: &str, script: &str) -> Output {
         self.run(host, Path::new("sh"), &["-ec", script]).await
+    }
+
+    /// Repeats a shell script until it succeeds, and returns its output.
+    pub async fn until(&self, host: &str, script: &str) -> String {
+        eventually_by_command(script, || async {
+            let output = self.sh(host, script).await;
+            if output.status.success() { Ok(output.stdout) } else { Err(output.stdout + &output.stderr) }
+        })
+        .await
     }
 
     /// Runs a host's `barque` there, with `KUBECONFIG` set.

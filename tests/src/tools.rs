@@ -35,6 +35,8 @@ pub const KNOT: Tool = Tool { name: "knot", file: "knot" };
 pub const KUBECTL: Tool = Tool { name: "kubectl", file: "kubectl" };
 /// The kubectl of the release after that.
 pub const KUBECTL_NEXT: Tool = Tool { name: "kubectl-next", file: "kubectl-next" };
+/// The S3 server MinIO.
+pub const MINIO: Tool = Tool { name: "minio", file: "minio/bin/minio" };
 /// mkfs.ext4.
 pub const MKFS_EXT4: Tool = Tool { name: "e2fsprogs", file: "/sbin/mkfs.ext4" };
 /// The directory into which nginx and its stream module are unpacked.
@@ -55,6 +57,10 @@ pub const RCLONE: Tool = Tool { name: "rclone", file: "rclone/bin/rclone" };
 pub const REGISTRY: Tool = Tool { name: "registry", file: "registry/usr/bin/docker-registry" };
 /// restic, which agents find in their `PATH`.
 pub const RESTIC: Tool = Tool { name: "restic", file: "/usr/bin/restic" };
+/// The builder of RPM packages.
+pub const RPM: Tool = Tool { name: "rpm", file: "/usr/bin/rpmbuild" };
+/// The S3 server SeaweedFS.
+pub const SEAWEEDFS: Tool = Tool { name: "weed", file: "weed/bin/weed" };
 /// systemd.
 pub const SYSTEMD: Tool = Tool { name: "systemd", file: barque_netns::bed::SYSTEMD };
 /// OpenTofu.

@@ -33,6 +33,7 @@ async fn foreign_servers() {
     suite.case("an extension API server", extension(&cluster, &authority)).await;
     suite.case("an identity provider", identity(&cluster, &authority, &issuer, provider)).await;
     suite.case("webhooks of admission and conversion", webhooks(&cluster, &authority)).await;
+    suite.case("a conversion webhook that is gone", stuck(&cluster)).await;
     suite.finish();
 }
 
@@ -429,4 +430,44 @@ async fn converted(cluster: &Cluster, k: &Kubectl, namespace: &str, server: &Val
     }
     let refused = masters[0].post(&crates("v1"), &of_size("odd", "round")).await.unwrap().expect(500).text();
     assert!(refused.contains("Kind=Crate failed: a size has a length and a width"), "{refused}");
+}
+
+/// What waits for it names it, and goes once it is not needed.
+async fn stuck(cluster: &Cluster) {
+    let namespace = cluster.namespace("stuck").await;
+    let k = Kubectl::new(cluster).namespace(&namespace);
+    let define = async |stored: &str, conversion: Value| {
+        let versions = ["v1alpha1", "v1"].map(|name| {
+            json!({"name": name, "served": true, "storage": name == stored, "schema": {"openAPIV3Schema": {"type": "object"}}})
+        });
+        let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": "things.stuck.test"}, "spec": {"group": "stuck.test", "scope": "Namespaced",
+            "names": {"plural": "things", "kind": "Thing"}, "versions": versions, "conversion": conversion}});
+        k.apply(&definition.to_string()).await;
+    };
+    let shows = async |path: &str, text: &str| {
+        eventually(&format!("{path} shows {text}"), || async {
+            let found = cluster.client().get(path).await.map_err(|error| error.to_string())?.text();
+            if found.contains(text) { Ok(()) } else { Err(found) }
+        })
+        .await;
+    };
+    define("v1alpha1", json!({"strategy": "None"})).await;
+    let things = format!("/apis/stuck.test/v1alpha1/namespaces/{namespace}/things");
+    shows(&things, "ThingList").await;
+    let thing = json!({"apiVersion": "stuck.test/v1alpha1", "kind": "Thing", "metadata": {"name": "t"}});
+    cluster.client().post(&things, &thing).await.unwrap().expect(201);
+    let gone = json!({"conversionReviewVersions": ["v1"], "clientConfig": {"service": {"name": "gone", "namespace": "default"}}});
+    define("v1", json!({"strategy": "Webhook", "webhook": gone})).await;
+    shows(&things.replace("v1alpha1", "v1"), "conversion webhook").await;
+    let definition = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/things.stuck.test";
+    let paths = [&format!("/api/v1/namespaces/{namespace}"), definition];
+    for path in paths {
+        cluster.client().delete(path).await.unwrap().expect(200);
+        shows(path, "conversion webhook for").await;
+    }
+    define("v1", json!({"strategy": "None"})).await;
+    for path in paths {
+        shows(path, "NotFound").await;
+    }
 }

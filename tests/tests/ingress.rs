@@ -118,11 +118,15 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
     shows(&kubectl, "get ingressclasses -o jsonpath={.items[*].metadata.name}", &["traefik"]).await;
     kubectl.apply(&gateway_definitions().to_string()).await;
 
-    let certificate = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap();
-    std::fs::write(hosts.bed().dir().join("shop.crt"), certificate.cert.pem()).unwrap();
-    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "shop"}, "type": "kubernetes.io/tls",
-        "stringData": {"tls.crt": certificate.cert.pem(), "tls.key": certificate.signing_key.serialize_pem()}});
-    kubectl.apply(&secret.to_string()).await;
+    let mut trusted = String::new();
+    for name in ["shop", "gateway"] {
+        let certificate = rcgen::generate_simple_self_signed([format!("{name}.test")]).unwrap();
+        trusted += &certificate.cert.pem();
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "type": "kubernetes.io/tls",
+            "stringData": {"tls.crt": certificate.cert.pem(), "tls.key": certificate.signing_key.serialize_pem()}});
+        kubectl.apply(&secret.to_string()).await;
+    }
+    std::fs::write(hosts.bed().dir().join("shop.crt"), trusted).unwrap();
     shows(&kubectl, "get serviceaccounts -o name", &["serviceaccount/default"]).await;
     kubectl.apply(include_str!("../data/ingress.yaml")).await;
 
@@ -155,6 +159,7 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
     shows(&kubectl, "get gatewayclass traefik -o jsonpath={.status.conditions[0].status}", &["True"]).await;
     kubectl.apply(include_str!("../data/gateway.yaml")).await;
     serves(&hosts, "h3", "http://gateway.test/", "shop").await;
+    serves(&hosts, "h3", "https://gateway.test/", "shop").await;
     shows(&kubectl, "get gateway public -o jsonpath={.status.addresses[*].value}", &addresses).await;
 
     // kubectl compares the UID only once, and then waits by name: for ever, if the Service has just come back.

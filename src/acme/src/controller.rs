@@ -14,7 +14,7 @@ use barque_process::errors::chain;
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, Loop, LoopError, Pass, drive, record_event};
 use barque_store::{Op, Revision, Snapshot};
 use barque_teams::limits;
-use futures::future::select_all;
+use futures::future::{join_all, select_all};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -25,7 +25,7 @@ use super::order::Issuer;
 use super::schedule::{self, Hold};
 use super::secrets;
 use super::state::{Certificate, State};
-use super::wanted::{INGRESSES, Requests, Served, Wanted};
+use super::wanted::{INGRESSES, Method, Requests, Served, Wanted};
 
 /// That of Ingresses comes first.
 const WATCHES: [&str; 4] = [INGRESSES, "secrets", "namespaces", CHALLENGES.resource()];
@@ -33,6 +33,8 @@ const WATCHES: [&str; 4] = [INGRESSES, "secrets", "namespaces", CHALLENGES.resou
 const TICK: Duration = Duration::from_secs(1);
 /// Objects are read again when they change, and after this long, which retries failed writes.
 const RESYNC: Duration = Duration::from_mins(1);
+/// States whose DNS records one pass removes.
+const MAX_REMOVALS: usize = 16;
 /// How often the Event about a lasting condition is repeated, since Events expire.
 const REMINDER: Duration = Duration::from_hours(1);
 
@@ -129,7 +131,8 @@ impl Loop for Orders<'_> {
                 let mut observed = self.acme.observe(&self.issuer, &snapshot);
                 self.expirations.show(&observed.requests.served);
                 observed.copy_failures = copy_all(context, &observed).await;
-                let cleaned = clean_up(context, &self.issuer, &snapshot, &observed).await;
+                let removed = self.remove_leftovers(&observed, context.world.now()).await;
+                let cleaned = clean_up(context, &snapshot, &observed).await.and(removed);
                 (observed, cleaned)
             }
         };
@@ -156,14 +159,31 @@ impl Loop for Orders<'_> {
     }
 }
 
+impl Orders<'_> {
+    /// Ends the attempts that no Ingress wants any more, and removes the DNS records that no attempt needs.
+    async fn remove_leftovers(&mut self, observed: &Observed, now: Timestamp) -> Result<(), LoopError> {
+        let wanted = &observed.requests.wanted;
+        if self.running.iter().any(|(it, _)| !wanted.contains_key(&it.state)) {
+            // An addition that is on its way could overtake its removal.
+            let _idle = self.issuer.adding.lock().await;
+            self.running.retain(|(it, _)| wanted.contains_key(&it.state));
+        }
+        let mut removals = Vec::new();
+        for (name, state) in observed.states.iter().filter(|(_, state)| !state.dns_records.is_empty()) {
+            let is_open = state.order.is_some() && wanted.get(name).is_some_and(|it| it.method == Method::Dns01);
+            if !(is_open && state.needs_attempt(now)) && self.running.iter().all(|(it, _)| it.state != *name) {
+                removals.push(self.issuer.remove_records(name, state.clone()));
+            }
+        }
+        removals.truncate(MAX_REMOVALS);
+        Ok(join_all(removals).await.into_iter().collect::<Result<(), _>>()?)
+    }
+}
+
 impl Acme {
     fn observe(&self, issuer: &Issuer, snapshot: &Snapshot) -> Observed {
         let dns = std::cell::OnceCell::new();
-        let check_dns = |domain: &str| match dns.get_or_init(|| issuer.dns()) {
-            Ok(client) if client.contains(domain) => Ok(()),
-            Ok(_) => Err(format!("{domain} is outside publish.dns.zone")),
-            Err(error) => Err(chain(error)),
-        };
+        let check_dns = || dns.get_or_init(|| issuer.dns().map(drop).map_err(|error| chain(&error))).clone();
         let api_name = self.publish.api_name.as_deref();
         let requests = Requests::read(snapshot, self.config.directory_url(), api_name, &check_dns);
         let states = State::all(snapshot);
@@ -297,13 +317,8 @@ fn unlisted_challenges(snapshot: &Snapshot, states: &BTreeMap<String, State>) ->
     keys.filter(|key| !listed.contains(&*key.object.name)).map(|key| Op::Delete(key.clone())).collect()
 }
 
-/// Removes finished challenges and one obsolete state, because the DNS server may be slow. That causes the next pass.
-async fn clean_up(
-    context: &DutyContext,
-    issuer: &Issuer,
-    snapshot: &Snapshot,
-    observed: &Observed,
-) -> Result<(), LoopError> {
+/// Removes finished challenges and one obsolete state. That causes the next pass.
+async fn clean_up(context: &DutyContext, snapshot: &Snapshot, observed: &Observed) -> Result<(), LoopError> {
     let finished = unlisted_challenges(snapshot, &observed.states);
     if !finished.is_empty() {
         context.commit(Vec::new(), finished).await?;
@@ -312,13 +327,10 @@ async fn clean_up(
     let wanted = &observed.requests.wanted;
     let surplus = schedule::surplus(wanted, &observed.states, &|it| observed.max_hosts(snapshot, it), now);
     for (name, state) in &observed.states {
-        if surplus != Some(name) && (wanted.contains_key(name) || !state.is_obsolete(now)) {
-            continue;
+        let is_over = surplus == Some(name) || (!wanted.contains_key(name) && state.is_obsolete(now));
+        if is_over && state.dns_records.is_empty() {
+            return Ok(secrets::delete(context, name, state.revision).await?);
         }
-        if let Some(open) = &state.order {
-            issuer.remove_txt_records(open).await;
-        }
-        return Ok(secrets::delete(context, name, state.revision).await?);
     }
     Ok(())
 }

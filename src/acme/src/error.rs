@@ -80,6 +80,26 @@ pub enum Error {
     NoDns,
     #[error("cannot update DNS")]
     Dns(#[from] DnsError),
+    #[error("{}", if .start == .end {
+        format!("{start} is outside publish.dns.zone, and no CNAME into that zone was found")
+    } else {
+        format!("the CNAME at {start} leads to {end}, which is outside publish.dns.zone")
+    })]
+    OutsideZone { start: String, end: String, source: Option<DnsError> },
+    #[error(
+        "the CNAME at {start} leads to {end}, which a wildcard covers; choose a name that begins with an underscore"
+    )]
+    TargetIsHost { start: String, end: String },
+    #[error("the CNAMEs at {0} do not end")]
+    CnameLoop(String),
+    #[error(
+        "the TXT record would hide the wildcard from {0}, and the key cannot add a CNAME there; let it, or give the host records of its own"
+    )]
+    Wildcard(String, #[source] DnsError),
+    #[error("another order has records below {0}")]
+    Shared(String),
+    #[error("cannot remove the DNS records that Secret kube-system/{0} lists")]
+    Leftovers(String, #[source] DnsError),
     #[error(transparent)]
     Pki(#[from] PkiError),
     #[error("cannot write a Secret in kube-system")]

@@ -8,6 +8,7 @@
 mod account;
 pub mod challenges;
 mod controller;
+mod dns;
 mod error;
 pub mod metrics;
 mod order;

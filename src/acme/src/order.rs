@@ -1,5 +1,6 @@
 //! One attempt to get a certificate: places an order or resumes the stored one, and records the outcome.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use barque_config::{AcmeConfig, DnsUpdateConfig};
 use barque_model::backoff::Backoff;
 use barque_pki::{inspect, request};
 use barque_process::errors::chain;
-use barque_publish::dns_update::DnsClient;
+use barque_publish::dns_update::{DnsClient, DnsError};
 use barque_runtime::{DutyContext, EventType, record_event};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
@@ -21,7 +22,7 @@ use super::challenges::CHALLENGES;
 use super::error::{Error, describe};
 use super::state::{Certificate, OpenOrder, State};
 use super::wanted::{Method, Wanted, domain};
-use super::{challenges, metrics, secrets};
+use super::{challenges, dns, metrics, secrets};
 
 /// Not counting the wait for DNS propagation.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -36,11 +37,13 @@ pub struct Issuer {
     config: AcmeConfig,
     dns: Option<DnsUpdateConfig>,
     accounts: Accounts,
+    /// Held while records are planned and added.
+    pub adding: tokio::sync::Mutex<()>,
 }
 
 impl Issuer {
     pub fn new(context: DutyContext, config: AcmeConfig, dns: Option<DnsUpdateConfig>) -> Self {
-        Self { context, config, dns, accounts: Accounts::default() }
+        Self { context, config, dns, accounts: Accounts::default(), adding: tokio::sync::Mutex::default() }
     }
 
     /// A client with the current content of the key file.
@@ -52,6 +55,10 @@ impl Issuer {
     pub async fn attempt(self: Arc<Self>, wanted: Wanted) {
         let limit = ATTEMPT_TIMEOUT + self.config.dns_propagation();
         let outcome = timeout(limit, self.obtain(&wanted)).await.unwrap_or(Err(Error::Timeout));
+        // Also if the order stays open: the next attempt may be hours away. The controller repeats a failed removal.
+        if let Err(error) = self.remove_records(&wanted.state, State::load(&self.context, &wanted)).await {
+            warn!(error = chain(&error), "cannot remove the TXT records of an ACME order");
+        }
         metrics::count_attempt(outcome.as_ref().err().map(Error::failure));
         if let Err(error) = outcome {
             self.record_failure(&wanted, error).await;
@@ -68,19 +75,26 @@ impl Issuer {
     }
 
     async fn complete(&self, account: &Account, wanted: &Wanted) -> Result<(), Error> {
+        // First, so that a wrong delegation costs no order.
+        let mut targets = BTreeMap::new();
+        if wanted.method == Method::Dns01 {
+            let client = self.dns()?;
+            for host in &wanted.hosts {
+                targets.insert(domain(host), dns::target(&client, domain(host)).await?);
+            }
+        }
         let (mut order, mut open) = match State::load(&self.context, wanted).order {
             Some(open) => (account.order(open.url.clone()).await?, open),
             None => self.place(account, wanted).await?,
         };
         if order.state().status == OrderStatus::Pending {
-            self.publish_responses(&mut order, &mut open, wanted).await?;
+            self.publish_responses(&mut order, &mut open, wanted, &targets).await?;
             start_validations(&mut order, wanted.method).await?;
         }
         let pem = finish(&mut order, &open.key, &wanted.hosts).await?;
         // A CA may have given the same order to another namespace with the same hosts, which finalized it first.
         let is_ours = inspect::is_pair(pem.as_bytes(), open.key.as_bytes());
         let inspected = inspect::first(&pem).filter(|_| is_ours).ok_or(Error::WrongKey)?;
-        self.remove_txt_records(&open).await;
 
         let (expires, mut state) = (inspected.not_after, State::load(&self.context, wanted));
         state.succeed(Certificate { chain: pem, key: open.key }, inspected, self.context.world.now());
@@ -112,7 +126,13 @@ impl Issuer {
     }
 
     /// Puts the response to each open challenge where the CA will look for it.
-    async fn publish_responses(&self, order: &mut Order, open: &mut OpenOrder, wanted: &Wanted) -> Result<(), Error> {
+    async fn publish_responses(
+        &self,
+        order: &mut Order,
+        open: &mut OpenOrder,
+        wanted: &Wanted,
+        targets: &BTreeMap<&str, String>,
+    ) -> Result<(), Error> {
         let (mut ops, mut txt_records) = (Vec::new(), Vec::new());
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -122,61 +142,74 @@ impl Issuer {
             }
             let host = authorization.identifier().to_string();
             // The CA does not get to choose which names are written.
-            let is_ordered = wanted.hosts.iter().any(|ordered| domain(ordered) == domain(&host));
+            let target = targets.get(domain(&host)).cloned();
             let Some(challenge) = authorization.challenge(challenge_type(wanted.method)) else {
                 return Err(Error::NoChallenge(host));
             };
             let response = challenge.key_authorization();
-            match wanted.method {
-                Method::Http01 if challenges::is_token(&challenge.token) => {
+            match (wanted.method, target) {
+                (Method::Http01, _) if challenges::is_token(&challenge.token) => {
                     open.tokens.insert(challenge.token.clone());
                     ops.push(CHALLENGES.put(&challenge.token, &response.as_str().to_owned()));
                 }
-                Method::Dns01 if is_ordered => {
-                    txt_records.push((format!("_acme-challenge.{}", domain(&host)), response.dns_value()));
-                }
-                Method::Http01 | Method::Dns01 => return Err(Error::NoChallenge(host)),
+                (Method::Dns01, Some(target)) => txt_records.push((target, response.dns_value())),
+                _ => return Err(Error::NoChallenge(host)),
             }
         }
         // Listed in the state first, so that whoever leads later can remove them.
-        open.txt_records.extend(txt_records.iter().cloned());
         self.save_order(open, wanted).await?;
         if !self.context.commit(Vec::new(), ops).await? {
             return Err(Error::NotLeader);
         }
         if !txt_records.is_empty() {
-            let dns = self.dns()?;
-            for (name, value) in &txt_records {
-                dns.add_txt(name, value).await?;
-            }
+            self.add_records(&txt_records, wanted).await?;
             sleep(self.config.dns_propagation()).await;
         }
         Ok(())
     }
 
-    /// A failure is only logged: a leftover record disturbs no later validation.
-    pub async fn remove_txt_records(&self, open: &OpenOrder) {
-        for (name, value) in &open.txt_records {
-            let removed = match self.dns() {
-                Ok(dns) => dns.remove_txt(name, value).await.map_err(Error::from),
-                Err(error) => Err(error),
-            };
-            if let Err(error) = removed {
-                warn!(record = %name, error = chain(&error), "cannot remove the TXT records of an ACME order");
-                return;
+    async fn add_records(&self, responses: &[(String, String)], wanted: &Wanted) -> Result<(), Error> {
+        let (client, _one) = (self.dns()?, self.adding.lock().await);
+        let mut others = State::all(&self.context.store.view().snapshot());
+        others.remove(&wanted.state);
+        let taken: Vec<dns::Record> = others.into_values().flat_map(|state| state.dns_records).collect();
+        let records = dns::plan(&client, responses, &taken).await?;
+        let mut state = State::load(&self.context, wanted);
+        let before = state.dns_records.clone();
+        state.dns_records.extend(records.iter().cloned());
+        state.save(&self.context, wanted).await?;
+        match dns::add(&client, &records).await {
+            // Nothing was added, and the server would refuse the removal too.
+            Err(error @ DnsError::Rejected(_)) => {
+                State { dns_records: before, ..State::load(&self.context, wanted) }.save(&self.context, wanted).await?;
+                Err(match records.last() {
+                    Some(dns::Record::Cname(name, _)) => Error::Wildcard(name.clone(), error),
+                    _ => error.into(),
+                })
             }
+            outcome => Ok(outcome?),
         }
+    }
+
+    /// Removes what the state in the Secret `name` lists from DNS, and then from the list.
+    pub async fn remove_records(&self, name: &str, mut state: State) -> Result<(), Error> {
+        let records = std::mem::take(&mut state.dns_records);
+        if records.is_empty() {
+            return Ok(());
+        }
+        if self.dns.is_some() {
+            dns::remove(&self.dns()?, &records).await.map_err(|error| Error::Leftovers(name.to_owned(), error))?;
+        } else {
+            warn!(?records, "publish.dns is no longer set; remove these records of an ACME order yourself");
+        }
+        Ok(state.store(&self.context, name).await?)
     }
 
     async fn record_failure(&self, wanted: &Wanted, error: Error) {
         let (now, mut state) = (self.context.world.now(), State::load(&self.context, wanted));
-        let open = state.order.clone();
         let retry_at = format_time(state.fail(error.failure(), error.retry_after(now), now));
         let cause = chain(&error);
         warn!(namespace = wanted.namespace, hosts = ?wanted.hosts, error = cause, retry_at, "an ACME order failed");
-        if let Some(ended) = open.filter(|_| state.order.is_none()) {
-            self.remove_txt_records(&ended).await;
-        }
         let message = format!(
             "{}: {cause}. The next attempt is at {retry_at}, or when Secret {}/{} is deleted",
             wanted.title(),

@@ -12,12 +12,14 @@ use barque_store::{Record, Revision, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::dns;
 use super::error::Failure;
 use super::secrets::{self, SYSTEM};
 use super::wanted::{STATE_PREFIX, Wanted};
 
 /// The label of a state Secret that names its certificate's namespace.
 const NAMESPACE: &str = "barque.dev/acme-namespace";
+const HOSTS: &str = "barque.dev/acme-hosts";
 /// The period over which new orders are counted.
 const ORDER_WINDOW: Duration = Duration::from_hours(3);
 /// Doubled twice for each failed order. That allows four in the first hour, where Let's Encrypt allows five.
@@ -47,7 +49,7 @@ pub struct OpenOrder {
     pub key: String,
     /// The HTTP-01 challenges that may have a record.
     pub tokens: BTreeSet<String>,
-    /// The names and values of the TXT records that may exist.
+    /// Where 0.2.0 lists its TXT records. They are moved to [`State::dns_records`] when the state is read.
     pub txt_records: BTreeSet<(String, String)>,
 }
 
@@ -57,6 +59,9 @@ pub struct OpenOrder {
 pub struct State {
     pub certificate: Option<Certificate>,
     pub order: Option<OpenOrder>,
+    /// The records that may exist in DNS. Each is listed before it is added, and until it is removed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub dns_records: BTreeSet<dns::Record>,
     /// Failed orders since the last certificate.
     pub failures: u32,
     /// Interrupted attempts since the last order began or ended.
@@ -76,6 +81,9 @@ pub struct State {
     /// Whom it is charged to, as that Secret's label says.
     #[serde(skip)]
     pub namespace: String,
+    /// With commas, as that Secret's annotation says.
+    #[serde(skip)]
+    pub hosts: String,
 }
 
 /// In either direction, so that a clock that was wrong blocks nothing for long.
@@ -99,7 +107,10 @@ impl State {
     }
 
     fn read(record: &Record) -> Option<Self> {
-        let state: Self = secrets::read(record)?;
+        let mut state: Self = secrets::read(record)?;
+        let listed = state.order.iter_mut().flat_map(|order| std::mem::take(&mut order.txt_records));
+        state.dns_records.extend(listed.map(|(name, value)| dns::Record::Txt(name, value)));
+        state.hosts = record.text(&["metadata", "annotations", HOSTS]);
         let inspected = state.certificate.as_ref().and_then(|certificate| inspect::first(&certificate.chain));
         let namespace = record.text(&["metadata", "labels", NAMESPACE]);
         Some(Self { inspected, revision: Some(record.revision()), namespace, ..state })
@@ -107,12 +118,16 @@ impl State {
 
     /// Fails if the Secret has changed since [`State::load`].
     pub async fn save(self, context: &DutyContext, wanted: &Wanted) -> Result<(), StatusError> {
+        Self { namespace: wanted.namespace.clone(), hosts: wanted.hosts.join(","), ..self }
+            .store(context, &wanted.state)
+            .await
+    }
+
+    /// As [`State::save`], for one that was read from the Secret of this name.
+    pub async fn store(self, context: &DutyContext, name: &str) -> Result<(), StatusError> {
         let mut fields = secrets::own(&self);
-        fields["metadata"] = json!({
-            "labels": {NAMESPACE: wanted.namespace},
-            "annotations": {"barque.dev/acme-hosts": wanted.hosts.join(",")},
-        });
-        secrets::put(context, SYSTEM, &wanted.state, self.revision, fields).await
+        fields["metadata"] = json!({"labels": {NAMESPACE: self.namespace}, "annotations": {HOSTS: self.hosts}});
+        secrets::put(context, SYSTEM, name, self.revision, fields).await
     }
 
     fn is_waiting(&self, now: Timestamp) -> bool {
@@ -126,7 +141,9 @@ impl State {
 
     /// Whether it is time to place or resume an order.
     pub fn needs_attempt(&self, now: Timestamp) -> bool {
-        !self.is_waiting(now) && (self.order.is_some() || self.inspected.as_ref().is_none_or(|it| it.is_due(now)))
+        // The CA's clock is right, so another certificate would begin in our future too.
+        let is_due = self.inspected.as_ref().is_none_or(|it| now >= it.not_before && it.is_due(now));
+        !self.is_waiting(now) && (self.order.is_some() || is_due)
     }
 
     /// Whether deleting it loses neither a certificate nor anything that the CA's limits depend on.

@@ -105,8 +105,8 @@ pub enum Invalid {
     Foreign(String),
 }
 
-/// Checks that the challenge record of a domain can be written.
-pub type CheckDns<'a> = &'a dyn Fn(&str) -> Result<(), String>;
+/// Checks that `publish.dns` is usable.
+pub type CheckDns<'a> = &'a dyn Fn() -> Result<(), String>;
 
 /// What all annotated Ingresses ask for.
 #[derive(Debug, Default)]
@@ -183,7 +183,7 @@ impl Requests {
         }
         let server = server.ok_or(Invalid::NoServer)?;
         if method == Method::Dns01 {
-            hosts.iter().try_for_each(|host| check_dns(domain(host))).map_err(Invalid::Dns)?;
+            check_dns().map_err(Invalid::Dns)?;
         }
         let state = secrets::name(STATE_PREFIX, &json!([server, request.namespace_uid, hosts]));
         let wanted = self.wanted.entry(state.clone()).or_insert_with(|| Wanted {
@@ -281,9 +281,7 @@ mod tests {
     }
 
     fn read(snapshot: &Snapshot, server: Option<&str>) -> Requests {
-        Requests::read(snapshot, server, None, &|domain| {
-            if domain == "a.test" { Ok(()) } else { Err(domain.to_owned()) }
-        })
+        Requests::read(snapshot, server, None, &|| Err("no key".to_owned()))
     }
 
     fn problems(snapshot: &Snapshot, server: Option<&str>) -> Vec<Invalid> {
@@ -321,7 +319,7 @@ mod tests {
         check("http-01", &["a.test"], "", Invalid::Incomplete);
         check("http-01", &["10.0.0.1"], "s", Invalid::NotAName("10.0.0.1".to_owned()));
         check("http-01", &["*.a.test"], "s", Invalid::Wildcard("*.a.test".to_owned()));
-        check("dns-01", &["*.a.test", "b.test"], "s", Invalid::Dns("b.test".to_owned()));
+        check("dns-01", &["*.a.test", "b.test"], "s", Invalid::Dns("no key".to_owned()));
         let many: Vec<String> = (0..=MAX_HOSTS).map(|number| format!("h{number}.test")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         check("http-01", &many, "s", Invalid::TooManyHosts("s".to_owned()));
@@ -338,7 +336,7 @@ mod tests {
             ("kube-system", "*.a.test", 1),
         ] {
             let snapshot = cluster(&[(namespace, "dns-01", &[host], "s")]);
-            let requests = Requests::read(&snapshot, SERVER, Some("api.a.test"), &|_| Ok(()));
+            let requests = Requests::read(&snapshot, SERVER, Some("api.a.test"), &|| Ok(()));
             assert_eq!(requests.wanted.len(), expected, "{host} in {namespace}");
         }
     }

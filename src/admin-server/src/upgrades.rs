@@ -127,7 +127,9 @@ async fn call(channel: Channel, action: &Action, data: Bytes) -> Result<Value, S
 }
 
 fn unreachable(error: &dyn std::error::Error) -> StatusError {
-    StatusError::new(Reason::ServiceUnavailable, format!("it does not respond: {}", errors::chain(error)))
+    let why = errors::chain(error);
+    let failure = if errors::is_tls_refusal(&why) { "the TLS handshake with it failed" } else { "it does not respond" };
+    StatusError::new(Reason::ServiceUnavailable, format!("{failure}: {why}"))
 }
 
 fn refused(status: &Status) -> StatusError {

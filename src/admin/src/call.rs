@@ -62,7 +62,7 @@ pub struct Reply<T> {
 #[allow(missing_docs, reason = "the fields explain themselves")]
 pub enum CallError {
     /// No complete response arrived.
-    #[error("cannot reach {server}")]
+    #[error("{}", barque_process::errors::cannot_reach(.server, .source))]
     Http { server: String, source: TransportError },
     /// The master lacks the route (404), or a field or parameter of the request (400).
     #[error("{server} is too old for this command: upgrade all masters")]
@@ -95,7 +95,7 @@ impl CallError {
     /// Whether a request that was interrupted may have taken effect.
     pub fn is_outcome_unknown(&self) -> bool {
         match self {
-            Self::Http { source, .. } => !source.is_connect() && !matches!(source, TransportError::Request(_)),
+            Self::Http { source, .. } => !source.is_unsent() && !matches!(source, TransportError::Request(_)),
             Self::Refused { code, .. } => matches!(code, 502 | 504),
             Self::TooOld { .. } => false,
             Self::Malformed { .. } => true,

@@ -17,6 +17,9 @@ const SHORT_LIFETIME_DAYS: i64 = 45;
 /// `expires in …` or `expired …`, if that is worth a warning. `start` is when it became valid.
 pub fn notice(start: Option<Timestamp>, end: Timestamp, now: Timestamp) -> Option<String> {
     let is_short = start.is_some_and(|start| end.as_second() - start.as_second() <= SHORT_LIFETIME_DAYS * DAY_SECONDS);
+    if let Some(start) = start.filter(|start| barque_model::clock::is_future(now, *start)) {
+        return Some(format!("is not valid before {} (is the clock right?)", format_time(start)));
+    }
     let at = format_time(end);
     match (end.as_second() - now.as_second()).div_euclid(DAY_SECONDS) {
         ..0 => Some(format!("expired at {at}")),

@@ -54,6 +54,22 @@ pub enum NodeAdmission {
     Admitted(NodeAdmitted),
 }
 
+/// A certificate, and a request that is signed with its key. Both are PEM.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct InvalidCertificate {
+    pub certificate: String,
+    pub request: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum Reissued {
+    Pending { waits_for: String },
+    Issued { certificate: String },
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {

@@ -70,7 +70,7 @@ pub enum RemoteError {
     #[error(transparent)]
     Kubeconfig(#[from] ContextError),
     /// The request failed.
-    #[error("cannot reach {server}")]
+    #[error("{}", barque_process::errors::cannot_reach(.server, .source))]
     Http {
         /// Whom.
         server: String,

@@ -46,11 +46,6 @@ pub struct Renewed {
     pub former: bool,
 }
 
-/// Whether to renew a certificate. One from the future was issued under a wrong clock.
-fn is_due(certificate: &Inspected, now: Timestamp) -> bool {
-    certificate.is_due(now) || now < certificate.not_before
-}
-
 /// Each certificate of a bundle, as PEM.
 fn split(bundle: &str) -> Vec<&str> {
     const END: &str = "-----END CERTIFICATE-----";
@@ -86,7 +81,7 @@ impl Renewal<'_> {
         }
 
         let is_time =
-            if former { self.may_rekey } else { inspect::first(&pem).is_some_and(|held| is_due(&held, self.now)) };
+            if former { self.may_rekey } else { inspect::first(&pem).is_some_and(|held| held.is_due(self.now)) };
         if let Some(signer) = self.signer.filter(|_| is_time) {
             let kept = (!former).then_some(key.as_str());
             let (certificate, new_key) = signer.reissue(kept, &Subject::administrator(), self.now)?;

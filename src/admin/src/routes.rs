@@ -29,6 +29,8 @@ routes! {
         POST "/join" => 201 Admitted, JoinToken, IfNotExecuted;
     /// Joins as a node. The status is 202 while it awaits approval.
     JoinNode {} body: Joining<NodeAsked> = POST "/join/node" => 201 NodeAdmission, JoinToken, IfNotExecuted;
+    /// Replaces a certificate that is not valid now; see [`crate::reissue`].
+    ReissueCertificate {} body: InvalidCertificate = POST "/join/certificate" => 200 Reissued, Anyone, Always;
 
     /// Changes nothing, and says what a join with this token requires.
     CheckJoin {} body: JoinCheck = POST "/join/check" => 200 JoinRequirements, JoinToken, Always;

@@ -72,7 +72,13 @@ impl From<kube::Error> for TransportError {
 impl TransportError {
     /// Whether the request was sent, at least in part.
     pub(crate) fn is_interruption(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Body(_) | Self::Timeout) && !self.is_connect()
+        matches!(self, Self::Connection(_) | Self::Body(_) | Self::Timeout) && !self.is_unsent()
+    }
+
+    /// A server that refuses our certificate says so only after the request has left, but never reads that.
+    pub(crate) fn is_unsent(&self) -> bool {
+        let text = barque_process::errors::chain(self);
+        self.is_connect() || ["alert: CertificateExpired", "alert: UnknownCA"].iter().any(|alert| text.contains(alert))
     }
 
     /// `kube` would print a failed plugin's arguments, environment and output, which may be secret.

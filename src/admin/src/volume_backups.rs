@@ -43,6 +43,8 @@ pub struct ClaimBackups {
     pub problem: Option<String>,
     /// Its unfinished restore.
     pub restore: Option<Restore>,
+    /// The id of the last restore that has finished.
+    pub restored: Option<String>,
 }
 
 impl ClaimBackups {
@@ -102,7 +104,7 @@ impl VolumeBackup {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RestoreRequest {
-    /// The id of a backup of any claim in the namespace.
+    /// The id of a backup of any claim in the namespace. With `abandon`, empty is the newest in the bucket.
     pub backup: String,
     /// An administrator declares that the volume's machine is off. The volume goes to another node.
     #[serde(default)]

@@ -75,7 +75,8 @@ impl ApiClient {
                     while let Some(source) = cause.source() {
                         cause = source;
                     }
-                    ApiError { code: None, message: format!("cannot reach the API server at {address}: {cause}") }
+                    let failure = barque_process::errors::cannot_reach(&format!("the API server at {address}"), cause);
+                    ApiError { code: None, message: format!("{failure}: {cause}") }
                 }
             };
             if last.code.is_some_and(|code| code < 500) {

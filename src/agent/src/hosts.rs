@@ -61,6 +61,7 @@ pub async fn prepare(
     }
     // Written in place: running containers have this very file mounted.
     tokio::fs::write(&path, text).await?;
+    tokio::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644)).await?;
     Ok(Some(path))
 }
 

@@ -6,8 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_api::clock;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{PodToken, PodTokenRequest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tokio::time::Instant;
 
 pub use crate::pods::files::{Wish, wish};
@@ -87,6 +91,13 @@ pub struct PodTokens {
     held: BTreeMap<Wish, Held>,
 }
 
+fn validity(token: &str) -> Option<(Timestamp, Timestamp)> {
+    let claims: serde_json::Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+    let time = |claim: &str| Timestamp::from_second(claims[claim].as_i64()?).ok();
+    time("nbf").zip(time("exp"))
+}
+
 /// What a Pod's volumes want.
 fn wishes(desired: &Desired) -> Vec<Wish> {
     let volumes = desired.spec().volumes.iter().flatten();
@@ -160,6 +171,15 @@ impl PodTokens {
         self.held.extend(copy.held);
         self.postpone(now);
         before != self.by_wish()
+    }
+
+    /// Renews soon what a master has issued under a wrong clock.
+    pub(crate) fn follow_clock(&mut self, wall: Timestamp, now: Instant) {
+        for held in self.held.values_mut() {
+            if validity(&held.token).is_some_and(|(start, end)| clock::is_future(wall, start) || end < wall) {
+                held.renew = held.renew.min(now + RETRY);
+            }
+        }
     }
 
     fn postpone(&mut self, now: Instant) {
@@ -249,5 +269,17 @@ mod tests {
             copy.refresh(&source, "n", &pod, expired).await.expect("an expired token is better than none");
             assert_eq!(tokens.end_renewal(copy, expired), masters_respond);
         }
+    }
+
+    #[test]
+    fn a_token_of_another_time_is_renewed_soon() {
+        let (now, token) = (Instant::now(), format!("h.{}.s", URL_SAFE_NO_PAD.encode(r#"{"nbf":1000,"exp":2000}"#)));
+        let is_renewed = [0, 1_500, 3_000].map(|second| {
+            let held = Held { token: token.clone(), renew: now + MAX_AGE };
+            let mut tokens = PodTokens { held: BTreeMap::from([(wish(None, None), held)]) };
+            tokens.follow_clock(Timestamp::from_second(second).unwrap(), now);
+            tokens.begin_renewal(now + RETRY).is_some()
+        });
+        assert_eq!(is_renewed, [true, false, true]);
     }
 }

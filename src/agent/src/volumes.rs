@@ -269,6 +269,7 @@ pub fn is_read_only(volume: &Volume) -> bool {
 /// is wished.
 pub fn host_path(path: &Path, kind: &str) -> Result<(), String> {
     use std::os::unix::fs::FileTypeExt as _;
+    barque_process::shares::responds(path).map_err(|error| error.to_string())?;
     let found = fs::metadata(path).ok();
     let shown = path.display();
     let must = |ok: bool, what: &str| {

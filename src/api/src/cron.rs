@@ -11,6 +11,9 @@ use std::sync::LazyLock;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan};
 
+/// Of a CronJob: when its schedule or time zone was last edited. No Job starts for an earlier time.
+pub const SCHEDULE_CHANGED: &str = "barque.dev/schedule-changed";
+
 /// Names of the IANA time zone database.
 static ZONES: LazyLock<HashSet<&str>> = LazyLock::new(|| include_str!("../data/zones.txt").lines().collect());
 

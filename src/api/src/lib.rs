@@ -40,7 +40,7 @@ pub mod volume_restore;
 pub mod yaml;
 
 pub use barque_model::{
-    budget, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world,
+    budget, clock, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world,
 };
 pub use k8s_openapi;
 pub use object::Object;

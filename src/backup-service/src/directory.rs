@@ -88,6 +88,7 @@ impl Directory {
     /// Makes the directory, removes what a crash left, and checks that so many bytes fit.
     pub fn make_room(&self, bytes: u64) -> Result<(), Error> {
         let attempt = || -> io::Result<bool> {
+            barque_process::shares::responds(&self.path)?;
             fs::create_dir_all(&self.path)?;
             for entry in fs::read_dir(&self.path)? {
                 let entry = entry?;
@@ -149,9 +150,11 @@ impl Directory {
         files.sort_by_key(|file| Some(&file.name) != newest);
         let space = if self.shares_data_disk { Some(self.space()?) } else { None };
         let mut expired = files[kept(&files, self.keep, space)..].to_vec();
-        // Earlier epochs expire only once this one has a full set.
-        if let Some(newest) = newest.filter(|_| !expired.is_empty()) {
-            let limit = newest.taken_at.as_second() - EARLIER_EPOCH_SECONDS;
+        // Earlier epochs expire only once this one has a full set, all of which agrees about the date.
+        if let Some(oldest) =
+            files.iter().map(|it| it.name.taken_at).min().filter(|_| newest.is_some() && !expired.is_empty())
+        {
+            let limit = oldest.as_second() - EARLIER_EPOCH_SECONDS;
             let earlier = self.of_epochs(|epoch| epoch < self.epoch)?;
             expired.extend(earlier.into_iter().filter(|file| file.name.taken_at.as_second() < limit));
         }
@@ -269,5 +272,19 @@ mod tests {
         assert_eq!(kept(&files, 8, disk(0, 100)), 1);
         assert_eq!(kept(&[], 8, None), 0);
         assert!(fits(100, Space { free: 200, total: 1_000 }) && !fits(101, Space { free: 200, total: 1_000 }));
+    }
+
+    #[test]
+    fn backups_under_a_wrong_clock_displace_no_others() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = directory(root.path());
+        directory.make_room(0).unwrap();
+        write(&directory, &name("m1", 0), backup("c", 0)).unwrap();
+        for (minute, revision) in [1, 2, 999_999, 3, -999_999, 4].into_iter().zip(2..) {
+            let name = BackupName { revision, ..name("m1", minute) };
+            write(&directory, &name, backup("c", 1)).unwrap();
+            directory.prune(Some(&name)).unwrap();
+        }
+        assert_eq!(directory.list().unwrap().iter().map(|it| it.name.revision).collect::<Vec<_>>(), [7, 6, 1]);
     }
 }

@@ -33,7 +33,7 @@ const LOOK: Duration = Duration::from_mins(1);
 /// Between the uploads of masters that start together, or see the same change.
 const STAGGER: Duration = Duration::from_secs(10);
 /// How far another master's clock may be ahead.
-pub const SKEW_SECONDS: i64 = 300;
+pub const SKEW_SECONDS: i64 = barque_api::clock::SKEW.as_secs() as i64;
 /// From a change to its backup: changes come in bursts.
 const SETTLE: Duration = Duration::from_secs(2);
 

@@ -142,7 +142,9 @@ impl Backups {
         let today = self.today().await?;
         let latest =
             self.latest.borrow().clone().filter(|it| it.basis.lacks(&today).is_empty() && Some(&it.file.name) >= after);
-        match latest.filter(|it| it.sealed && self.directory.path_of(&it.file.name).exists()) {
+        let (now, files) = (self.source.world.now(), self.files(Directory::list).await?);
+        let is_usable = |name: &BackupName| name.taken_at <= now && files.iter().any(|file| file.name == *name);
+        match latest.filter(|it| it.sealed && is_usable(&it.file.name)) {
             Some(written) => Ok(written),
             None => self.write().await,
         }
@@ -221,7 +223,8 @@ impl Backups {
         let mut older = self.uploads(bucket).await?;
         // Another master may be verifying a newer one.
         older.retain(|it| it.name < *verified);
-        for old in older.iter().skip(keep.checked_sub(1).unwrap_or(usize::MAX)) {
+        // The oldest first: a retention policy of the bucket may still protect the others.
+        for old in older.iter().skip(keep.checked_sub(1).unwrap_or(usize::MAX)).rev() {
             bucket.delete(&old.key).await?;
         }
         Ok(())
@@ -233,7 +236,9 @@ impl Backups {
         list: fn(&Directory) -> std::io::Result<Vec<LocalFile>>,
     ) -> Result<Vec<LocalFile>, Error> {
         let directory = self.directory.clone();
-        let listed = spawn_blocking(move || list(&directory)).await?;
+        let listed =
+            spawn_blocking(move || barque_process::shares::responds(&directory.path).and_then(|()| list(&directory)))
+                .await?;
         Ok(listed.map_err(|source| FileError { action: "read", path: self.directory.path.clone(), source })?)
     }
 

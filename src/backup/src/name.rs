@@ -8,13 +8,14 @@ use barque_model::k8s_openapi::jiff::tz::TimeZone;
 
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
-/// `barque-m1-20270115T080000Z-r42.backup`. Names sort from the oldest backup to the newest.
+/// `barque-m1-20270115T080000Z-r42.backup`. Names sort from the oldest backup to the newest: by revision, which no
+/// wrong clock affects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupName {
-    /// When it was taken; the name keeps whole seconds.
-    pub taken_at: Timestamp,
     /// The store's revision.
     pub revision: u64,
+    /// When it was taken; the name keeps whole seconds.
+    pub taken_at: Timestamp,
     /// Who took it.
     pub master: String,
 }

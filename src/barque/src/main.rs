@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use barque_devtools::dev;
 use barque_pki::tls;
-use barque_process::{errln, errors, outln, stdout};
+use barque_process::{errln, errors, inherited, outln, stdout};
 use clap::{CommandFactory, Parser};
 
 use crate::cli::{Cli, Command};
@@ -54,9 +54,11 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
                 outln!("ok");
                 return Ok(());
             }
+            inherited::reset_umask();
+            inherited::unblock_signals()?;
             barque_upgrade::launch(&config.options.data_dir);
             logging::install(&config.log)?;
-            Ok(runtime()?.block_on(agent::run(config))?)
+            Ok(agent::run(runtime()?, config)?)
         }
         Command::DnsServer(args) => dns_server::run(&args),
         Command::Watchdog(args) => Ok(watchdog::run(args)?),

@@ -142,23 +142,27 @@ impl Controller for Approving {
 }
 
 /// Deletes what is of no more use.
-pub struct Cleaner(pub Arc<dyn CertificateAuthority>);
+pub struct Cleaner(Arc<dyn CertificateAuthority>, clock::Timers);
 
 impl Cleaner {
+    pub fn new(authority: Arc<dyn CertificateAuthority>) -> Self {
+        Self(authority, clock::Timers::default())
+    }
+
     /// How long a request is still kept.
-    fn left(&self, request: &Object, now: Timestamp) -> Duration {
+    fn left(&self, request: &Object, context: &ReconcileContext) -> Duration {
         let time = |of: &Value, field: &str| of.text(field).parse::<Timestamp>().ok();
         let answers = ["Approved", "Denied", "Failed"].iter().filter_map(|kind| condition(request, kind));
         let answered = answers.filter_map(|answer| time(answer, "lastUpdateTime")).min();
         let certificate = STANDARD.decode(request.text(&["status", "certificate"])).unwrap_or_default();
         let end = std::str::from_utf8(&certificate).ok().and_then(|pem| self.0.end(pem));
-        if end.is_some_and(|end| end <= now) {
+        if end.is_some_and(|end| end <= context.now) {
             return Duration::ZERO;
         }
         match answered {
-            Some(since) => clock::until(now, since, ANSWERED),
+            Some(since) => self.1.left(context, since, ANSWERED),
             None => time(request.at("metadata"), "creationTimestamp")
-                .map_or(OPEN, |created| clock::until(now, created, OPEN)),
+                .map_or(OPEN, |created| self.1.left(context, created, OPEN)),
         }
     }
 }
@@ -182,7 +186,7 @@ impl Controller for Cleaner {
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         let Some(record) = context.snapshot.find(REQUESTS, "", &key.name) else { return Reconcile::done() };
-        let left = self.left(record.object(), context.now);
+        let left = self.left(record.object(), context);
         if left.is_zero() {
             return Reconcile::write(patch::delete(REQUESTS, record));
         }
@@ -220,7 +224,7 @@ mod tests {
         Cluster::with(|_| {
             let office: Arc<dyn CertificateAuthority> = Arc::new(Office);
             let (signing, approving) = (Signing(Arc::clone(&office)), Approving(Arc::clone(&office)));
-            vec![Arc::new(signing) as _, Arc::new(approving) as _, Arc::new(Cleaner(office)) as _]
+            vec![Arc::new(signing) as _, Arc::new(approving) as _, Arc::new(Cleaner::new(office)) as _]
         })
     }
 

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use barque_api::Object;
 use barque_api::crd::{self, naming};
+use barque_api::{Object, Reason, StatusError};
 use barque_runtime::{
-    Batch, Controller, DeleteOptions, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record,
-    Write, WriteKind, resource_name,
+    Aftermath, Batch, Controller, DeleteOptions, Event, EventSource, ObjectName, OnFailure, Picture, Reconcile,
+    ReconcileContext, Record, Write, WriteKind, resource_name,
 };
 use serde_json::{Value, json};
 
@@ -21,6 +21,9 @@ use crate::{RegistrySource, patch};
 const DELETIONS_PER_PASS: usize = 500;
 /// Pause before another look at objects that do not go at once.
 const CLEANUP_PAUSE: Duration = Duration::from_millis(500);
+/// Pause after a deletion has failed.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+const DELETION_FAILED: &str = "InstanceDeletionFailed";
 
 /// See the module's documentation.
 pub struct DefinitionController {
@@ -108,7 +111,7 @@ fn release(record: &Record) -> Write {
 }
 
 impl DefinitionController {
-    fn clean_up(&self, context: &ReconcileContext, record: &Record) -> Reconcile {
+    fn clean_up(&self, context: &ReconcileContext, record: &std::sync::Arc<Record>) -> Reconcile {
         // A definition is named like the storage of its objects, and so is a built-in
         // kind, whose objects are none of its business.
         let name = &*record.key().object.name;
@@ -136,9 +139,25 @@ impl DefinitionController {
         let going = |object: &&std::sync::Arc<Record>| !object.object_cached().is_terminating();
         let deletions =
             left.iter().filter(going).map(|object| patch::delete_with(resource, object, DeleteOptions::default()));
+        // A failure stands until nothing is left to delete.
+        let is_failing = left.iter().any(|object| going(&object))
+            && crd::condition(record.object(), "Terminating").is_some_and(|it| it["reason"] == DELETION_FAILED);
+        let (news, record, now) = (news.filter(|_| !is_failing), std::sync::Arc::clone(record), context.now);
+        let report: OnFailure = Box::new(move |error: &StatusError| {
+            let before = record.object().get(&["status"]).and_then(Value::as_object);
+            let mut status = before.cloned().unwrap_or_default();
+            let message = format!("could not delete all instances: {}", error.message);
+            naming::set_condition(&mut status, now, "Terminating", "True", (DELETION_FAILED, &message));
+            let is_news = before != Some(&status) && !matches!(error.reason, Reason::Conflict | Reason::Timeout);
+            Aftermath {
+                writes: Vec::from_iter(is_news.then(|| set_status(&record, status.into()))),
+                events: Vec::new(),
+            }
+        });
         Reconcile {
+            batches: vec![Batch { on_failure: news.is_none().then_some(report), ..Batch::of(deletions).best_effort() }],
             writes: news.into_iter().collect(),
-            batches: vec![Batch::of(deletions).best_effort()],
+            rest: is_failing.then_some(FAILURE_PAUSE),
             requeue_after: Some(CLEANUP_PAUSE),
             ..Reconcile::default()
         }

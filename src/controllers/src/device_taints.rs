@@ -91,7 +91,8 @@ impl DeviceTaintEviction {
             for device in allocated.flat_map(|devices| devices.results.iter().flatten()) {
                 for taint in self.taints(context, device) {
                     let Some(patience) = patience(device, &taint) else { continue };
-                    let age = taint.time_added.as_ref().map_or(undated, |added| clock::since(context.now, added.0));
+                    let age =
+                        taint.time_added.as_ref().and_then(|added| clock::age(context.now, added.0)).unwrap_or(undated);
                     let left = patience.saturating_sub(age);
                     least = Some(least.map_or(left, |earlier| earlier.min(left)));
                 }

@@ -199,7 +199,7 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
         }),
     );
     add("cronjob", sharing(&indexes, |indexes| vec![Arc::new(CronJobController::new(indexes))]));
-    add("ttl-after-finished", Box::new(|| vec![Arc::new(TtlAfterFinished)]));
+    add("ttl-after-finished", Box::new(|| vec![Arc::new(TtlAfterFinished::default())]));
     {
         let registry = Arc::clone(&options.registry);
         let make = move || PolicyStatusController::new(Arc::clone(&registry));
@@ -326,7 +326,7 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
         let [approving, signing, cleaner] = [(); 3].map(|()| Arc::clone(&authority));
         add("csrapproving", Box::new(move || vec![Arc::new(Approving(Arc::clone(&approving)))]));
         add("csrsigning", Box::new(move || vec![Arc::new(Signing(Arc::clone(&signing)))]));
-        add("csrcleaner", Box::new(move || vec![Arc::new(Cleaner(Arc::clone(&cleaner)))]));
+        add("csrcleaner", Box::new(move || vec![Arc::new(Cleaner::new(Arc::clone(&cleaner)))]));
     }
     duties
 }

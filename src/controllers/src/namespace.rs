@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::{Object, Reason, StatusError};
 use barque_runtime::{
-    Batch, Controller, DeleteOptions, Event, EventKind, EventSource, ObjectName, OutsideContent, OutsideNamespaces,
-    Picture, Propagation, Reconcile, ReconcileContext, Record, Snapshot, Write, WriteKind, resource_name,
+    Aftermath, Batch, Controller, DeleteOptions, Event, EventKind, EventSource, ObjectName, OnFailure, OutsideContent,
+    OutsideNamespaces, Picture, Propagation, Reconcile, ReconcileContext, Record, Snapshot, Write, WriteKind,
+    resource_name,
 };
 use serde_json::json;
 
@@ -26,6 +28,7 @@ use crate::patch;
 const NAMESPACES: &str = "namespaces";
 /// The finalizer (of `spec`) by which a namespace waits for its content.
 const FINALIZER: &str = "kubernetes";
+const CONTENT_FAILURE: &str = "NamespaceDeletionContentFailure";
 /// Namespaces that always exist.
 pub const SYSTEM_NAMESPACES: &[&str] = &["default", "kube-node-lease", "kube-public", "kube-system"];
 /// How often a namespace that waits for something is looked at, changes or not.
@@ -133,22 +136,49 @@ impl Controller for NamespaceController {
             object.set(&["spec", "finalizers"], json!(rest));
             return Reconcile::write(patch::write_to(NAMESPACES, record, WriteKind::Finalize(object)));
         }
-        let mut reconcile = Reconcile::default();
+        let (mut reconcile, deletions) = (Reconcile::default(), content.deletions());
+        let mut status = namespace.value.status.clone().unwrap_or_default();
+        // A failure stands until nothing is left to delete. Otherwise each attempt would clear it, and set it again.
+        let is_failing = !deletions.is_empty()
+            && status.conditions.iter().flatten().any(|it| it.type_ == CONTENT_FAILURE && it.status == "True");
         if let Some(outside) = &outside {
-            let status = status(&namespace.value, &content, outside, context);
-            reconcile.writes.extend(patch::status(NAMESPACES, record, &status));
+            status.phase = Some("Terminating".to_owned());
+            for (kind, finding) in findings(&content, outside) {
+                if !(is_failing && kind == CONTENT_FAILURE) {
+                    set_condition(&mut status, kind, finding, context.now);
+                }
+            }
             reconcile.requeue_after = Some(if outside.is_done() { RECHECK } else { RECHECK_OUTSIDE });
+            reconcile
+                .batches
+                .extend(patch::status(NAMESPACES, record, &status).map(|it| Batch::of([it]).best_effort()));
         } else {
             reconcile.requeue_after = Some(ASKING);
         }
-        let deletions = content.deletions();
-        if !deletions.is_empty() {
-            reconcile.batches.push(Batch::of(deletions).best_effort());
-        } else {
+        if deletions.is_empty() {
             reconcile.rest = pause_for(content.size());
+        } else {
+            let on_failure = Some(report_failure(Arc::clone(record), status, context.now));
+            reconcile.batches.push(Batch { on_failure, ..Batch::of(deletions).best_effort() });
+            // An error whose text varies changes the namespace each time.
+            reconcile.rest = is_failing.then_some(RECHECK_OUTSIDE);
         }
         reconcile
     }
+}
+
+/// Puts the error of a deletion, such as that of a webhook, into the status that was just written.
+fn report_failure(record: Arc<Record>, before: NamespaceStatus, now: Timestamp) -> OnFailure {
+    Box::new(move |error: &StatusError| {
+        let mut status = before.clone();
+        if !matches!(error.reason, Reason::Conflict | Reason::Timeout) {
+            set_condition(&mut status, CONTENT_FAILURE, deletion_failed(&[&error.message]), now);
+        }
+        Aftermath {
+            writes: Vec::from_iter(patch::status_after(NAMESPACES, &record, &before, &status)),
+            events: Vec::new(),
+        }
+    })
 }
 
 /// How long a namespace rests that waits for the end of so many objects.
@@ -254,16 +284,17 @@ fn describe_undiscovered(outside: &OutsideContent) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-fn status(
-    namespace: &Namespace,
-    content: &Content,
-    outside: &OutsideContent,
-    context: &ReconcileContext,
-) -> NamespaceStatus {
-    let mut status = namespace.status.clone().unwrap_or_default();
-    status.phase = Some("Terminating".to_owned());
+/// The reason and message of a condition that holds, or of one that does not.
+type Finding = Result<(&'static str, String), (&'static str, String)>;
+
+fn deletion_failed(failures: &[&str]) -> Finding {
+    let (count, failures) = (failures.len(), failures.join(", "));
+    Ok(("ContentDeletionFailed", format!("Failed to delete all resource types, {count} remaining: {failures}")))
+}
+
+fn findings(content: &Content, outside: &OutsideContent) -> [(&'static str, Finding); 5] {
     let finalizers = content.describe_finalizers();
-    let findings = [
+    [
         (
             "NamespaceDeletionDiscoveryFailure",
             if outside.undiscovered.is_empty() {
@@ -282,14 +313,11 @@ fn status(
             Err(("ParsedGroupVersions", "All legacy kube types successfully parsed".to_owned())),
         ),
         (
-            "NamespaceDeletionContentFailure",
+            CONTENT_FAILURE,
             if outside.failures.is_empty() {
                 Err(("ContentDeleted", "All content successfully deleted, may be waiting on finalization".to_owned()))
             } else {
-                let failures: Vec<&str> = outside.failures.iter().map(String::as_str).collect();
-                let (count, failures) = (failures.len(), failures.join(", "));
-                let message = format!("Failed to delete all resource types, {count} remaining: {failures}");
-                Ok(("ContentDeletionFailed", message))
+                deletion_failed(&outside.failures.iter().map(String::as_str).collect::<Vec<_>>())
             },
         ),
         (
@@ -309,36 +337,35 @@ fn status(
                 Ok(("SomeFinalizersRemain", message))
             },
         ),
-    ];
-    let mut conditions = status.conditions.take().unwrap_or_default();
-    for (kind, finding) in findings {
-        let (value, (reason, message)) = match finding {
-            Ok(trouble) => ("True", trouble),
-            Err(fine) => ("False", fine),
-        };
-        let before = conditions.iter().position(|condition| condition.type_ == kind);
-        let same = before.map(|at| &conditions[at]).is_some_and(|old| {
-            old.status == value && old.reason.as_deref() == Some(reason) && old.message.as_ref() == Some(&message)
-        });
-        if same {
-            continue;
-        }
-        let unchanged = before.map(|at| &conditions[at]).filter(|old| old.status == value);
-        let since = unchanged.and_then(|old| old.last_transition_time.clone()).unwrap_or(Time(context.now));
-        let condition = NamespaceCondition {
-            type_: kind.to_owned(),
-            status: value.to_owned(),
-            reason: Some(reason.to_owned()),
-            message: Some(message),
-            last_transition_time: Some(since),
-        };
-        match before {
-            Some(at) => conditions[at] = condition,
-            None => conditions.push(condition),
-        }
+    ]
+}
+
+fn set_condition(status: &mut NamespaceStatus, kind: &str, finding: Finding, now: Timestamp) {
+    let conditions = status.conditions.get_or_insert_default();
+    let (value, (reason, message)) = match finding {
+        Ok(trouble) => ("True", trouble),
+        Err(fine) => ("False", fine),
+    };
+    let before = conditions.iter().position(|condition| condition.type_ == kind);
+    let same = before.map(|at| &conditions[at]).is_some_and(|old| {
+        old.status == value && old.reason.as_deref() == Some(reason) && old.message.as_ref() == Some(&message)
+    });
+    if same {
+        return;
     }
-    status.conditions = Some(conditions);
-    status
+    let unchanged = before.map(|at| &conditions[at]).filter(|old| old.status == value);
+    let since = unchanged.and_then(|old| old.last_transition_time.clone()).unwrap_or(Time(now));
+    let condition = NamespaceCondition {
+        type_: kind.to_owned(),
+        status: value.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message),
+        last_transition_time: Some(since),
+    };
+    match before {
+        Some(at) => conditions[at] = condition,
+        None => conditions.push(condition),
+    }
 }
 
 #[cfg(test)]

@@ -163,7 +163,7 @@ pub fn is_available(pod: &impl PodView, min_ready_seconds: i32, now: Timestamp) 
 pub fn available_in(pod: &impl PodView, min_ready_seconds: i32, now: Timestamp) -> Option<Duration> {
     let since = ready_since(pod)?;
     let needed = Duration::from_secs(u64::try_from(min_ready_seconds).unwrap_or(0));
-    Some(clock::until(now, since, needed))
+    Some(clock::pause_left(now, since, needed))
 }
 
 /// Says why a Pod is about to be deleted, once: a leader that comes after

@@ -69,7 +69,7 @@ impl Controller for StorageMigrationController {
             |row: &&Arc<Resource>| row.group == target.text("group") && row.plural == target.text("resource");
         let Some(row) = registry.rows().iter().find(is_target) else {
             let created = migration.text(&["metadata", "creationTimestamp"]).parse().unwrap_or(context.now);
-            if clock::since(context.now, created) < DISCOVERY_GRACE {
+            if !clock::pause_left(context.now, created, DISCOVERY_GRACE).is_zero() {
                 return Reconcile { requeue_after: Some(RETRY), ..Reconcile::default() };
             }
             return Reconcile::write(step.fail("resource does not exist in discovery"));

@@ -12,7 +12,7 @@ use barque_admin::status::ClusterStatus;
 use barque_api::world::World;
 use barque_config::ServerConfig;
 use barque_pki::{Authority, CertificatePaths, Subject};
-use barque_process::errors::chain;
+use barque_process::errors::{chain, is_tls_refusal};
 use barque_process::files;
 use reqwest::Method;
 use serde_json::Value;
@@ -20,6 +20,7 @@ use serde_json::Value;
 use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An administrator's client, if this master has the CA key. Its certificate is new, because
 /// that of the stored kubeconfig may have expired or been revoked.
@@ -71,7 +72,12 @@ pub async fn get(remote: &Remote, path: &str) -> Result<Value, String> {
         Attempt::Answered(code, body) => {
             Err(body["message"].as_str().map_or_else(|| format!("{path} returns HTTP {code}"), str::to_owned))
         }
-        Attempt::Unsent | Attempt::Unanswered => Err(format!("{} does not respond", remote.server())),
+        // An attempt does not say why it failed.
+        Attempt::Unsent | Attempt::Unanswered => {
+            let again = remote.json_with(Method::GET, path, None, Options::once(HANDSHAKE_TIMEOUT)).await;
+            let refusal = again.err().map(|error| chain(&error)).filter(|why| is_tls_refusal(why));
+            Err(refusal.unwrap_or_else(|| format!("{} does not respond", remote.server())))
+        }
     }
 }
 

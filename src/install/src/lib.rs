@@ -8,6 +8,7 @@
 
 pub mod addresses;
 mod api;
+mod certificate;
 pub mod config_file;
 mod detect;
 pub mod doctor;
@@ -26,5 +27,6 @@ pub mod reset;
 pub mod restore;
 mod systemd;
 
+pub use certificate::keep_certificate_valid;
 pub use error::Error;
 pub use relocate::edit::save as replace_file;

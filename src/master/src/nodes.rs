@@ -357,5 +357,7 @@ fn refused(node: &str, what: &str, status: &tonic::Status) -> StatusError {
 }
 
 fn unreachable_node(node: &str, why: &str) -> StatusError {
-    StatusError::new(Reason::ServiceUnavailable, format!("cannot reach the agent of node {node:?}: {why}"))
+    let failure =
+        barque_process::errors::cannot_reach(&format!("the agent of node {node:?}"), &std::io::Error::other(why));
+    StatusError::new(Reason::ServiceUnavailable, format!("{failure}: {why}"))
 }

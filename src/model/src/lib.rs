@@ -8,6 +8,7 @@
 
 pub mod backoff;
 pub mod budget;
+pub mod clock;
 pub mod compose;
 pub mod crd;
 pub mod hex;

@@ -29,7 +29,7 @@ const MAX_AUTHORITIES: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum RenewalError {
     /// No master answered well.
-    #[error("no master responded: {0}")]
+    #[error("{}: {}", if barque_process::errors::is_tls_refusal(.0) { "the TLS handshake failed" } else { "no master responded" }, .0)]
     Masters(String),
     /// A key or a request could not be made.
     #[error("cannot make a certificate request")]
@@ -99,6 +99,11 @@ async fn renew(masters: &Masters, tls: &Tls) -> Result<(), RenewalError> {
     Ok(())
 }
 
+/// A failed call's message. That of a connection's failure is only "transport error", so its cause is taken.
+pub fn cause(status: &tonic::Status) -> String {
+    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), barque_process::errors::chain)
+}
+
 fn is_certificate(pem: &str) -> bool {
     let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).peekable();
     blocks.peek().is_some() && blocks.all(|block| block.is_ok_and(|block| block.parse_x509().is_ok()))
@@ -157,7 +162,7 @@ async fn ask(masters: &Masters, trusted: &str, request_pem: String) -> Result<Re
         let request = RenewRequest { request_pem: request_pem.clone(), authorities_pem: trusted.to_owned() };
         match timeout(PATIENCE, client.renew(request)).await {
             Ok(Ok(reply)) => return Ok(reply.into_inner()),
-            Ok(Err(status)) => last = format!("{address}: {}", status.message()),
+            Ok(Err(status)) => last = format!("{address}: {}", cause(&status)),
             Err(_) => last = format!("{address} did not respond"),
         }
     }

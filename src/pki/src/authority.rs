@@ -337,6 +337,15 @@ pub fn request_for_user(name: &str, group: &str) -> Result<(String, String), Pki
     key_and_request(name, group, &[])
 }
 
+/// A request to have an existing key (PEM) certified again.
+pub fn request_with(key: &str, subject: &Subject) -> Result<String, PkiError> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = distinguished_name(&subject.name, Some(subject.group));
+    KeyPair::from_pem(key)
+        .and_then(|key| params.serialize_request(&key)?.pem())
+        .map_err(|source| error(&subject.name, source))
+}
+
 fn key_and_request(name: &str, group: &str, alternative_names: &[String]) -> Result<(String, String), PkiError> {
     let make = || -> Result<(String, String), rcgen::Error> {
         let key = KeyPair::generate()?;

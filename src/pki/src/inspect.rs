@@ -55,10 +55,16 @@ impl Inspected {
         })
     }
 
-    /// Whether it is time for a new one.
+    /// Whether a handshake at that time accepts its dates.
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        (self.not_before..=self.not_after).contains(&now)
+    }
+
+    /// Whether it is time for a new one. One from the future was issued under a wrong clock.
     pub fn is_due(&self, now: Timestamp) -> bool {
         let life = self.not_after.as_second() - self.not_before.as_second();
-        now.as_second() >= self.not_before.as_second() + life / 3 * PARTS_BEFORE_RENEWAL
+        barque_model::clock::is_future(now, self.not_before)
+            || now.as_second() >= self.not_before.as_second() + life / 3 * PARTS_BEFORE_RENEWAL
     }
 
     /// Whole days until it ends; negative if it has ended.
@@ -84,6 +90,12 @@ fn alternative(name: &GeneralName<'_>) -> Option<String> {
 pub fn has_key(certificate: &CertificateDer<'_>, public_key: &[u8]) -> bool {
     X509Certificate::from_der(certificate)
         .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *public_key)
+}
+
+/// Whether a certificate request (PEM) is signed with a certificate's key.
+pub fn is_request_of(request: &str, certificate: &CertificateDer<'_>) -> bool {
+    let verified = rcgen::CertificateSigningRequestParams::from_pem(request);
+    verified.is_ok_and(|request| has_key(certificate, rcgen::PublicKeyData::der_bytes(&request.public_key)))
 }
 
 /// Whether any CA of a bundle (PEM) signed a certificate directly, whatever its usage and expiry.
@@ -171,7 +183,10 @@ mod tests {
         let key = std::fs::read(&paths.key).unwrap();
         assert!(is_pair(pem.as_bytes(), &key));
         assert!(!is_pair(authority.certificate_pem.as_bytes(), &key) && !is_pair(b"x", b"y"));
-        assert!(!found.is_due(now));
+        assert!(!found.is_due(now) && found.is_due(now - (24 * 3).hours()));
+        let own = crate::request_with(std::str::from_utf8(&key).unwrap(), &Subject::master(7, &[])).unwrap();
+        let requests = [own, crate::new_request().unwrap().1];
+        assert_eq!(requests.map(|it| is_request_of(&it, &certificates(&pem)[0])), [true, false]);
         assert!(found.is_due(now + (24 * 250).hours()));
         assert!((360..=366).contains(&found.days_left(now)), "{}", found.days_left(now));
         assert!(found.days_left(now + (24 * 400).hours()) < 0);

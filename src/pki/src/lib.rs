@@ -13,5 +13,5 @@ pub use asked::{Purpose, Wish};
 pub use authority::{
     Authority, CertificatePaths, FRONT_PROXY, MASTER_SERVER_NAME, PkiError, SERVICE_ACCOUNT_KEY, Subject, asks_for,
     check_request, cluster_id, drop_next, forget_former, new_request, next_authority, prepare_anew, prepare_next,
-    request_for, request_for_user, signs, switch_to_next, take_next,
+    request_for, request_for_user, request_with, signs, switch_to_next, take_next,
 };

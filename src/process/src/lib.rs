@@ -3,9 +3,11 @@
 
 pub mod errors;
 pub mod files;
+pub mod inherited;
 pub mod parent;
 pub mod pidfile;
 pub mod program;
 pub mod run;
+pub mod shares;
 pub mod shutdown;
 pub mod stdout;

@@ -139,6 +139,11 @@ impl<'a> Run<'a> {
 
     /// The standard output of a program that succeeds in time.
     pub async fn output(self) -> Result<String, RunError> {
+        if self.command.get_envs().all(|(name, _)| name != "PATH")
+            && let Some(path) = crate::inherited::completed_path(std::env::var_os("PATH").as_deref())
+        {
+            self.command.env("PATH", path);
+        }
         // Tokio needs to own the command while it starts it.
         let mut command = tokio::process::Command::from(std::mem::replace(self.command, Command::new("")));
         let spawned = command.spawn_unbounded();

@@ -1,9 +1,21 @@
 //! Signals that ask a process to stop.
 
 use std::io;
+use std::time::Duration;
 
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+
+/// For writes that are under way when a daemon ends.
+const BLOCKED_THREADS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs a daemon's work, and ends the runtime. Dropping that would wait for ever for a thread that is stuck in a share.
+pub fn run_to_end<T>(runtime: Runtime, work: impl Future<Output = T>) -> T {
+    let result = runtime.block_on(work);
+    runtime.shutdown_timeout(BLOCKED_THREADS_TIMEOUT);
+    result
+}
 
 /// Cancels the token on the first SIGTERM or SIGINT; a second one ends the
 /// process at once.

@@ -2,7 +2,7 @@
 //! and has a TCP connection of its own. Names are in lower case, without a final dot.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use barque_api::world::World;
@@ -11,9 +11,10 @@ use barque_process::files::{self, FileError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hickory_proto::op::{Message, OpCode, Query, ResponseCode, UpdateMessage};
-use hickory_proto::rr::rdata::TXT;
+pub use hickory_proto::rr::RecordType;
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
-use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType, TSigner};
+use hickory_proto::rr::rdata::{CNAME, TXT};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, TSigner};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -77,6 +78,10 @@ pub enum Change {
     AddAddress(String, IpAddr),
     /// Adds a TXT value.
     AddTxt(String, String),
+    /// Adds a CNAME.
+    AddCname(String, String),
+    /// Deletes a CNAME, if it has this target.
+    DeleteCname(String, String),
 }
 
 /// Queries and updates one zone.
@@ -98,14 +103,23 @@ impl DnsClient {
         self.config.contains(name)
     }
 
-    /// Adds a TXT value, unless it is there. Other values stay.
-    pub async fn add_txt(&self, name: &str, value: &str) -> Result<(), DnsError> {
-        self.update(&[], &[Change::AddTxt(name.to_owned(), value.to_owned())]).await
+    /// Whether the name itself has such a record. Wildcards match queries, but no prerequisite (RFC 2136, section 1.1.3).
+    pub async fn has(&self, name: &str, kind: RecordType) -> Result<bool, DnsError> {
+        match self.update(&[Prerequisite::Absent(name.to_owned(), kind)], &[]).await {
+            Err(DnsError::Exists) => Ok(true),
+            outcome => outcome.map(|()| false),
+        }
     }
 
-    /// Removes a TXT value, if it is there.
-    pub async fn remove_txt(&self, name: &str, value: &str) -> Result<(), DnsError> {
-        self.update(&[], &[Change::DeleteTxt(name.to_owned(), value.to_owned())]).await
+    /// The target of a CNAME that does not come from a wildcard.
+    pub async fn own_cname(&self, name: &str) -> Result<Option<String>, DnsError> {
+        let Some(target) = cname_in(&self.query(name, RecordType::CNAME).await?, &fqdn(name)?) else { return Ok(None) };
+        Ok(self.has(name, RecordType::CNAME).await?.then_some(target))
+    }
+
+    /// Whether a name exists, or a wildcard covers it.
+    pub async fn resolves(&self, name: &str) -> Result<bool, DnsError> {
+        Ok(self.ask(name, RecordType::CNAME).await?.metadata.response_code == ResponseCode::NoError)
     }
 
     /// A name's TXT values, which may come from a wildcard.
@@ -128,7 +142,7 @@ impl DnsClient {
         let response = self.exchange(update_message(&self.config, prerequisites, changes)?).await?;
         match response.metadata.response_code {
             ResponseCode::NoError => Ok(()),
-            ResponseCode::YXRRSet => Err(DnsError::Exists),
+            ResponseCode::YXRRSet | ResponseCode::YXDomain => Err(DnsError::Exists),
             ResponseCode::NXRRSet => Err(DnsError::Changed),
             code => Err(DnsError::Rejected(code)),
         }
@@ -137,13 +151,15 @@ impl DnsClient {
     /// The name's own records: not those of a CNAME's target.
     async fn query(&self, name: &str, kind: RecordType) -> Result<Vec<Record>, DnsError> {
         let owner = fqdn(name)?;
+        Ok(self.ask(name, kind).await?.answers.into_iter().filter(|record| record.name == owner).collect())
+    }
+
+    async fn ask(&self, name: &str, kind: RecordType) -> Result<Message, DnsError> {
         let mut message = Message::query();
-        message.add_query(Query::query(owner.clone(), kind));
+        message.add_query(Query::query(fqdn(name)?, kind));
         let response = self.exchange(message).await?;
         match response.metadata.response_code {
-            ResponseCode::NoError | ResponseCode::NXDomain if response.metadata.authoritative => {
-                Ok(response.answers.into_iter().filter(|record| record.name == owner).collect())
-            }
+            ResponseCode::NoError | ResponseCode::NXDomain if response.metadata.authoritative => Ok(response),
             ResponseCode::NoError | ResponseCode::NXDomain => Err(DnsError::NotAuthoritative(name.to_owned())),
             code => Err(DnsError::Rejected(code)),
         }
@@ -152,18 +168,7 @@ impl DnsClient {
     /// Returns only a response whose signature is valid.
     async fn exchange(&self, mut message: Message) -> Result<Message, DnsError> {
         let verifier = message.finalize(&self.signer, self.world.now().as_second() as u64).map_err(encode_error)?;
-        let request = message.to_vec().map_err(encode_error)?;
-        let length = u16::try_from(request.len()).map_err(encode_error)?;
-        let round_trip = async {
-            let mut stream = TcpStream::connect(self.config.server.as_str()).await?;
-            stream.write_all(&[&length.to_be_bytes()[..], &request[..]].concat()).await?;
-            let mut bytes = vec![0; usize::from(stream.read_u16().await?)];
-            stream.read_exact(&mut bytes).await?;
-            Ok::<_, io::Error>(bytes)
-        };
-        let received = timeout(TIMEOUT, round_trip).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let bytes = received.map_err(|error| DnsError::Connection(self.config.server.clone(), error))?;
-        let response = Message::from_vec(&bytes).map_err(|error| DnsError::Response(error.to_string()))?;
+        let (response, bytes) = round_trip(&self.config.server, &message).await?;
         // The response to a wrong key has no valid signature.
         if let Some(error) = response.signature.as_ref().and_then(|record| record.data.error) {
             return Err(DnsError::Signature(format!("{error:?}")));
@@ -175,6 +180,51 @@ impl DnsClient {
             _ => Err(DnsError::Response("it is not signed with the key".to_owned())),
         }
     }
+}
+
+/// The response, decoded and as it was sent.
+async fn round_trip(server: &str, message: &Message) -> Result<(Message, Vec<u8>), DnsError> {
+    let request = message.to_vec().map_err(encode_error)?;
+    let length = u16::try_from(request.len()).map_err(encode_error)?;
+    let exchange = async {
+        let mut stream = TcpStream::connect(server).await?;
+        stream.write_all(&[&length.to_be_bytes()[..], &request[..]].concat()).await?;
+        let mut bytes = vec![0; usize::from(stream.read_u16().await?)];
+        stream.read_exact(&mut bytes).await?;
+        Ok::<_, io::Error>(bytes)
+    };
+    let received = timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let bytes = received.map_err(|error| DnsError::Connection(server.to_owned(), error))?;
+    Ok((Message::from_vec(&bytes).map_err(|error| DnsError::Response(error.to_string()))?, bytes))
+}
+
+fn cname_in(records: &[Record], owner: &Name) -> Option<String> {
+    records.iter().filter(|record| record.name == *owner).find_map(|record| match &record.data {
+        RData::CNAME(CNAME(to)) => Some(to.to_lowercase().to_ascii().trim_end_matches('.').to_owned()),
+        _ => None,
+    })
+}
+
+/// The target of a CNAME in any zone, from the machine's resolvers. The query is not signed.
+pub async fn resolve_cname(name: &str) -> Result<Option<String>, DnsError> {
+    let unknown = |error: io::Error| DnsError::Connection("of /etc/resolv.conf".to_owned(), error);
+    let config = tokio::fs::read_to_string("/etc/resolv.conf").await.map_err(unknown)?;
+    let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+    let servers: Vec<IpAddr> = config.lines().filter_map(address).collect();
+    let (owner, mut message) = (fqdn(name)?, Message::query());
+    message.metadata.recursion_desired = true;
+    message.add_query(Query::query(owner.clone(), RecordType::CNAME));
+    let mut failure = unknown(io::ErrorKind::NotFound.into());
+    for server in servers {
+        failure = match round_trip(&SocketAddr::new(server, 53).to_string(), &message).await {
+            Ok((response, _)) => match response.metadata.response_code {
+                ResponseCode::NoError | ResponseCode::NXDomain => return Ok(cname_in(&response.answers, &owner)),
+                code => DnsError::Response(format!("{server} says \"{code}\"")),
+            },
+            Err(error) => error,
+        };
+    }
+    Err(failure)
 }
 
 /// Reads a key in the format of `nsupdate -y`.
@@ -226,6 +276,10 @@ fn update_message(
         message.add_update(match change {
             Change::Delete(name, kind) => record(name, DNSClass::ANY, 0, RData::Update0(*kind))?,
             Change::DeleteTxt(name, value) => record(name, DNSClass::NONE, 0, txt(value)?)?,
+            Change::DeleteCname(name, to) => record(name, DNSClass::NONE, 0, RData::CNAME(CNAME(fqdn(to)?)))?,
+            Change::AddCname(name, to) => {
+                record(name, DNSClass::IN, config.ttl_seconds, RData::CNAME(CNAME(fqdn(to)?)))?
+            }
             Change::AddAddress(name, address) => record(name, DNSClass::IN, config.ttl_seconds, RData::from(*address))?,
             Change::AddTxt(name, value) => record(name, DNSClass::IN, config.ttl_seconds, txt(value)?)?,
         });
@@ -265,7 +319,7 @@ mod tests {
             stream.write_u16(response.len() as u16).await.unwrap();
             stream.write_all(&response).await.unwrap();
         };
-        let (outcome, ()) = tokio::join!(client.add_txt("_a.example.test", "value"), respond);
+        let (outcome, ()) = tokio::join!(client.update(&[], &[]), respond);
         assert!(matches!(outcome, Err(DnsError::Response(_))), "{outcome:?}");
     }
 }

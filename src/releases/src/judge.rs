@@ -29,11 +29,6 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// `started` and `unix_now` are Unix seconds.
-    pub fn new(leading_since: Instant, started: i64, unix_now: i64) -> Self {
-        Self { now: Instant::now(), leading_since, age: u64::try_from(unix_now - started).unwrap_or(0) }
-    }
-
     /// Whether it is too late to roll back.
     pub fn is_late(self, policy: Policy) -> bool {
         self.age > policy.timeout_seconds + policy.stable_seconds + LATE_SECONDS
@@ -49,9 +44,25 @@ impl Moment {
 pub struct Judge {
     /// Since when all workloads are healthy, and their restarts at the last look.
     healthy: Option<(Instant, u64)>,
+    /// The rollout's recorded start, and the first look at it.
+    first: Option<(i64, Moment)>,
 }
 
 impl Judge {
+    /// `started` and `unix_now` are Unix seconds. They count only for the time before this leader, so a wrong
+    /// clock neither puts a timeout off nor undoes a rollout that has just begun.
+    pub fn moment(&mut self, leading_since: Instant, started: i64, unix_now: i64) -> Moment {
+        self.moment_at(Instant::now(), leading_since, started, unix_now)
+    }
+
+    fn moment_at(&mut self, now: Instant, leading_since: Instant, started: i64, unix_now: i64) -> Moment {
+        self.first.take_if(|(known, _)| *known != started);
+        let is_inherited = now.duration_since(leading_since) < LEADER_GRACE;
+        let age = if is_inherited { u64::try_from(unix_now - started).unwrap_or(0) } else { 0 };
+        let (_, first) = *self.first.get_or_insert((started, Moment { now, leading_since, age }));
+        Moment { now, leading_since, age: first.age + now.duration_since(first.now).as_secs() }
+    }
+
     /// `workloads` are names with their health.
     pub fn judge(&mut self, workloads: &[(String, Health)], policy: Policy, moment: Moment) -> Verdict {
         let (mut waiting, mut restarts) = (None, 0);
@@ -119,5 +130,19 @@ mod tests {
         assert_eq!(check(&[(0, waiting()), (301, waiting())]), timed_out);
         assert_eq!(check(&[(900, waiting()), (929, waiting())]), Verdict::Undecided);
         assert_eq!(check(&[(900, waiting()), (930, waiting())]), timed_out);
+    }
+
+    #[test]
+    fn the_wall_clock_counts_only_for_the_time_before_this_leader() {
+        let start = Instant::now();
+        let age_a_minute_later = |first_look: u64, started: i64| {
+            let (mut judge, at) = (Judge::default(), start + Duration::from_secs(first_look));
+            judge.moment_at(at, start, started, 0);
+            judge.moment_at(at + Duration::from_mins(1), start, started, 99_999).age
+        };
+        assert_eq!(
+            [(0, -900), (0, 900), (100, -900)].map(|(at, started)| age_a_minute_later(at, started)),
+            [960, 60, 60]
+        );
     }
 }

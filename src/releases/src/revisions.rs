@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
-use super::judge::{Judge, Moment, Verdict};
+use super::judge::{Judge, Verdict};
 
 const MAX_CONCURRENT_ROLLBACKS: usize = 8;
 /// How long a rollback is repeated, as while a webhook is down.
@@ -149,7 +149,7 @@ impl Revisions {
             }
             states.push((name.clone(), health(snapshot, workload, rollout.since, now)));
         }
-        let moment = Moment::new(self.started, head.created, now);
+        let moment = rollout.judge.moment(self.started, head.created, now);
         let reason = match rollout.judge.judge(&states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
-use super::judge::{Judge, Moment, Verdict};
+use super::judge::{Judge, Verdict};
 
 const ENABLED: &str = "barque.dev/rollback-on-failure";
 const HEALTH_TIMEOUT: &str = "barque.dev/health-timeout";
@@ -196,8 +196,9 @@ impl Workloads {
             unblock(&self.context, snapshot, workload).await;
         }
         let states = [(object.name().to_owned(), health(snapshot, workload, state.since - NOTICE_SECONDS, now))];
-        let moment = Moment::new(self.started, state.since, now);
-        let verdict = self.judges.entry(uid.to_owned()).or_default().judge(&states, policy, moment);
+        let judge = self.judges.entry(uid.to_owned()).or_default();
+        let moment = judge.moment(self.started, state.since, now);
+        let verdict = judge.judge(&states, policy, moment);
         // A release that is watching decides first. Otherwise it would take our rollback for its success.
         let is_in_release = || releases.iter().flat_map(|it| &it.objects).any(|it| it.applied && it.uid == uid);
         match verdict {

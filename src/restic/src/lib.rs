@@ -19,7 +19,7 @@ pub use session::{DATA, Label, Restic, Summary};
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Repository {
-    /// As `restic --repo` takes it.
+    /// As `restic --repo` takes it, apart from [`without_bucket`].
     pub url: String,
     /// The bucket's region.
     pub region: String,
@@ -37,4 +37,10 @@ pub struct Repository {
     pub cpus: u64,
     /// The most to upload; 0 is no limit.
     pub mib_per_second: u64,
+}
+
+/// Removes the `{bucket}.` with which a URL's host may begin. If it was there, the service wants virtual-hosted URLs.
+pub fn without_bucket(url: &str) -> (String, bool) {
+    const MARKER: &str = "://{bucket}.";
+    (url.replacen(MARKER, "://", 1), url.contains(MARKER))
 }

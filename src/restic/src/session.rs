@@ -127,8 +127,9 @@ impl Restic {
                 || (uses_proxy && name.to_ascii_uppercase().ends_with("_PROXY"))
         };
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed)));
+        let (url, is_virtual_host) = crate::without_bucket(&repository.url);
         command.envs([
-            ("RESTIC_REPOSITORY", &*repository.url),
+            ("RESTIC_REPOSITORY", &*url),
             ("RESTIC_PASSWORD", &repository.passwords[self.password]),
             ("AWS_ACCESS_KEY_ID", &repository.access_key_id),
             ("AWS_SECRET_ACCESS_KEY", &repository.secret_access_key),
@@ -139,7 +140,7 @@ impl Restic {
             ("TZ", "UTC"),
         ]);
         command.env("TMPDIR", &self.scratch).current_dir(&self.scratch);
-        command.args(["--option", "s3.bucket-lookup=path"]);
+        command.args(["--option", if is_virtual_host { "s3.bucket-lookup=dns" } else { "s3.bucket-lookup=path" }]);
         match &self.cache {
             Some(cache) => command.arg("--cache-dir").arg(cache),
             None => command.arg("--no-cache"),
@@ -284,10 +285,14 @@ impl Restic {
 
     /// Removes backups and, with `prune`, the data that only they have.
     pub async fn forget(&mut self, ids: &[String], prune: bool) -> Result<(), Error> {
-        let flags = ["forget", "--quiet"].into_iter().chain(prune.then_some("--prune"));
-        self.run_exclusive(&flags.chain(ids.iter().map(String::as_str)).collect::<Vec<_>>(), "").await?;
-        self.backups.retain(|backup| !ids.contains(&backup.id));
-        Ok(())
+        let arguments: Vec<&str> = ["forget", "--quiet"].into_iter().chain(ids.iter().map(String::as_str)).collect();
+        self.run_exclusive(&arguments, "").await?;
+        // 0.18 reports success if the bucket refuses, and `--prune` would then delete the data of what stays.
+        self.find(false).await?;
+        if self.backups.iter().any(|backup| ids.iter().any(|id| backup.id.starts_with(id))) {
+            return Err(Error::Bucket("it does not delete a snapshot; check the key's rights".to_owned()));
+        }
+        if prune { self.run_exclusive(&["prune", "--quiet"], "").await } else { Ok(()) }
     }
 
     /// Removes stale locks after an error that one has caused. Returns whether another attempt may succeed.

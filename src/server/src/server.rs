@@ -118,10 +118,22 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 /// # Errors
 /// See [`ServerError`].
 pub async fn run_with_settings(config: ServerConfig, loader: Loader) -> Result<(), ServerError> {
+    // A directory that the user has chosen and made may hold others' files too.
+    let is_ours = config.data_dir.ends_with("barque") || !config.data_dir.exists();
     let _held = PidFile::take(&config.data_dir)?;
+    if is_ours && let Err(error) = close_to_others(&config.data_dir) {
+        tracing::warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
+    }
     let settings = Arc::new(Active::begin(config, loader));
     let result = run_master(settings.config.clone(), &settings).await;
     settings.end(result)
+}
+
+/// RocksDB's files have the modes that the umask leaves.
+fn close_to_others(directory: &std::path::Path) -> std::io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let mode = std::fs::metadata(directory)?.permissions().mode();
+    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode & !0o007))
 }
 
 async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), ServerError> {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::reissue::{self, Signer};
 use barque_admin_server::upgrades;
 use barque_config::ServerConfig;
 use barque_master::error::ServerError;
@@ -14,6 +15,7 @@ use barque_node::masters::Masters;
 use barque_node::options::Tls;
 use barque_node::prompt::Prompt;
 use barque_node::renewal;
+use barque_pki::CertificatePaths;
 use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
 use barque_raft::RaftStore;
@@ -56,6 +58,11 @@ pub async fn run(
     let leadership = store.leadership();
     upgrader.serving(move || leadership.borrow().leader.map(drop).ok_or_else(|| "no leader is known".to_owned()));
     tokio::spawn(keep_certificate(config.clone(), certificates, store.clone(), prompt, ending.clone()));
+    let own = CertificatePaths { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
+    let group = store.clone();
+    let urls = move || group.members().into_iter().map(|it| it.url).filter(|url| !url.is_empty()).collect();
+    let replacing = reissue::keep_valid(config.tls.ca.clone(), own, move |_: &str| Signer::Masters(urls()));
+    tokio::spawn(ending.clone().run_until_cancelled_owned(replacing));
     info!(name = config.name, id = config.id, cluster = %config.cluster.listen, "witness started");
     let result = tokio::select! {
         () = token.cancelled() => Ok(()),

@@ -73,6 +73,12 @@ impl BackupConfig {
         require(self.keep > 0, "backup.keep", "must be at least 1")?;
         require(self.mib_per_second <= 1 << 20, "backup.mibPerSecond", "must be at most 1048576")?;
         require(self.s3.is_some() || !self.volumes.enabled, "backup.volumes.enabled", "needs the bucket `backup.s3`")?;
+        let has_path = |s3: &S3Config| s3.endpoint.trim_end_matches('/').matches('/').count() > 2;
+        require(
+            !(self.volumes.enabled && self.s3.as_ref().is_some_and(has_path)),
+            "backup.volumes.enabled",
+            "needs a backup.s3.endpoint without a path, which restic would take for the bucket",
+        )?;
         self.volumes.check()?;
         self.s3.as_ref().map_or(Ok(()), S3Config::check)
     }

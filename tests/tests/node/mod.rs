@@ -12,12 +12,12 @@ mod lifecycle;
 mod monitoring;
 mod node_local;
 mod pressure;
+mod surroundings;
 mod volumes;
 
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::{Hosts, Plan, Role};
 use barque_tests::kubectl::{Kubectl, Output};
-use barque_tests::wait::eventually_by_command;
 use barque_tests::{Client, docker, eventually};
 use serde_json::{Value, json};
 
@@ -132,10 +132,6 @@ impl Node {
 
     /// Waits until a shell script succeeds on the host, and returns its output.
     async fn until(&self, script: &str) -> String {
-        eventually_by_command(script, || async {
-            let output = self.sh(script).await;
-            if output.status.success() { Ok(output.stdout) } else { Err(output.stdout + &output.stderr) }
-        })
-        .await
+        self.hosts.until(HOST, script).await
     }
 }

@@ -1,5 +1,7 @@
 //! `barque volume`: a StatefulSet's claim is listed, moved to another node, and abandoned there.
 
+use barque_tests::wait::eventually_by_command;
+
 use super::*;
 
 const CLAIM: &str = "data-db-0";

@@ -1,6 +1,7 @@
 //! Volumes as containers and the node's users see them, and what is left afterwards.
 
 use barque_tests::hosts::Daemon;
+use barque_tests::wait::eventually_by_command;
 
 use super::*;
 

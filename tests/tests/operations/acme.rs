@@ -168,3 +168,59 @@ async fn ingresses_get_certificates_that_the_next_leader_renews() {
     assert!((4..=3 * rounds).contains(&issued), "{issued} certificates in {rounds} rounds of three");
     user.step("done");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn challenges_follow_cnames_hide_no_wildcard_and_leave_nothing() {
+    let Some(hosts) = Hosts::launch(Plan::new(&[Role::Master, Role::Outside, Role::Outside, Role::Outside])).await
+    else {
+        return;
+    };
+    let zone = "*.apps A 192.0.2.1\n*.alias CNAME elsewhere.test.\n_acme-challenge.shop CNAME shop.challenges\n\
+                _acme-challenge.away CNAME elsewhere.test.";
+    let Some(knot) = Knot::start(&hosts, OUTSIDE, zone).await else { return };
+    let Some(pebble) = Pebble::start(&hosts, OUTSIDE, knot.address(), Duration::from_hours(9)).await else { return };
+    let user = User { hosts: &hosts, pebble: &pebble, started: Instant::now() };
+    hosts.sh("h1", "echo nameserver 127.0.0.1 >/etc/resolv.conf").await.ok();
+    let restart = async |propagation: u32| {
+        let settings = json!({
+            "acme": {"server": pebble.url(), "caFile": pebble.ca_file(), "dnsPropagationSeconds": propagation},
+            "publish": {"dns": {"server": knot.address().to_string(), "zone": "example.test", "keyFile": knot.key_file()}},
+        });
+        hosts.kill("h1", Daemon::Master).await;
+        hosts.configure("h1", Daemon::Master, &settings.to_string());
+        hosts.start("h1", Daemon::Master);
+    };
+    let has = async |name: &str, kind: &str, count: usize| {
+        eventually_by_command(&format!("{name} has {count} {kind}"), || async {
+            let values = knot.lookup(&format!("{name}.example.test"), kind).await;
+            if values.len() == count { Ok(()) } else { Err(values.join(" ")) }
+        })
+        .await;
+    };
+
+    restart(600).await;
+    for (name, host) in [("deleted", "a.b.apps"), ("resumed", "c.apps")] {
+        user.create_ingress("default", name, &format!("{host}.example.test"), "dns-01").await;
+        has(&format!("_acme-challenge.{host}"), "TXT", 1).await;
+    }
+    for name in ["a.b.apps", "b.apps", "x.b.apps", "x.a.b.apps", "c.apps"] {
+        assert!(knot.lookup(&format!("{name}.example.test"), "A").await.contains(&"192.0.2.1".to_owned()), "{name}");
+    }
+    user.until("kubectl delete ingress deleted --ignore-not-found").await;
+    has("_acme-challenge.a.b.apps", "TXT", 0).await;
+
+    restart(0).await;
+    user.await_event("resumed", "CertificateIssued", "valid").await;
+    for (name, host, reason, text) in [
+        ("shop", "shop", "CertificateIssued", "valid"),
+        ("alias", "*.alias", "CertificateIssued", "valid"),
+        ("away", "away", "CertificateFailed", "CNAME at .* leads to elsewhere.test"),
+    ] {
+        user.create_ingress("default", name, &format!("{host}.example.test"), "dns-01").await;
+        user.await_event(name, reason, text).await;
+    }
+    for (name, kind) in [("b.apps", "CNAME"), ("c.apps", "CNAME"), ("shop.challenges", "TXT")] {
+        has(name, kind, 0).await;
+    }
+    has("c.apps", "A", 1).await;
+}

@@ -15,6 +15,7 @@ mod network;
 mod node;
 mod operations;
 mod orders;
+mod reissue;
 mod replace;
 mod revoke;
 mod status;
@@ -129,6 +130,7 @@ impl ClusterPaths {
         let paths = &Arc::new(self);
         router.route_raw(paths, Self::ca);
         router.route_raw(paths, Self::admit_node);
+        router.route(paths, Self::reissue);
         router.route(paths, Self::masters);
         router.route(paths, Self::admit);
         router.route(paths, Self::revocations);

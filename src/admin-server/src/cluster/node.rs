@@ -1,7 +1,7 @@
 //! The server's side of `barque join-node`: a token and a certificate request
 //! in, a certificate out; at once, or when somebody has approved it.
 
-use barque_admin::join::{NodeAdmitted, NodeAsked};
+use barque_admin::join::NodeAdmitted;
 use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
 use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
@@ -23,7 +23,7 @@ use tracing::info;
 
 use super::{ClusterPaths, MAX_NAMES, token};
 
-const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
+pub(super) const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
 /// By node name.
 const JOINED: Table<Joined> = Table::new(registry::JOINED_NODES);
 /// Names that have joined and have no Node.
@@ -32,7 +32,7 @@ const MAX_PENDING: usize = 4096;
 const PRUNE_BATCH: usize = 32;
 /// In whose name agents are approved. No controller signs for it: the master
 /// that the approved node asks again does.
-const SIGNER: &str = "agents.barque/node";
+pub(super) const SIGNER: &str = "agents.barque/node";
 /// Digits by which requests for the same node are told apart.
 const DIGITS: usize = 10;
 
@@ -42,7 +42,7 @@ struct Joined {
     readmitted: bool,
 }
 
-fn forbidden(text: impl Into<String>) -> StatusError {
+pub(super) fn forbidden(text: impl Into<String>) -> StatusError {
     StatusError::new(Reason::Forbidden, text)
 }
 
@@ -91,13 +91,13 @@ fn request_name(node: &str, request: &str) -> String {
 
 /// What an operator said of a node.
 #[derive(Debug, PartialEq, Eq)]
-enum Fate {
+pub(super) enum Fate {
     Waits,
     Approved,
     Refused(String),
 }
 
-fn fate(request: &Object) -> Fate {
+pub(super) fn fate(request: &Object) -> Fate {
     let conditions = request.get(&["status", "conditions"]).and_then(Value::as_array);
     let find = |kind: &str| conditions.into_iter().flatten().find(|condition| condition["type"] == kind);
     if let Some(refusal) = find("Denied") {
@@ -146,7 +146,7 @@ impl ClusterPaths {
             if !barque_pki::asks_for(&asked.request, &subject) {
                 return Err(StatusError::bad_request("the certificate request has another subject"));
             }
-            match self.approved(&asked).await? {
+            match self.approved(&request_name(&asked.name, &asked.request), &asked.request).await? {
                 Fate::Approved => {}
                 Fate::Refused(why) => return Err(forbidden(format!("{} was not approved: {why}", asked.name))),
                 Fate::Waits => {
@@ -193,21 +193,24 @@ impl ClusterPaths {
 
     /// What an operator said of the node's request, which is made if there is
     /// none yet.
-    async fn approved(&self, asked: &NodeAsked) -> Result<Fate, StatusError> {
-        let name = request_name(&asked.name, &asked.request);
-        if let Some(record) = self.store.view().snapshot().find(REQUESTS, "", &name) {
+    pub(super) async fn approved(&self, name: &str, request: &str) -> Result<Fate, StatusError> {
+        if let Some(record) = self.store.view().snapshot().find(REQUESTS, "", name) {
+            // The right to approve is given for each signer.
+            if record.object().text(&["spec", "signerName"]) != SIGNER {
+                return Ok(Fate::Refused(format!("the request {name} is for another signer")));
+            }
             return Ok(fate(record.object()));
         }
         let object = json!({
             "apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": {"name": name},
             "spec": {
-                "request": STANDARD.encode(&asked.request), "signerName": SIGNER,
+                "request": STANDARD.encode(request), "signerName": SIGNER,
                 "usages": ["digital signature", "client auth", "server auth"],
             },
         });
         let object = Object::from_value(object).map_err(|error| StatusError::internal(error.to_string()))?;
         let context = RequestContext::internal("node-join", None);
-        let target = self.pipeline.target(REQUESTS, "", &name)?;
+        let target = self.pipeline.target(REQUESTS, "", name)?;
         match self.pipeline.create(&context, &target, object).await {
             Ok(_) => Ok(Fate::Waits),
             // Asked twice at the same time.

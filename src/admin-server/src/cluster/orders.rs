@@ -51,7 +51,8 @@ impl ClusterPaths {
         R::Response: DeserializeOwned,
     {
         let silent = |why: String| {
-            StatusError::new(Reason::ServiceUnavailable, format!("{} does not respond: {why}", master.name))
+            let silence = if barque_process::errors::is_tls_refusal(&why) { "" } else { " does not respond" };
+            StatusError::new(Reason::ServiceUnavailable, format!("{}{silence}: {why}", master.name))
         };
         let client = self.master_client(master).map_err(|error| silent(chain(&error)))?;
         match client.call_with(order, Options::once(ANSWER_TIMEOUT)).await {

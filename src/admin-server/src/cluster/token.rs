@@ -9,7 +9,7 @@ use barque_admin::routes::{CreateToken, DeleteToken, ListTokens};
 use barque_admin::token::{ID_LENGTH, SECRET_BYTES, Token, authority_hash};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
-use barque_api::{Object, Reason, StatusError, hex};
+use barque_api::{Object, Reason, StatusError, clock, hex};
 use barque_apiserver::User;
 use barque_apiserver::http::is_cluster_admin;
 use barque_master::records;
@@ -73,6 +73,11 @@ impl Row {
         Ok(Self { id: record.key().object.name.to_string(), ..TOKENS.decode(record)? })
     }
 
+    /// One that would outlast the longest life was made under a clock that was ahead.
+    fn is_valid(&self, now: Timestamp) -> bool {
+        now < self.expires && clock::since(self.expires, now).as_secs() <= MAX_MINUTES * 60 + clock::SKEW.as_secs()
+    }
+
     fn view(&self) -> TokenView {
         let expires = barque_api::world::format_time(self.expires);
         let replaces = self.replaces.as_ref().map(|old| old.name.clone());
@@ -115,7 +120,7 @@ pub(super) fn check(snapshot: &Snapshot, id: &str, secret: &str, now: Timestamp)
     let row = Row::of(TOKENS.record(snapshot, id).ok_or_else(refused)?)?;
     let given = hex::encode(&Sha256::digest(secret.as_bytes()));
     // Both are hashes: how they differ tells nothing about the secret.
-    if given != row.secret_hash || row.expires <= now {
+    if given != row.secret_hash || !row.is_valid(now) {
         return Err(refused());
     }
     Ok(row)
@@ -186,7 +191,7 @@ impl ClusterPaths {
         let (role, replaces) = plan.as_ref().map_or((role, None), |plan| (plan.role, Some(plan.old.clone())));
         let now = self.world.now();
         let (old, good): (Vec<Row>, Vec<Row>) =
-            rows(&self.store.view().snapshot())?.into_iter().partition(|row| row.expires <= now);
+            rows(&self.store.view().snapshot())?.into_iter().partition(|row| !row.is_valid(now));
         if good.len() >= MAX_TOKENS {
             let text = format!("there are {MAX_TOKENS} tokens already: delete some, or wait until they expire");
             return Err(StatusError::new(Reason::Conflict, text));

@@ -78,3 +78,10 @@ async fn a_token_is_good_until_it_expires_and_only_with_its_secret() {
     assert_eq!(refused("other", &token.secret, now), 401);
     assert_eq!(refused(&token.id, &token.secret, Timestamp::from_second(now.as_second() + 61).unwrap()), 401);
 }
+
+#[test]
+fn a_token_from_the_future_is_refused() {
+    let world = World::system();
+    let (_, row) = make(&world, Entrant::Voter, false, MAX_MINUTES, "0a".repeat(32));
+    assert!(row.is_valid(world.now()) && !row.is_valid(world.now() - std::time::Duration::from_hours(1)));
+}

@@ -48,13 +48,38 @@ pub async fn run(
     command: Vec<String>,
     limit: Option<Duration>,
 ) -> Result<(i64, String), ExecError> {
+    run_created(engine, container, create(engine, container, command).await?, limit).await
+}
+
+/// Prepares a command whose output is read, and returns its id.
+pub(crate) async fn create(engine: &Engine, container: &str, command: Vec<String>) -> Result<String, Error> {
     let options = CreateExecOptions {
         attach_stdout: Some(true),
         attach_stderr: Some(true),
         cmd: Some(command),
         ..CreateExecOptions::default()
     };
-    let exec = engine.docker.create_exec(container, options).await?.id;
+    Ok(engine.docker.create_exec(container, options).await?.id)
+}
+
+/// Kills a command, if it still runs.
+pub(crate) async fn stop(engine: &Engine, exec: &str) -> std::io::Result<()> {
+    let state = match engine.docker.inspect_exec(exec).await {
+        Err(Error::DockerResponseServerError { status_code: 404, .. }) => return Ok(()),
+        state => state.map_err(std::io::Error::other)?,
+    };
+    let pid = state.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1 && state.running == Some(true));
+    let Some((container, pid)) = state.container_id.zip(pid) else { return Ok(()) };
+    terminate(&container, Pid::from_raw(pid)).await
+}
+
+/// As [`run`], after [`create`].
+pub(crate) async fn run_created(
+    engine: &Engine,
+    container: &str,
+    exec: String,
+    limit: Option<Duration>,
+) -> Result<(i64, String), ExecError> {
     let mut output = Vec::new();
     let code = {
         let mut finished = Box::pin(finish(engine, &exec, &mut output));

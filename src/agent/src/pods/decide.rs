@@ -477,7 +477,7 @@ fn start(
                 next.1 = CRASH.initial;
             }
             let until = later(exit.finished_at, u64::from(delay));
-            if now < until {
+            if now < until && !barque_api::clock::is_future(now, exit.finished_at) {
                 decision.waiting.insert(name.clone(), crash_loop(desired, name, delay));
                 if !memory.told.contains(&(name.clone(), record.restarts)) {
                     decision.actions.push(Action::TellBackOff { name: name.clone(), restarts: record.restarts });

@@ -447,3 +447,17 @@ fn a_stop_that_has_begun_is_completed() {
     let decision = decide(&desired(one()), &seen(vec![record("a", 0, running())]), &memory, at(5));
     assert_eq!(decision.actions, [Action::ForceKill { id: "a-0".to_owned() }]);
 }
+
+#[test]
+fn nothing_waits_for_a_time_that_the_clock_was_set_back_from() {
+    let (pod, mut memory) = (desired(one()), ready());
+    let crashed = seen(vec![record("a", 1, exited(1, 90_000))]);
+    assert_eq!(decide(&pod, &crashed, &memory, at(0)).actions, [start_of("a", 2, 10)]);
+
+    let waiting = Waiting { reason: String::new(), message: String::new() };
+    memory.starts.insert("a".to_owned(), Failure { waiting, count: 1, retry_at: at(90_000) });
+    memory.kills.insert("b".to_owned(), signalled(90_000, 30));
+    memory.follow_clock(at(0));
+    assert_eq!(decide(&pod, &crashed, &memory, at(0)).actions, [start_of("a", 2, 10)]);
+    assert_eq!(memory.kills["b"], signalled(0, 30));
+}

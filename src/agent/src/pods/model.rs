@@ -563,3 +563,22 @@ pub struct Memory {
     /// Containers (name and attempt) whose back-off was told as an event.
     pub told: BTreeSet<(String, u32)>,
 }
+
+impl Memory {
+    /// After the clock was set back, ends the pauses before retries, and lets grace periods begin again.
+    pub(crate) fn follow_clock(&mut self, now: Timestamp) {
+        let pulls =
+            self.pulls.values_mut().filter_map(|pull| if let Pull::Failed(it) = pull { Some(it) } else { None });
+        let volumes = if let Volumes::Failed { failure, .. } = &mut self.volumes { Some(failure) } else { None };
+        for failure in self.starts.values_mut().chain(&mut self.sandbox).chain(pulls).chain(volumes) {
+            if failure.retry_at > later(now, backoff::CRASH.maximum.into()) {
+                failure.retry_at = now;
+            }
+        }
+        let kills = self.kills.values_mut().flat_map(|kill| kill.signalled.iter_mut().chain([&mut kill.since]));
+        let start = self.start_time.as_mut().filter(|start| barque_api::clock::is_future(now, **start));
+        for time in kills.chain(self.forced_at.values_mut()).chain(start) {
+            *time = now.min(*time);
+        }
+    }
+}

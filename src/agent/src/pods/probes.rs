@@ -39,6 +39,8 @@ impl ProbeKind {
     }
 }
 
+const HURRIED_SECONDS: u64 = 3;
+
 #[derive(Debug, Clone, Default)]
 struct Track {
     in_flight: bool,
@@ -55,6 +57,8 @@ pub struct Prober {
     results: ProbeResults,
     /// Its container was asked to end.
     ending: bool,
+    /// See [`Prober::hurry`].
+    is_hurried: bool,
 }
 
 fn threshold(value: Option<i32>, default: i32) -> i32 {
@@ -93,7 +97,13 @@ impl Prober {
             ready: container.readiness_probe.is_none(),
             failed: None,
         };
-        Some(Self { started_at, tracks: kinds.map(|kind| (kind, Track::default())), results, ending: false })
+        Some(Self {
+            started_at,
+            tracks: kinds.map(|kind| (kind, Track::default())),
+            results,
+            ending: false,
+            is_hurried: false,
+        })
     }
 
     /// Goes on from what was reported about the same attempt before the agent
@@ -101,6 +111,12 @@ impl Prober {
     pub fn resume(&mut self, before: &ContainerStatus) {
         self.results.started |= before.started == Some(true);
         self.results.ready |= before.ready;
+    }
+
+    /// Probes often until the container is first ready. Docker sends traffic at once, so a health check that was
+    /// written for it may have a period of minutes.
+    pub(crate) fn hurry(&mut self) {
+        self.is_hurried = true;
     }
 
     /// From now on it only matters whether the container still serves while it
@@ -121,6 +137,8 @@ impl Prober {
         if self.results.failed.is_some() {
             return (due, None);
         }
+        // The clock may have been set back.
+        self.started_at = self.started_at.min(now);
         for (kind, track) in &mut self.tracks {
             let Some(probe) = kind.of(container).filter(|_| !self.ending || *kind == ProbeKind::Readiness) else {
                 continue;
@@ -129,6 +147,9 @@ impl Prober {
                 continue;
             }
             let delay = u64::try_from(probe.initial_delay_seconds.unwrap_or(0)).unwrap_or(0);
+            self.is_hurried &= !self.results.ready;
+            let most = if self.is_hurried && *kind == ProbeKind::Readiness { HURRIED_SECONDS } else { u64::MAX };
+            track.next_at = track.next_at.map(|at| at.min(later(now, period(probe).min(most))));
             let at = track.next_at.unwrap_or_else(|| later(self.started_at, delay));
             if now >= at {
                 track.in_flight = true;
@@ -265,5 +286,27 @@ mod tests {
         prober.answer(&container, ProbeKind::Liveness, false, at(1));
         assert_eq!(prober.results().failed.as_ref().map(|f| f.probe), Some("liveness"));
         assert!(prober.due(&container, at(99)).0.is_empty());
+    }
+
+    #[test]
+    fn probes_go_on_after_the_clock_is_set_back() {
+        let container = container();
+        let mut prober = Prober::new(&container, at(9_000)).expect("has probes");
+        assert_eq!(kinds(&prober.due(&container, at(5_000)).0), [ProbeKind::Startup]);
+        prober.answer(&container, ProbeKind::Startup, false, at(5_000));
+        assert_eq!(prober.due(&container, at(0)).1, Some(at(1)));
+    }
+
+    #[test]
+    fn a_compose_health_check_has_its_period_only_once_it_has_passed() {
+        let probe = json!({"tcpSocket": {"port": 1}, "periodSeconds": 300});
+        let container: Container = typed::from_value(json!({"name": "a", "readinessProbe": probe})).unwrap();
+        let mut prober = Prober::new(&container, at(0)).unwrap();
+        prober.hurry();
+        for (second, success, next) in [(0, false, 3), (3, true, 303)] {
+            assert_eq!(prober.due(&container, at(second)).0.len(), 1);
+            prober.answer(&container, ProbeKind::Readiness, success, at(second));
+            assert_eq!(prober.due(&container, at(second)).1, Some(at(next)));
+        }
     }
 }

@@ -36,6 +36,8 @@ const REFUSED_DELAY: Duration = Duration::from_secs(3);
 const LASTING: Duration = Duration::from_secs(2);
 /// A node tries a relay only after so long without a session: most elections are over sooner.
 const RELAY_AFTER: Duration = Duration::from_secs(1);
+/// Between two warnings about failed TLS handshakes.
+const WARNING_PERIOD: Duration = Duration::from_mins(1);
 /// Redirects followed without delay.
 const MAX_REDIRECTS: u32 = 3;
 /// A master that is alive answers `Hello` within this time, even when it has to
@@ -90,6 +92,8 @@ struct Past {
     hello_timeout: Duration,
     /// The master that redirected the last attempt, and the leader that it named.
     redirect: Option<(String, String)>,
+    /// When a failed TLS handshake was last logged.
+    warned_at: Option<Instant>,
 }
 
 /// How an attempt ended.
@@ -134,7 +138,8 @@ impl Session {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut delay = RETRY.initial;
         let mut redirects = 0;
-        let mut past = Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT, redirect: None };
+        let mut past =
+            Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT, redirect: None, warned_at: None };
         loop {
             let begun = Instant::now();
             let attempt = self.attempt(&mut past);
@@ -265,8 +270,13 @@ impl Session {
         let (mut incoming, first) = match timeout(past.hello_timeout, opening).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => {
-                tracing::debug!(node = self.member.name, master = lease.address, code = ?status.code(),
-                    reason = %status.message(), "master cannot be reached");
+                let (node, master, reason) = (&self.member.name, &lease.address, barque_node::renewal::cause(&status));
+                if !barque_process::errors::is_tls_refusal(&reason) {
+                    tracing::debug!(node, master, code = ?status.code(), reason, "master cannot be reached");
+                } else if past.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
+                    past.warned_at = Some(Instant::now());
+                    tracing::warn!(node, master, reason, "the TLS handshake with a master failed; run `barque doctor`");
+                }
                 return End::Unreachable;
             }
             Err(_) => {
@@ -339,7 +349,7 @@ impl Session {
         drop(beats);
         // The next master may fall silent too, and its successor soon takes this node for dead.
         let hello_timeout = (*period.borrow() + MIN_PATIENCE).min(HELLO_TIMEOUT);
-        *past = Past { cut_off_since: Instant::now(), hello_timeout, redirect: None };
+        *past = Past { cut_off_since: Instant::now(), hello_timeout, redirect: None, warned_at: None };
         // A silent master is missed by each node in its own time.
         if !matches!(end, End::Silent) {
             *absence = absence_after(*period.borrow());

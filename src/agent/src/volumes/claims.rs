@@ -76,6 +76,7 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
         // Whose files these are is the host's business.
         return host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default());
     } else if let Some(local) = &spec.local {
+        barque_process::shares::responds(Path::new(&local.path)).map_err(told)?;
         if !Path::new(&local.path).exists() {
             return Err(format!("path {:?} does not exist", local.path));
         }

@@ -28,9 +28,18 @@ pub async fn resolve(
     mut sources: Sources,
     mut facts: Runtime,
 ) -> Result<(Sources, Environment), ConfigError> {
-    let directory = pod_dir(data_dir, desired.uid()).join(SUB_PATHS).join(&container.name);
+    let own = pod_dir(data_dir, desired.uid());
+    let directory = own.join(SUB_PATHS).join(&container.name);
     let (desired, container) = (desired.clone(), container.clone());
     let work = tokio::task::spawn_blocking(move || {
+        // A share may have hung since the volumes were set up. All that follows would wait for it, Docker too.
+        for mount in container.volume_mounts.iter().flatten() {
+            if let Some(Source::Path(path)) = sources.get(&mount.name)
+                && !path.starts_with(&own)
+            {
+                barque_process::shares::responds(path).map_err(|error| ConfigError(error.to_string()))?;
+            }
+        }
         facts.files = read_variable_files(&container, &sources)?;
         let environment = environment(&desired, &container, &facts)?;
         if can_mount {

@@ -13,7 +13,7 @@ pub enum S3Error {
     #[error(transparent)]
     File(#[from] FileError),
     /// The connection failed.
-    #[error("cannot reach the bucket")]
+    #[error("{}", barque_process::errors::cannot_reach("the bucket", .0))]
     Unreachable(#[source] reqwest::Error),
     /// The server is silent.
     #[error("cannot reach the bucket: the request timed out")]
@@ -25,7 +25,7 @@ pub enum S3Error {
         action: &'static str,
         /// The HTTP status.
         status: u16,
-        /// S3's error code, such as `NoSuchBucket`.
+        /// S3's error code, such as `NoSuchBucket`. The server's explanation follows after a colon.
         code: String,
         /// What to do, after a colon; may be empty.
         advice: &'static str,
@@ -42,15 +42,5 @@ impl S3Error {
     /// The URL is signed, so it is a credential.
     pub(super) fn unreachable(error: reqwest::Error) -> Self {
         Self::Unreachable(error.without_url())
-    }
-
-    pub(super) fn refused(action: &'static str, status: u16, code: &str) -> Self {
-        let advice = match (status, code) {
-            (_, "NoSuchBucket") => ": create the bucket, or correct its name",
-            (300..=399, _) | (_, "AuthorizationQueryParametersError") => ": check the endpoint and the region",
-            (401 | 403, _) => ": check the credentials, their rights, and this machine's clock",
-            _ => "",
-        };
-        Self::Refused { action, status, code: code.to_owned(), advice }
     }
 }

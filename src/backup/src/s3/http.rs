@@ -2,27 +2,50 @@
 
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use bytes::Bytes;
 use reqwest::{RequestBuilder, Response};
+use rusty_s3::Credentials;
 use tokio::time::timeout;
 
 use super::error::S3Error;
+use super::refusal::refusal;
 
 /// For a response's head, and for each piece of its body.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A page of a thousand keys is far smaller.
 const MAX_DOCUMENT_BYTES: usize = 8 << 20;
-const MAX_CODE_BYTES: usize = 64;
+/// Some services shed load with these, and expect another attempt.
+const TEMPORARY: [u16; 6] = [408, 429, 500, 502, 503, 504];
+const RETRIES: u32 = 3;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
+
+pub(super) fn refused(action: &'static str, status: u16, body: &str, credentials: &Credentials) -> S3Error {
+    refusal(action, status, body, &[credentials.key(), credentials.secret(), credentials.token().unwrap_or_default()])
+}
 
 /// Sends a request. Any status but success is an error.
-pub(super) async fn send(action: &'static str, request: RequestBuilder, wait: Duration) -> Result<Response, S3Error> {
-    let response = timeout(wait, request.send()).await.map_err(|_| S3Error::Timeout)?.map_err(S3Error::unreachable)?;
-    let status = response.status();
-    if status.is_success() {
-        return Ok(response);
+pub(super) async fn send(
+    action: &'static str,
+    mut request: RequestBuilder,
+    wait: Duration,
+    credentials: &Credentials,
+) -> Result<Response, S3Error> {
+    let mut retries = 0;
+    loop {
+        let again = request.try_clone().filter(|_| retries < RETRIES);
+        let response =
+            timeout(wait, request.send()).await.map_err(|_| S3Error::Timeout)?.map_err(S3Error::unreachable)?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let Some(again) = again.filter(|_| TEMPORARY.contains(&status.as_u16())) else {
+            return Err(refused(action, status.as_u16(), &document(response).await.unwrap_or_default(), credentials));
+        };
+        tokio::time::sleep(BACKOFF.delay(retries)).await;
+        (request, retries) = (again, retries + 1);
     }
-    let body = document(response).await.unwrap_or_default();
-    Err(S3Error::refused(action, status.as_u16(), error_code(&body).unwrap_or("no S3 error code")))
 }
 
 pub(super) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>, S3Error> {
@@ -39,28 +62,4 @@ pub(super) async fn document(mut response: Response) -> Result<String, S3Error> 
         }
     }
     String::from_utf8(body).map_err(|_| S3Error::Invalid("it is not text"))
-}
-
-/// The text of an element, whatever the document's root is called: servers differ in that.
-pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    Some(rest.split_once('<')?.0)
-}
-
-/// Only the code of an error is shown: the rest may quote the signed request.
-pub(super) fn error_code(xml: &str) -> Option<&str> {
-    element(xml, "Code").filter(|code| code.len() <= MAX_CODE_BYTES && code.bytes().all(|b| b.is_ascii_alphanumeric()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_plain_error_code_is_taken_from_a_response() {
-        assert_eq!(error_code("<Error>\n<Code>NoSuchBucket</Code><Message>m</Message></Error>"), Some("NoSuchBucket"));
-        for other in ["", "<html>502</html>", "<Code>cut off", "<Code>two\nlines</Code>"] {
-            assert_eq!(error_code(other), None, "{other}");
-        }
-    }
 }

@@ -8,6 +8,7 @@
 mod credentials;
 mod error;
 mod http;
+mod refusal;
 mod volumes;
 
 use std::cmp::Reverse;
@@ -19,6 +20,9 @@ use aws_lc_rs::digest::{Context, SHA256};
 use barque_process::files::FileError;
 use barque_raft::Epoch;
 use barque_settings::{ConfigError, S3Config};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest as _, Md5};
 use reqwest::header::{CONTENT_LENGTH, ETAG};
 use reqwest::{Client, RequestBuilder, Response, Url};
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
@@ -27,7 +31,8 @@ use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub use self::error::S3Error;
-use self::http::{RESPONSE_TIMEOUT, document, element, error_code, next_chunk, send};
+use self::http::{RESPONSE_TIMEOUT, document, next_chunk};
+use self::refusal::{element, error_code};
 use crate::name::BackupName;
 
 const SIGNATURE_LIFETIME: Duration = Duration::from_mins(15);
@@ -40,6 +45,8 @@ const MAX_OBJECT_BYTES: u64 = 10_000 * PART_BYTES;
 const PART_TIMEOUT: Duration = Duration::from_mins(5);
 /// Of a thousand keys each.
 const MAX_PAGES: usize = 100;
+const LISTING: &str = "<ListBucketResult";
+const CONTENT_MD5: &str = "content-md5";
 const UPLOAD: &str = "store a backup";
 
 /// A backup in a bucket.
@@ -82,8 +89,10 @@ impl Bucket {
     pub fn open(config: &S3Config) -> Result<Self, S3Error> {
         config.check()?;
         let invalid = |problem: String| ConfigError::Option { option: "backup.s3.endpoint", problem };
-        let endpoint = Url::parse(&config.endpoint).map_err(|error| invalid(error.to_string()))?;
-        let urls = rusty_s3::Bucket::new(endpoint, UrlStyle::Path, config.bucket.clone(), config.region.clone());
+        let (endpoint, is_virtual_host) = barque_restic::without_bucket(&config.endpoint);
+        let style = if is_virtual_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
+        let endpoint = Url::parse(&endpoint).map_err(|error| invalid(error.to_string()))?;
+        let urls = rusty_s3::Bucket::new(endpoint, style, config.bucket.clone(), config.region.clone());
         let client = barque_outbound::client(config.ca_file.as_deref(), PART_TIMEOUT)
             .map_err(|error| ConfigError::Option { option: "backup.s3.caFile", problem: error.to_string() })?;
         Ok(Self {
@@ -134,8 +143,27 @@ impl Bucket {
 
     async fn page(&self, action: &ListObjectsV2<'_>) -> Result<ListObjectsV2Response, S3Error> {
         let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
-        let body = document(send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;
-        ListObjectsV2::parse_response(&body).map_err(|_| S3Error::Invalid("it is no list of objects"))
+        let body = document(self.send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;
+        // The parser insists on Amazon's XML namespace. Google has another.
+        let parse = || {
+            let (_, rest) = body.split_once(LISTING)?.1.split_once('>')?;
+            ListObjectsV2::parse_response(&format!(
+                "{LISTING} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{rest}"
+            ))
+            .ok()
+        };
+        parse().ok_or(S3Error::Invalid("it is no list of objects"))
+    }
+
+    async fn send(&self, action: &'static str, request: RequestBuilder, wait: Duration) -> Result<Response, S3Error> {
+        http::send(action, request, wait, &self.credentials).await
+    }
+
+    /// A bucket with Object Lock refuses data without a checksum. This one is the only that all services know.
+    fn put<'a>(&self, mut action: impl S3Action<'a>, body: Vec<u8>) -> RequestBuilder {
+        let checksum = STANDARD.encode(Md5::digest(&body));
+        action.headers_mut().insert(CONTENT_MD5, checksum.clone());
+        self.client.put(action.sign(SIGNATURE_LIFETIME)).header(CONTENT_MD5, checksum).body(body)
     }
 
     /// Writes an object to a file that only its owner can read, and returns its size.
@@ -171,8 +199,8 @@ impl Bucket {
         let mut parts = Parts::open(from).await?;
         let first = parts.read().await?;
         if parts.bytes < PART_BYTES {
-            let url = self.urls.put_object(Some(&self.credentials), key).sign(SIGNATURE_LIFETIME);
-            send(UPLOAD, self.client.put(url).body(first), PART_TIMEOUT).await?;
+            let request = self.put(self.urls.put_object(Some(&self.credentials), key), first);
+            self.send(UPLOAD, request, PART_TIMEOUT).await?;
         } else {
             self.upload_multipart(key, first, &mut parts).await?;
         }
@@ -196,12 +224,16 @@ impl Bucket {
     /// Deletes an object.
     pub async fn delete(&self, key: &str) -> Result<(), S3Error> {
         let url = self.urls.delete_object(Some(&self.credentials), key).sign(SIGNATURE_LIFETIME);
-        send("delete a backup", self.client.delete(url), RESPONSE_TIMEOUT).await.map(drop)
+        match self.send("delete a backup", self.client.delete(url), RESPONSE_TIMEOUT).await {
+            // Only Google minds that.
+            Err(S3Error::Refused { status: 404, code, .. }) if code.starts_with("NoSuchKey") => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     async fn get(&self, key: &str) -> Result<Response, S3Error> {
         let url = self.urls.get_object(Some(&self.credentials), key).sign(SIGNATURE_LIFETIME);
-        send("send a backup", self.client.get(url), RESPONSE_TIMEOUT).await
+        self.send("send a backup", self.client.get(url), RESPONSE_TIMEOUT).await
     }
 
     /// Some servers insist on a length even if there is no body.
@@ -211,13 +243,13 @@ impl Bucket {
 
     async fn upload_multipart(&self, key: &str, first: Vec<u8>, parts: &mut Parts<'_>) -> Result<(), S3Error> {
         let url = self.urls.create_multipart_upload(Some(&self.credentials), key).sign(SIGNATURE_LIFETIME);
-        let body = document(send(UPLOAD, self.post(url, String::new()), RESPONSE_TIMEOUT).await?).await?;
+        let body = document(self.send(UPLOAD, self.post(url, String::new()), RESPONSE_TIMEOUT).await?).await?;
         let id = element(&body, "UploadId").ok_or(S3Error::Invalid("it has no upload id"))?;
         let result = self.send_parts(key, id, first, parts).await;
         if result.is_err() {
             let url = self.urls.abort_multipart_upload(Some(&self.credentials), key, id).sign(SIGNATURE_LIFETIME);
             // If this fails too, the parts are left to the bucket's lifecycle rules.
-            let _ = send("abort an upload", self.client.delete(url), RESPONSE_TIMEOUT).await;
+            let _ = self.send("abort an upload", self.client.delete(url), RESPONSE_TIMEOUT).await;
         }
         result
     }
@@ -225,8 +257,8 @@ impl Bucket {
     async fn send_parts(&self, key: &str, id: &str, mut part: Vec<u8>, parts: &mut Parts<'_>) -> Result<(), S3Error> {
         let mut etags = Vec::new();
         for number in 1..=MAX_PARTS {
-            let url = self.urls.upload_part(Some(&self.credentials), key, number, id).sign(SIGNATURE_LIFETIME);
-            let response = send(UPLOAD, self.client.put(url).body(part), PART_TIMEOUT).await?;
+            let request = self.put(self.urls.upload_part(Some(&self.credentials), key, number, id), part);
+            let response = self.send(UPLOAD, request, PART_TIMEOUT).await?;
             let etag = response.headers().get(ETAG).and_then(|value| value.to_str().ok());
             etags.push(etag.ok_or(S3Error::Invalid("a part has no ETag"))?.to_owned());
             part = parts.read().await?;
@@ -241,8 +273,8 @@ impl Bucket {
             self.post(url, action.body())
         };
         // S3 sends the status 200 before it knows the outcome.
-        let body = document(send(UPLOAD, request, PART_TIMEOUT).await?).await?;
-        error_code(&body).map_or(Ok(()), |code| Err(S3Error::refused(UPLOAD, 200, code)))
+        let body = document(self.send(UPLOAD, request, PART_TIMEOUT).await?).await?;
+        error_code(&body).map_or(Ok(()), |_| Err(http::refused(UPLOAD, 200, &body, &self.credentials)))
     }
 }
 

@@ -20,6 +20,8 @@ async fn serve(listener: TcpListener, responses: Vec<(u16, String)>) -> Vec<Stri
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut request = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut request).await.unwrap();
+        let checksum = format!("content-md5: {}", STANDARD.encode(Md5::digest(&request)));
+        assert!(!head.starts_with("PUT") || head.contains(&checksum), "Object Lock needs {checksum}");
         methods.push(head.split(' ').next().unwrap().to_owned());
         let length = body.len();
         let text = format!("HTTP/1.1 {status} So\r\netag: 1\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
@@ -111,5 +113,17 @@ async fn errors_hold_no_credentials() {
     assert!(gone.starts_with("cannot reach the bucket"), "{gone}");
     for text in [refused, gone] {
         assert!(!text.contains("the-id") && !text.contains("X-Amz"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn other_services_dialects_are_understood() {
+    let item = format!("<Contents><Key>p/c/epoch-0/{NAME}</Key><Generation>1</Generation><Size>3</Size></Contents>");
+    for namespace in [" xmlns='http://doc.s3.amazonaws.com/2006-03-01'", ""] {
+        let listing = format!("<?xml version='1.0'?><ListBucketResult{namespace}>{item}</ListBucketResult>");
+        let (bucket, _directory, _server) =
+            bucket(&[(503, ""), (200, &listing), (404, "<Code>NoSuchKey</Code>")]).await;
+        assert_eq!(bucket.list(Some("c")).await.unwrap().len(), 1);
+        bucket.delete("gone").await.unwrap();
     }
 }

@@ -57,11 +57,16 @@ pub enum AgentCommandError {
 ///
 /// # Errors
 /// When it cannot start, or its runtime is gone for good.
-pub async fn run(config: AgentConfig) -> Result<(), AgentCommandError> {
+pub fn run(runtime: tokio::runtime::Runtime, config: AgentConfig) -> Result<(), AgentCommandError> {
     let _held = PidFile::take(&config.options.data_dir)?;
+    shutdown::run_to_end(runtime, serve(config))
+}
+
+async fn serve(config: AgentConfig) -> Result<(), AgentCommandError> {
     let token = CancellationToken::new();
     shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
+    tokio::spawn(barque_install::keep_certificate_valid(config.options.clone()));
     if matches!(config.options.runtime, RuntimeOptions::Docker(_)) {
         super::dns_server::enable(&config);
     }

@@ -175,15 +175,18 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
         outln!("ok");
         return Ok(());
     }
+    barque_process::inherited::unblock_signals()?;
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
     let own = args.clone();
     let loader: Loader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
-    match barque_server::runtime()?.block_on(barque_server::run_with_settings(config, loader)) {
-        // Begin again; if there is a later epoch, as part of it.
-        Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
-        ended => Ok(ended?),
-    }
+    barque_process::shutdown::run_to_end(barque_server::runtime()?, async {
+        match barque_server::run_with_settings(config, loader).await {
+            // Begin again; if there is a later epoch, as part of it.
+            Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
+            ended => Ok(ended?),
+        }
+    })
 }
 
 /// The cluster's settings may have options that only the upgraded binary knows.

@@ -29,11 +29,11 @@ pub struct History {
 }
 
 fn recent(list: &[(Timestamp, i32)], now: Timestamp, window: Duration) -> impl Iterator<Item = i32> {
-    list.iter().filter(move |(at, _)| clock::since(now, *at) < window).map(|(_, value)| *value)
+    list.iter().filter(move |(at, _)| clock::age(now, *at).is_some_and(|age| age < window)).map(|(_, value)| *value)
 }
 
 fn keep(list: &mut Vec<(Timestamp, i32)>, now: Timestamp, value: i32) {
-    list.retain(|(at, _)| clock::since(now, *at) < LONGEST);
+    list.retain(|(at, _)| clock::age(now, *at).is_some_and(|age| age < LONGEST));
     if list.len() >= MAX_KEPT {
         list.remove(0);
     }

@@ -175,7 +175,7 @@ impl AutoscalerController {
             return None;
         }
         let (at, before) = memory.looked.as_ref()?;
-        let pause = clock::until(now, *at, self.options.period);
+        let pause = clock::pause_left(now, *at, self.options.period);
         (before.spec == autoscaler.value.spec && !pause.is_zero()).then_some(pause)
     }
 

@@ -98,7 +98,7 @@ fn is_settled(pod: &Pod, figure: &Figure, youth: Youth, now: Timestamp) -> bool 
     let (Some(started), Some(ready)) = (started, pods::condition(pod, "Ready")) else { return false };
     let changed = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
     let unready = ready.status == "False";
-    if clock::since(now, started.0) < youth.cpu_initialization {
+    if clock::age(now, started.0).is_some_and(|age| age < youth.cpu_initialization) {
         // A whole window must have passed since it became ready.
         !unready && clock::since(figure.measured_at, changed) >= figure.window && figure.measured_at >= changed
     } else {

@@ -4,6 +4,7 @@ use barque_api::k8s_openapi::api::batch::v1::Job;
 use barque_runtime::Batch;
 
 use super::Pass;
+use crate::clock;
 use crate::indexes::Typed;
 use crate::job::finished;
 
@@ -19,10 +20,13 @@ impl Pass<'_> {
                 .filter(|job| job.value.metadata.deletion_timestamp.is_none())
                 .filter(|job| finished(&job.value).is_some_and(|end| end.type_ == condition))
                 .collect();
-            ended.sort_by_cached_key(|job| {
-                let start = job.value.status.as_ref().and_then(|status| status.start_time.clone());
-                (start.is_none(), start, job.record.key().object.name.clone())
-            });
+            let start = |job: &Typed<Job>| Some(job.value.status.as_ref()?.start_time.as_ref()?.0);
+            if ended.iter().filter_map(|job| start(job)).any(|time| clock::is_future(self.context.now, time)) {
+                ended.sort_by_key(|job| job.record.revision());
+            } else {
+                ended
+                    .sort_by_cached_key(|job| (start(job).is_none(), start(job), job.record.key().object.name.clone()));
+            }
             let excess = ended.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
             if excess == 0 {
                 continue;

@@ -29,7 +29,7 @@ use serde_json::json;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::job::{JOBS, finished};
 use crate::owners::{self, controller_of};
-use crate::{namespace, patch};
+use crate::{clock, namespace, patch};
 
 const CRON_JOBS: &str = "cronjobs.batch";
 /// Annotation of a Job: the time for which it was made.
@@ -130,11 +130,7 @@ impl Pass<'_> {
             let uid = job.record.uid();
             let name = &*job.record.key().object.name;
             let scheduled = self.scheduled(&job.value);
-            if let Some(time) = scheduled
-                && self.status.last_schedule_time.as_ref().is_none_or(|last| last.0 < time)
-            {
-                self.status.last_schedule_time = Some(Time(time));
-            }
+            advance(&mut self.status.last_schedule_time, scheduled, self.context.now);
             let listed = active.iter().position(|job| job.uid.as_deref() == Some(uid));
             match (listed, finished(&job.value)) {
                 (None, None) => {
@@ -178,9 +174,7 @@ impl Pass<'_> {
             return;
         }
         let completed = job.status.as_ref().and_then(|status| status.completion_time.clone());
-        if completed > self.status.last_successful_time {
-            self.status.last_successful_time = completed;
-        }
+        advance(&mut self.status.last_successful_time, completed.map(|time| time.0), self.context.now);
     }
 
     /// The time for which this controller made a Job: its annotation says so,
@@ -238,9 +232,17 @@ impl Pass<'_> {
     /// What decides about when a Job is due.
     fn times(&self, with_deadline: bool) -> due::Times {
         let metadata = &self.cron_job.value.metadata;
+        let now = self.context.now;
+        let edited = metadata.annotations.as_ref().and_then(|all| all.get(cron::SCHEDULE_CHANGED)?.parse().ok());
+        let edited: Option<Timestamp> = edited.filter(|time| !clock::is_future(now, *time));
+        // After a time from the future, only what has just become due is started.
+        let floor = |time: &Time| {
+            let time = if clock::is_future(now, time.0) { now - clock::SKEW } else { time.0 };
+            time.max(edited.unwrap_or(time))
+        };
         due::Times {
-            created: metadata.creation_timestamp.as_ref().map_or(self.context.now, |time| time.0),
-            last: self.status.last_schedule_time.as_ref().map(|time| time.0),
+            created: metadata.creation_timestamp.as_ref().map_or(now, floor),
+            last: self.status.last_schedule_time.as_ref().map(floor),
             deadline_seconds: self.spec.starting_deadline_seconds.filter(|_| with_deadline),
             now: self.context.now,
         }
@@ -320,6 +322,15 @@ impl Pass<'_> {
     fn failed(&self, reason: &'static str, what: &'static str) -> OnFailure {
         // Where somebody was faster, the next pass sees who.
         patch::tell_failure(self.note(EventType::Warning, reason, what), Some(Reason::AlreadyExists))
+    }
+}
+
+/// Keeps the later time, of those that are not in the future.
+fn advance(last: &mut Option<Time>, seen: Option<Timestamp>, now: Timestamp) {
+    if let Some(time) = seen.filter(|time| !clock::is_future(now, *time))
+        && last.as_ref().is_none_or(|last| last.0 < time || clock::is_future(now, last.0))
+    {
+        *last = Some(Time(time));
     }
 }
 

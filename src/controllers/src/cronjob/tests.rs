@@ -289,3 +289,34 @@ fn a_refused_job_is_reported() {
     let text = "Error creating job: jobs.batch \"tick-1\" is forbidden: exceeded quota";
     assert_eq!((aftermath.events[0].reason, aftermath.events[0].message.as_str()), ("FailedCreate", text));
 }
+
+#[test]
+fn a_wrong_clock_stops_no_schedule_and_keeps_no_place_in_the_history() {
+    for days in [365, -365] {
+        let mut cluster = cluster();
+        create(&mut cluster, json!({"successfulJobsHistoryLimit": 1}));
+        for offset in [days, 0] {
+            cluster.set_clock_off_by(offset);
+            pass_time(&mut cluster, 10 * MINUTE);
+            assert!(!active(&cluster).is_empty());
+            for job in active(&cluster) {
+                end(&mut cluster, &job, "Complete");
+            }
+        }
+        assert_eq!(jobs(&cluster), [job_at(20)], "{days}");
+        assert_eq!(time(&cluster, "lastScheduleTime"), "2026-01-01T00:20:00Z");
+        assert_eq!(time(&cluster, "lastSuccessfulTime"), cluster.now_text());
+    }
+}
+
+#[test]
+fn an_edit_starts_no_job_for_an_earlier_time() {
+    let mut cluster = cluster();
+    create(&mut cluster, json!({"schedule": "50 * * * *"}));
+    pass_time(&mut cluster, 20 * MINUTE);
+    let noted = json!({"annotations": {cron::SCHEDULE_CHANGED: cluster.now_text()}});
+    cluster.patch(CRON_JOBS, "default", "tick", json!({"metadata": noted, "spec": {"schedule": "10,30 * * * *"}}));
+    cluster.settle();
+    pass_time(&mut cluster, 10 * MINUTE);
+    assert_eq!(jobs(&cluster), [job_at(30)]);
+}

@@ -119,7 +119,7 @@ impl Pass<'_> {
             if self.is_complete(&status) {
                 let message = format!("{subject} has successfully progressed.");
                 set(&mut status, self.new_condition("Progressing", "True", "NewReplicaSetAvailable", message));
-            } else if self.progresses(&status) {
+            } else if self.progresses(&status) || self.has_future_progress() {
                 let message = format!("{subject} is progressing.");
                 let mut condition = self.new_condition("Progressing", "True", "ReplicaSetUpdated", message);
                 if let Some(before) = before.filter(|before| before.status == "True") {
@@ -161,6 +161,12 @@ impl Pass<'_> {
             || old_now < old_before
             || number(status.ready_replicas) > number(before.ready_replicas)
             || number(status.available_replicas) > number(before.available_replicas)
+    }
+
+    /// Its deadline then begins again.
+    fn has_future_progress(&self) -> bool {
+        let updated = self.condition("Progressing").and_then(|condition| condition.last_update_time.as_ref());
+        updated.is_some_and(|updated| clock::is_future(self.context.now, updated.0))
     }
 
     fn has_timed_out(&self, status: &DeploymentStatus) -> bool {

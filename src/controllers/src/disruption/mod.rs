@@ -201,7 +201,7 @@ impl Disrupted {
         for pod in selected.iter().filter(|pod| pod.value.metadata.deletion_timestamp.is_none()) {
             let name = &*pod.record.key().object.name;
             let Some(time) = granted.get(name) else { continue };
-            let left = clock::until(context.now, time.0, DELETION_TIMEOUT);
+            let left = clock::pause_left(context.now, time.0, DELETION_TIMEOUT);
             if left.is_zero() {
                 let message =
                     format!("Pod was expected by PDB {} to be deleted but it wasn't", budget.record.key().object);
@@ -265,7 +265,7 @@ fn clear_stale_disruption(context: &ReconcileContext, namespace: &str, name: &st
         return Reconcile::done();
     }
     let since = condition.last_transition_time.as_ref().map_or(context.now, |time| time.0);
-    let left = clock::until(context.now, since, STALE_DISRUPTION);
+    let left = clock::pause_left(context.now, since, STALE_DISRUPTION);
     if !left.is_zero() {
         return Reconcile { requeue_after: Some(left), ..Reconcile::default() };
     }

@@ -44,14 +44,19 @@ pub fn remaining(failures: i32, last: Timestamp, now: Timestamp) -> Duration {
     if failures <= 0 {
         return Duration::ZERO;
     }
-    clock::until(now, last, BACKOFF.delay(failures.unsigned_abs() - 1))
+    clock::pause_left(now, last, BACKOFF.delay(failures.unsigned_abs() - 1))
 }
 
 /// What is left of the pause, from when Pods succeeded and failed.
 pub fn after(successes: impl Iterator<Item = Timestamp>, failures: &[Timestamp], now: Timestamp) -> Duration {
-    let success = successes.max();
-    let since: Vec<Timestamp> =
-        failures.iter().copied().filter(|failure| success.is_none_or(|success| *failure > success)).collect();
+    let is_past = |time: &Timestamp| !clock::is_future(now, *time);
+    let success = successes.filter(is_past).max();
+    let since: Vec<Timestamp> = failures
+        .iter()
+        .copied()
+        .filter(is_past)
+        .filter(|failure| success.is_none_or(|success| *failure > success))
+        .collect();
     match since.iter().max() {
         Some(last) => remaining(i32::try_from(since.len()).unwrap_or(i32::MAX), *last, now),
         None => Duration::ZERO,

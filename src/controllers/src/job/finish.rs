@@ -9,7 +9,7 @@ use barque_runtime::{Batch, EventType, Reconcile};
 use super::policy::{self, Verdict};
 use super::tally::Tally;
 use super::{JOBS, Pass, remove_finalizer};
-use crate::{clock, patch, pods};
+use crate::{patch, pods};
 
 /// How a Job ends. It is shown in two steps: the decision at once
 /// (`SuccessCriteriaMet`, `FailureTarget`), the end when all Pods have ended.
@@ -140,7 +140,7 @@ impl Pass<'_> {
             return false;
         };
         let allowed = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        let left = clock::until(self.context.now, start.0, allowed);
+        let left = self.timers.left(self.context, start.0, allowed);
         if left.is_zero() {
             return true;
         }

@@ -29,6 +29,7 @@ use barque_runtime::{
 };
 use serde_json::json;
 
+use crate::clock::Timers;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim};
 use crate::pods::{Manager, PodView};
@@ -49,13 +50,14 @@ static MANAGER: Manager = Manager { resource: JOBS, api_version: API_VERSION, ki
 
 /// See the module's documentation.
 pub struct JobController {
+    timers: Timers,
     indexes: Arc<Indexes>,
 }
 
 impl JobController {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { indexes }
+        Self { timers: Timers::default(), indexes }
     }
 }
 
@@ -91,8 +93,16 @@ impl Controller for JobController {
             return Reconcile::done();
         }
         let status = job.value.status.clone().unwrap_or_default();
-        let pass =
-            Pass { context, job: &job, spec, members: Vec::new(), status, notes: Vec::new(), requeue_after: None };
+        let pass = Pass {
+            context,
+            timers: &self.timers,
+            job: &job,
+            spec,
+            members: Vec::new(),
+            status,
+            notes: Vec::new(),
+            requeue_after: None,
+        };
         pass.run(&self.indexes)
     }
 }
@@ -156,6 +166,7 @@ fn remove_finalizer(pod: &Typed<Pod>) -> Write {
 /// One look at one Job.
 struct Pass<'a> {
     context: &'a ReconcileContext,
+    timers: &'a Timers,
     job: &'a Typed<Job>,
     spec: &'a JobSpec,
     members: Vec<Member>,

@@ -11,7 +11,7 @@ fn cluster() -> Cluster {
         vec![
             Arc::new(JobController::new(Arc::clone(indexes))) as _,
             Arc::new(JobPodFinalizers::new(Arc::clone(indexes))) as _,
-            Arc::new(TtlAfterFinished) as _,
+            Arc::new(TtlAfterFinished::default()) as _,
         ]
     })
 }
@@ -606,5 +606,19 @@ fn every_pod_is_counted_once_whenever_the_leader_dies() {
         let mut cluster = cluster();
         cluster.die_every(lifetime);
         assert_eq!(scenario(&mut cluster), expected, "every leader died after {lifetime} writes");
+    }
+}
+
+#[test]
+fn a_deadline_from_the_future_counts_from_the_correction() {
+    let mut cluster = cluster();
+    cluster.set_clock_off_by(365);
+    create(&mut cluster, "x", json!({"activeDeadlineSeconds": 60}));
+    cluster.settle();
+    cluster.set_clock_off_by(0);
+    for (seconds, has_failed) in [(59, false), (2, true)] {
+        cluster.advance(SECONDS(seconds));
+        cluster.settle();
+        assert_eq!(conditions(&cluster).concat().contains("DeadlineExceeded"), has_failed);
     }
 }

@@ -150,7 +150,8 @@ impl Pass<'_> {
             self.tell(EventType::Warning, finish.event_reason(), finish.message.clone());
             return;
         }
-        self.status.completion_time = Some(now);
+        // The API refuses a completion before the start.
+        self.status.completion_time = Some(now).max(self.status.start_time.clone());
         if self.spec.completions.is_some_and(|wanted| self.status.succeeded.unwrap_or(0) > wanted) {
             let text = "Too many succeeded pods running after completion count reached";
             self.tell(EventType::Warning, "TooManySucceededPods", text);

@@ -14,7 +14,8 @@ use crate::indexes::decode;
 use crate::{clock, patch};
 
 /// See the module's documentation.
-pub struct TtlAfterFinished;
+#[derive(Default)]
+pub struct TtlAfterFinished(clock::Timers);
 
 impl Controller for TtlAfterFinished {
     fn name(&self) -> &'static str {
@@ -34,13 +35,13 @@ impl Controller for TtlAfterFinished {
             return Vec::new();
         }
         let Some(job) = decode::<Job>(Arc::clone(&event.record)) else { return Vec::new() };
-        remaining(&job.value, None).map(|_| event.record.key().object.clone()).into_iter().collect()
+        retention(&job.value).map(|_| event.record.key().object.clone()).into_iter().collect()
     }
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         let Some(record) = context.snapshot.find(JOBS, &key.namespace, &key.name) else { return Reconcile::done() };
         let Some(job) = decode::<Job>(Arc::clone(record)) else { return Reconcile::done() };
-        match remaining(&job.value, Some(context.now)) {
+        match retention(&job.value).map(|(end, length)| self.0.left(context, end, length)) {
             None => Reconcile::done(),
             Some(Duration::ZERO) => {
                 let options = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
@@ -51,13 +52,12 @@ impl Controller for TtlAfterFinished {
     }
 }
 
-/// How much time an ended Job has left; `None` if it is not to be deleted. At
-/// no time in particular the answer only says which of the two it is.
-fn remaining(job: &Job, now: Option<barque_api::k8s_openapi::jiff::Timestamp>) -> Option<Duration> {
+/// When a Job ended, and for how long it is kept; `None` if it is not to be deleted.
+fn retention(job: &Job) -> Option<(barque_api::k8s_openapi::jiff::Timestamp, Duration)> {
     if job.metadata.deletion_timestamp.is_some() {
         return None;
     }
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let end = finished(job)?.last_transition_time.as_ref()?.0;
-    Some(clock::until(now.unwrap_or(end), end, Duration::from_secs(u64::try_from(seconds).unwrap_or(0))))
+    Some((end, Duration::from_secs(u64::try_from(seconds).unwrap_or(0))))
 }

@@ -124,8 +124,8 @@ impl TaintEvictionController {
     fn ages(&self, context: &ReconcileContext, node: &str, taints: &[&Taint]) -> Vec<Duration> {
         let mut noticed = self.noticed.lock();
         noticed.retain(|(other, key), _| other != node || taints.iter().any(|taint| taint.key == *key));
-        let age = |taint: &&Taint| match &taint.time_added {
-            Some(added) => clock::since(context.now, added.0),
+        let age = |taint: &&Taint| match taint.time_added.as_ref().and_then(|added| clock::age(context.now, added.0)) {
+            Some(age) => age,
             None => {
                 let when = noticed.entry((node.to_owned(), taint.key.clone())).or_insert(context.running_for);
                 context.running_for.saturating_sub(*when)
@@ -202,7 +202,7 @@ fn time_left(
     context: &ReconcileContext,
 ) -> Option<Duration> {
     let bound = pods::condition(pod, "PodScheduled").and_then(|condition| condition.last_transition_time.as_ref());
-    let bound_for = bound.map_or(Duration::MAX, |bound| clock::since(context.now, bound.0));
+    let bound_for = bound.and_then(|bound| clock::age(context.now, bound.0)).unwrap_or(Duration::MAX);
     let mut least = None::<Duration>;
     for (taint, age) in taints.iter().filter(|(taint, _)| !(held_back && gives_up(taint))) {
         let left = match patience(pod, taint) {

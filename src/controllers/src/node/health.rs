@@ -226,7 +226,7 @@ impl NodeLifecycleController {
                 .flat_map(|node| node_taints(&node.value))
                 .filter(|taint| gives_up(taint))
                 .filter_map(|taint| taint.time_added.as_ref())
-                .map(|added| clock::since(context.now, added.0))
+                .filter_map(|added| clock::age(context.now, added.0))
                 .min();
             let last = [in_this_term, by_taints].into_iter().flatten().min();
             if last.is_some_and(|last| last < pause) {

@@ -122,8 +122,8 @@ fn left_if_due(lease: Option<&Arc<Record>>, renewed_here: Option<Timestamp>, now
     let ours = renewed_here.is_some_and(|time| time.as_microsecond() == since.as_microsecond());
     // A former leader has renewed it, or its holder does: whoever does so in
     // time is not disturbed.
-    let due = ours || clock::until(now, since, length / 2).is_zero();
-    due.then(|| clock::until(now, since, length))
+    let due = ours || clock::pause_left(now, since, length / 2).is_zero();
+    due.then(|| clock::pause_left(now, since, length))
 }
 
 /// Since when a Lease holds, and for how long; `None` if it does not say.

@@ -135,7 +135,7 @@ impl<'a> Ears<'a> {
                 // Never heard of by anybody: it has had the time since it was
                 // made, or since this leader began to listen.
                 let created = node.metadata.creation_timestamp.as_ref().map(|time| time.0);
-                let known_for = created.map_or(Duration::MAX, |created| clock::since(self.now, created));
+                let known_for = created.and_then(|created| clock::age(self.now, created)).unwrap_or(Duration::MAX);
                 if self.leading_for.min(known_for) > grace { Hearing::Silent } else { Hearing::Unclear }
             }
         }

@@ -433,3 +433,21 @@ fn a_node_that_registers_without_a_network_is_never_untainted() {
     cluster.settle();
     assert!(taints_of(&cluster, "a").is_empty(), "the taint goes without any time passing");
 }
+
+#[test]
+fn a_pod_and_a_taint_from_the_future_are_evicted_after_the_toleration() {
+    let mut cluster = cluster();
+    cluster.set_clock_off_by(365);
+    for name in ["n1", "n2", "n3"] {
+        node(&mut cluster, name);
+    }
+    pod(&mut cluster, "p", "n1", five_minutes());
+    pass(&mut cluster, 12, &["n1", "n2", "n3"]);
+    pass(&mut cluster, 20, &["n2", "n3"]);
+    assert_eq!(given_up(&cluster), 1);
+    cluster.set_clock_off_by(0);
+    pass(&mut cluster, 250, &["n2", "n3"]);
+    assert_eq!(evicted(&cluster), 0);
+    pass(&mut cluster, 90, &["n2", "n3"]);
+    assert_eq!(evicted(&cluster), 1);
+}

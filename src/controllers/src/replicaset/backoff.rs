@@ -20,7 +20,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_min
 pub(super) fn remaining(failed: &[Typed<Outline>], missing: usize, now: Timestamp) -> Option<Duration> {
     let rejection = |pod: &Typed<Outline>| {
         let created = pod.value.metadata.creation_timestamp.as_ref()?.0;
-        let is_recent = clock::since(now, created) < WINDOW;
+        let is_recent = clock::age(now, created).is_some_and(|age| age < WINDOW);
         (is_recent && pod.record.object().text(&["status", "message"]).starts_with(REJECTED)).then_some(created)
     };
     let rejected: Vec<Timestamp> = failed.iter().filter_map(rejection).collect();

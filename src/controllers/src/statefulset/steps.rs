@@ -82,7 +82,7 @@ impl Pass<'_> {
         if pod.record.object().text(&["status", "message"]).starts_with(pods::REJECTED)
             && let Some(created) = &pod.value.metadata.creation_timestamp
         {
-            let left = clock::until(self.context.now, created.0, REJECTED_PAUSE);
+            let left = clock::pause_left(self.context.now, created.0, REJECTED_PAUSE);
             if !left.is_zero() {
                 self.requeue_within(left);
                 return;

@@ -59,7 +59,7 @@ pub fn node_record(name: &str, value: Value) -> Typed<Node> {
 }
 
 /// A clock that is moved by hand; it starts at a round time.
-pub struct TestClock(AtomicU64);
+pub struct TestClock(AtomicU64, Mutex<SignedDuration>);
 
 impl TestClock {
     fn elapsed(&self) -> Duration {
@@ -69,7 +69,7 @@ impl TestClock {
 
 impl Clock for TestClock {
     fn now(&self) -> Timestamp {
-        timestamp("2026-01-01T00:00:00Z") + SignedDuration::try_from(self.elapsed()).unwrap()
+        timestamp("2026-01-01T00:00:00Z") + SignedDuration::try_from(self.elapsed()).unwrap() + *self.1.lock()
     }
 }
 
@@ -149,7 +149,7 @@ impl Cluster {
     pub fn with_liveness(
         factory: impl Fn(&Arc<Indexes>, &Arc<TestLiveness>) -> Vec<Arc<dyn Controller>> + 'static,
     ) -> Self {
-        let clock = Arc::new(TestClock(AtomicU64::new(0)));
+        let clock = Arc::new(TestClock(AtomicU64::new(0), Mutex::default()));
         let world =
             World { clock: Arc::clone(&clock) as Arc<dyn Clock>, entropy: Arc::new(Counter(AtomicU64::new(1))) };
         let liveness = Arc::new(TestLiveness {
@@ -284,6 +284,13 @@ impl Cluster {
     /// Now, as objects show it.
     pub fn now_text(&self) -> String {
         format_time(self.world.now())
+    }
+
+    /// Makes the wall clock wrong by so many days, under a new leader.
+    pub fn set_clock_off_by(&mut self, days: i64) {
+        *self.clock.1.lock() = SignedDuration::from_hours(24 * days);
+        self.new_leader();
+        self.settle();
     }
 
     /// Moves the clock.

@@ -187,6 +187,10 @@ pub async fn examine(
     let mut report = before_install(&target).await;
     report.findings.extend(duplicate(installed));
     let is_witness = installed.master.as_ref().is_some_and(|it| it.role() == MemberRole::Witness);
+    let witness = installed.master.as_ref().filter(|_| is_witness).map(|it| &it.tls.certificate);
+    report
+        .findings
+        .extend(installed.node.iter().map(|it| &it.tls.cert).chain(witness).filter_map(|it| certificate(it)));
     let member = if is_witness { capacity::WITNESS } else { capacity::MASTER };
     let minimums = [target.master.is_some().then_some(member), target.node.is_some().then_some(capacity::NODE)];
     report.findings.push(capacity::check(&minimums.into_iter().flatten().collect::<Vec<_>>()));
@@ -199,6 +203,13 @@ pub async fn examine(
     }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)
+}
+
+/// Of a node or witness. The check of its service reports a file that cannot be read.
+fn certificate(path: &Path) -> Option<Finding> {
+    let found = barque_pki::inspect::first(&barque_process::files::read_text(path).ok()?)?;
+    let (problem, remedy) = barque_admin::reissue::problem(&found, barque_api::world::World::system().now())?;
+    Some(Finding::fail("identity", problem, remedy))
 }
 
 fn duplicate(installed: &Installed) -> Option<Finding> {

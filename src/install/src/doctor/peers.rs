@@ -130,7 +130,16 @@ pub(super) async fn tunnel(node: &str, topology: &Topology) -> Vec<Finding> {
             .filter(|it| !it.is_empty())
     };
     let ports = topology.settings.udp_ports();
-    let open = if topology.peers.iter().any(|peer| peer.dial_out) {
+    let unreached = results.iter().flatten().find(|it| matches!(it.1, Reached::OnlyOutside | Reached::Nowhere));
+    let mut diversion = None;
+    if let Some((own, (peer, _))) = topology.peer(node).zip(unreached) {
+        for to in peer.pod_cidrs.iter().map(gateway).chain([peer.address]) {
+            diversion = diversion.or(barque_network::host::diverted_peer(own.address, to).await);
+        }
+    }
+    let open = if let Some(problem) = diversion {
+        format!("{problem}: {}", problem.remedy())
+    } else if topology.peers.iter().any(|peer| peer.dial_out) {
         format!("allow UDP {ports} from all nodes to those that do not dial out")
     } else {
         format!("allow UDP {ports} between all nodes, in both directions")

@@ -208,10 +208,9 @@ fn newest(listed: &[Stored], source: &str) -> Result<String, Error> {
         return Err(Error::SeveralClusters { location: source.to_owned(), clusters });
     }
     let first = listed.first().ok_or_else(|| Error::NoBackup(source.to_owned()))?;
-    let mut older = listed.iter().skip_while(|it| it.epoch == first.epoch);
-    if let Some(other) = older.next()
-        && older.any(|it| it.epoch == first.epoch)
-    {
+    // The listing is by revision. Only the times show that an earlier epoch went on after a later one had begun.
+    let begun = listed.iter().take_while(|it| it.epoch == first.epoch).last().unwrap_or(first);
+    if let Some(other) = listed.iter().find(|it| it.epoch != first.epoch && it.name.taken_at > begun.name.taken_at) {
         let newest = format!("{} or {}", first.key, other.key);
         return Err(Error::SeveralCopies { location: source.to_owned(), newest });
     }
@@ -227,19 +226,19 @@ mod tests {
     #[test]
     fn the_newest_backup_is_chosen_only_if_one_cluster_wrote_at_a_time() {
         let name = BackupName::parse("barque-m1-20270115T080000Z-r42.backup").unwrap();
-        let choose = |listed: &[(&str, u32)]| {
-            let stored = listed.iter().enumerate().map(|(index, (cluster, epoch))| Stored {
+        let choose = |listed: &[(&str, u32, u64)]| {
+            let stored = listed.iter().enumerate().map(|(index, (cluster, epoch, hour))| Stored {
                 key: index.to_string(),
                 cluster_id: (*cluster).to_owned(),
                 epoch: Epoch(*epoch),
-                name: name.clone(),
+                name: BackupName { taken_at: name.taken_at + std::time::Duration::from_hours(*hour), ..name.clone() },
                 bytes: 1,
             });
             newest(&stored.collect::<Vec<_>>(), "s3://b")
         };
-        assert_eq!(choose(&[("c", 7), ("c", 7), ("c", 0), ("c", 0)]).unwrap(), "0");
-        assert!(matches!(choose(&[("c", 0), ("c", 7), ("c", 0)]), Err(Error::SeveralCopies { .. })));
-        assert!(matches!(choose(&[("c", 0), ("d", 0)]), Err(Error::SeveralClusters { .. })));
+        assert_eq!(choose(&[("c", 7, 4), ("c", 7, 3), ("c", 0, 2), ("c", 0, 1)]).unwrap(), "0");
+        assert!(matches!(choose(&[("c", 7, 2), ("c", 0, 3), ("c", 0, 1)]), Err(Error::SeveralCopies { .. })));
+        assert!(matches!(choose(&[("c", 0, 2), ("d", 0, 1)]), Err(Error::SeveralClusters { .. })));
         assert!(matches!(choose(&[]), Err(Error::NoBackup(_))));
     }
 }

@@ -12,7 +12,7 @@ pub(crate) use self::firewalls::foreign_firewalls;
 use crate::NetworkError;
 use crate::external::ExternalTraffic;
 use crate::kernel::netlink::{Netlink, address_of};
-use crate::kernel::{routes, sysctl};
+use crate::kernel::{routes, routing_rules, sysctl};
 use crate::records::PeerState;
 use crate::topology::{Host, Topology, gateway};
 
@@ -46,6 +46,16 @@ pub enum Problem {
     /// Another program's nftables table, by family and name. An accept elsewhere does not override it.
     #[error("the firewall in the nftables table `{0}` denies by default and has no rule for Pods")]
     Firewall(String),
+    /// Another program's routing rule, such as a VPN's, comes before Barque's routes.
+    #[error("a routing rule sends the traffic for {to} to table {table}, and so to {interface}")]
+    Diverted {
+        /// A Pod range, or another node.
+        to: IpNet,
+        /// The routing table's id.
+        table: u32,
+        /// Where that leads.
+        interface: String,
+    },
 }
 
 impl Problem {
@@ -58,6 +68,9 @@ impl Problem {
             Self::ServiceOverlap(_) => "renumber or remove that network",
             Self::SharedAddress { .. } => "set each agent's option address to one that the other machines reach",
             Self::MissingInterface(_) => "correct the name, or create the interface",
+            Self::Diverted { .. } => {
+                "find the rule with `ip rule`, and exclude the cluster's addresses from that VPN or table"
+            }
             Self::Firewall(_) => {
                 "begin its input and forward chains with `meta mark & 0x1000 != 0 accept`; \
                  with firewalld, add the interface bq+ to the trusted zone"
@@ -80,6 +93,21 @@ pub async fn examine(
     Ok(problems)
 }
 
+async fn diverted(netlink: &Netlink, host: &Host, to: IpNet) -> Option<Problem> {
+    let (table, index) = routing_rules::diversion(netlink, to.addr()).await?;
+    let interface = host.interfaces.iter().find(|it| it.index == index)?.name.clone();
+    Some(Problem::Diverted { to, table, interface })
+}
+
+/// The routing rule, if any, that takes the traffic for a peer away from the interface with the node's `own` address.
+pub async fn diverted_peer(own: IpAddr, peer: IpAddr) -> Option<Problem> {
+    let netlink = Netlink::open().ok()?;
+    let mut host = netlink.host().await.ok()?;
+    let uplink = host.interface_with(own)?.index;
+    host.interfaces.retain(|it| it.index != uplink);
+    diverted(&netlink, &host, peer.into()).await
+}
+
 /// The state of the machine, apart from its firewalls.
 #[derive(Debug)]
 pub(crate) struct Observed {
@@ -90,6 +118,7 @@ pub(crate) struct Observed {
     forwards: bool,
     /// Service ranges without a route.
     unrouted: Vec<IpNet>,
+    diversions: Vec<Problem>,
 }
 
 impl Observed {
@@ -109,14 +138,19 @@ impl Observed {
         let addresses = netlink.addresses().await?.iter().filter_map(address_of).map(|it| it.addr()).collect();
         let unrouted = topology.rejected_ranges(&host).into_iter().filter(|range| !routes::is_routed(range)).collect();
         let forwards = sysctl::get("ipv4/ip_forward") != Some(0);
-        Ok(Self { host, addresses, dead_uplink, forwards, unrouted })
+        let mut diversions = Vec::new();
+        if topology.is_enabled() {
+            for range in &topology.settings.cluster_cidrs {
+                diversions.extend(diverted(netlink, &host, *range).await);
+            }
+        }
+        Ok(Self { host, addresses, dead_uplink, forwards, unrouted, diversions })
     }
 
     pub fn problems(self, node: &str, topology: &Topology, external: &ExternalTraffic) -> Vec<Problem> {
-        let Self { mut host, addresses, dead_uplink, forwards, unrouted } = self;
+        let Self { mut host, addresses, dead_uplink, forwards, unrouted, diversions: mut problems } = self;
         // A cluster on one machine may use the address of a bridge without ports.
         let needs_uplink = topology.peers.iter().any(|peer| host.interface_with(peer.address).is_none());
-        let mut problems = Vec::new();
         problems.extend(dead_uplink.filter(|_| needs_uplink).map(Problem::LinkDown));
         problems.extend((!forwards).then_some(Problem::NoForwarding));
         problems.extend(unrouted.into_iter().map(Problem::NoServiceRoute));
@@ -179,6 +213,7 @@ mod tests {
             dead_uplink: None,
             forwards: true,
             unrouted: Vec::new(),
+            diversions: Vec::new(),
         };
         edit(&mut observed);
         observed.problems("a", &topology, &external).iter().map(ToString::to_string).collect()

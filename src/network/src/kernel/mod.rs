@@ -7,6 +7,7 @@ mod nfnetlink;
 pub mod nft;
 pub mod program;
 pub mod routes;
+pub mod routing_rules;
 pub mod sysctl;
 pub mod veth;
 pub mod wireguard;

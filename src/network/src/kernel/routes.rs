@@ -16,7 +16,7 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::{LinkUnspec, LinkVxlan};
 
 use super::netlink::{Netlink, Route, address_of, failed, unless};
-use super::sysctl;
+use super::{routing_rules, sysctl};
 use crate::NetworkError;
 use crate::topology::{Interface, PeerRoute, Plan, Tag, Tunnel, gateway};
 
@@ -90,8 +90,14 @@ pub async fn reconcile(netlink: &Netlink, tag: Tag, plan: Option<&Plan>) -> Resu
             }
         }
     }
-    let found: BTreeSet<Route> =
-        netlink.routes(true).await?.into_iter().filter(|it| it.metric == tag.number()).collect();
+    let (found, of_others): (BTreeSet<Route>, BTreeSet<Route>) =
+        netlink.routes(true).await?.into_iter().partition(|it| it.metric == tag.number());
+    let ranges = wanted.values().chain(&of_others).filter(|route| route.interface.is_none()).map(|route| route.to);
+    let ranges: BTreeSet<IpNet> = ranges.collect();
+    // A kernel without routing rules needs none, and a rule that is missed is found by its effect.
+    if let Err(error) = routing_rules::reconcile(netlink, ranges).await {
+        tracing::debug!(%error, "cannot update the routing rules");
+    }
     // One bad route must not keep the others from being written.
     let mut result = Ok(());
     for route in wanted.values().filter(|route| !found.contains(route)) {

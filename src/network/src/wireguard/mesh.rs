@@ -74,7 +74,7 @@ impl<'a> View<'a> {
 
     /// Whether there was a recent handshake with the peer's current key.
     fn is_live(&self, slot: usize, peer: &Peer) -> bool {
-        self.found(slot, peer).is_some_and(|&(_, at)| at > 0 && self.now.saturating_sub(at) < LIVE_SECONDS)
+        self.found(slot, peer).is_some_and(|&(_, at)| at > 0 && self.now.saturating_sub(at).abs() < LIVE_SECONDS)
     }
 
     fn is_connected(&self, peer: &Peer) -> bool {
@@ -177,6 +177,12 @@ impl<'a> View<'a> {
         let mut entries: BTreeMap<PublicKey, Entry> = BTreeMap::new();
         for (hop, ranges) in hops.into_values() {
             let Some(key) = hop.keys.as_ref().map(|keys| &keys[slot]).filter(|key| *key != own) else { continue };
+            // WireGuard ignores handshakes that are dated before a peer's last one, as after its clock was set back.
+            // It forgets that time with the entry, which the next round adds again.
+            let is_silent = self.silence(slot, hop, silences).is_some_and(|seconds| seconds >= BLOCKED_SECONDS);
+            if is_silent && self.found(slot, hop).is_some_and(|(_, at)| *at > 0) {
+                continue;
+            }
             let mut entry = Entry { ranges, endpoint: self.endpoint(slot, hop, silences) };
             // A node that publishes another's key gives away its own traffic, and takes none. Only the
             // key's owner can shake hands, and WireGuard learns its address from that.

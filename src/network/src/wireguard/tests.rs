@@ -283,3 +283,15 @@ fn only_what_differs_is_written_to_a_device() {
         assert!(matches!(update, Update::Replace(config) if config.matches("[Peer]").count() == 2));
     }
 }
+
+#[test]
+fn the_entry_of_a_peer_that_has_fallen_silent_is_replaced_once() {
+    let mut node = Node::new();
+    node.step(0);
+    node.shake_hands(&["b0"]);
+    let has_entry = [0, 210, 180, 1, 999].map(|seconds| {
+        node.step(seconds);
+        node.entry("b0").is_some()
+    });
+    assert_eq!(has_entry, [true, true, false, true, true]);
+}

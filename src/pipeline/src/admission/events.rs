@@ -113,7 +113,8 @@ impl Limiter {
         let bucket = buckets.entry(key.to_owned()).or_insert(Bucket { left: full, since: now });
         let gained = now.saturating_sub(bucket.since).max(0).saturating_mul(i64::from(self.limit.per_second));
         bucket.left = bucket.left.saturating_add(gained).min(full);
-        bucket.since = now.max(bucket.since);
+        // Requests overtake each other by less than a second. More is a clock that was set back.
+        bucket.since = bucket.since.clamp(now, now.saturating_add(MICROS_PER_SECOND));
         let allowed = bucket.left >= MICROS_PER_SECOND;
         if allowed {
             bucket.left -= MICROS_PER_SECOND;

@@ -204,6 +204,9 @@ impl Log {
     fn rotate(&mut self) -> io::Result<()> {
         self.file.flush()?;
         let stamp = now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
+        // Names decide which files are the oldest, also after the clock was set back.
+        let last = self.backups()?.last().and_then(|path| path.extension()?.to_str()?.parse::<u128>().ok());
+        let stamp = last.map_or(stamp, |last| stamp.max(last.saturating_add(1)));
         let mut name = self.options.path.clone().into_os_string();
         name.push(format!(".{stamp:020}"));
         let previous = self.file.get_ref().metadata()?;
@@ -306,5 +309,16 @@ mod tests {
         log.line(b"one").expect("written");
         log.line(b"two").expect("written");
         assert_eq!((mode(&path), log.backups().expect("listed").len()), (0o666, 0));
+    }
+
+    #[test]
+    fn a_file_from_the_future_is_deleted_before_a_newer_one() {
+        let dir = tempfile::tempdir().unwrap();
+        create(&dir.path().join("audit.log.09000000000000000000"), 0o600);
+        let mut log = log_at(&dir.path().join("audit.log"));
+        log.options.max_backups = 1;
+        log.line(b"one").unwrap();
+        log.line(b"two").unwrap();
+        assert_eq!(fs::read_to_string(&log.backups().unwrap()[0]).unwrap(), "one\n");
     }
 }

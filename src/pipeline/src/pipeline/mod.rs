@@ -12,6 +12,7 @@ pub mod atomic;
 mod bootstrap;
 mod client;
 mod create;
+mod cron_jobs;
 mod custom;
 mod delete;
 mod devices;

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::execute::{Plan, Planned};
 use super::{
-    AdmissionRequest, Door, Notes, Operation, Pipeline, RequestContext, Target, Written, delete, devices, meta, model,
-    services, shown, stored,
+    AdmissionRequest, Door, Notes, Operation, Pipeline, RequestContext, Target, Written, cron_jobs, delete, devices,
+    meta, model, services, shown, stored,
 };
 
 /// Storage names of kinds that a PUT creates when they are missing.
@@ -317,6 +317,8 @@ fn prepared(row: &Resource, door: Door, new: Object, old: &Object, now: Timestam
             (row.strategy.prepare_update)(&mut new, old);
             if &*row.storage == services::SERVICES {
                 services::inherit(&mut new, old);
+            } else if &*row.storage == cron_jobs::CRON_JOBS {
+                cron_jobs::note_edit(&mut new, old, now);
             }
         }
         Door::Status | Door::Part(_) => (row.strategy.prepare_status)(&mut new, old, now),

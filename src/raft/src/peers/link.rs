@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::election::timeouts::Timeouts;
 use crate::options::{Options, Timings};
@@ -87,6 +87,11 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// The peer runs, but one side does not accept the other's certificate.
+    fn is_handshake(&self) -> bool {
+        matches!(self, Self::Identity(_)) || matches!(self, Self::Io(it) if it.kind() == io::ErrorKind::InvalidData)
+    }
+
     fn is_refused(&self) -> bool {
         matches!(self, Self::Io(error) if matches!(
             error.kind(),
@@ -293,14 +298,14 @@ impl Link {
     }
 
     async fn run(&self, events: &mpsc::UnboundedSender<LinkEvent>) {
-        let mut delay = Duration::ZERO;
+        let (mut delay, mut has_warned) = (Duration::ZERO, false);
         loop {
             if !delay.is_zero() {
                 let _ = timeout(delay, self.kick.notified()).await;
             }
             match self.connect(self.timeouts().request(self.timings.keep_alive_timeout)).await {
                 Ok((wire, connection)) => {
-                    delay = Duration::ZERO;
+                    (delay, has_warned) = (Duration::ZERO, false);
                     let client = client(Transport { wire: Arc::clone(&wire) });
                     self.set_instance(None);
                     self.state.send_replace(State::Up(wire));
@@ -319,7 +324,12 @@ impl Link {
                 Err(error) => {
                     delay = RECONNECT.next(delay);
                     let refused = error.is_refused();
-                    debug!(peer = %self.peer, error = %crate::error::chain(&error), "peer unreachable");
+                    let cause = crate::error::chain(&error);
+                    if !error.is_handshake() {
+                        debug!(peer = %self.peer, error = %cause, "peer unreachable");
+                    } else if !std::mem::replace(&mut has_warned, true) {
+                        warn!(peer = %self.peer, error = %cause, "the TLS handshake with a peer failed; check both clocks");
+                    }
                     let was_refused = self.is_refused();
                     self.state.send_replace(if refused { State::Refused } else { State::Connecting });
                     if refused && !was_refused {

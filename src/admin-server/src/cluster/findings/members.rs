@@ -11,6 +11,10 @@ use barque_store::Snapshot;
 /// Entries that a member may lack without it being a problem.
 const MAX_LAG: u64 = 10_000;
 
+pub fn silence(name: &str) -> String {
+    format!("{name} does not respond")
+}
+
 pub fn of_members(status: &ClusterStatus) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |problem: String, remedy: &str| found.push(Finding::new(Area::Masters, problem, remedy));
@@ -33,7 +37,7 @@ pub fn of_members(status: &ClusterStatus) -> Vec<Finding> {
         let log = format!("run `barque doctor` and `journalctl -u barque` on {name}");
         if !member.reachable {
             let replace = format!("barque cluster token create --replace {name}");
-            add(format!("{name} does not respond"), &format!("start it; if it is lost for good, run `{replace}`"));
+            add(silence(name), &format!("start it; if it is lost for good, run `{replace}`"));
         }
         if member.disk_full {
             add(format!("the disk of {name} is full"), "free space in its data directory");

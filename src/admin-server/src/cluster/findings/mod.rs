@@ -3,6 +3,7 @@
 
 mod backups;
 mod certificates;
+mod handshakes;
 mod members;
 mod metric;
 
@@ -73,6 +74,7 @@ impl ClusterPaths {
         let (summary, finding) = members::of_nodes(&snapshot);
         health.summary.insert(Area::Nodes, summary);
         health.findings.extend(finding);
+        health.findings.extend(super::reissue::finding(&snapshot));
         match self.operations.list() {
             Ok(operations) => health.operations = operations,
             Err(error) => health.findings.push(undecodable(Area::Operations, &error)),
@@ -86,12 +88,18 @@ impl ClusterPaths {
     /// What takes a look at all Pods, or requests to other machines.
     pub(super) async fn add_slow_findings(&self, health: &mut Health, status: &ClusterStatus, depth: Depth) {
         let (snapshot, members, ca) = (self.store.view().snapshot(), self.store.members(), self.authority());
-        let (network, volumes, former, ()) = tokio::join!(
+        let tls = self.certificates.peers();
+        let (refused, network, volumes, former, ()) = tokio::join!(
+            handshakes::refused(&tls, status, &snapshot),
             self.inspect_network(),
             crate::volumes::findings(&self.nodes, &snapshot),
             barque_restore::former_masters::running(&snapshot, &members, &ca, self.world.now()),
             self.add_masters_findings(health, status, depth),
         );
+        for (name, finding) in refused {
+            health.findings.retain(|it| it.problem != members::silence(&name));
+            health.findings.push(finding);
+        }
         health.findings.extend(members::of_versions(status));
         match network {
             Ok(network) => health.network = network,

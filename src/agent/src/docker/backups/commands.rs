@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Volume;
 use bollard::container::LogOutput;
-use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::exec::StartExecResults;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -27,6 +27,8 @@ const HOOK_TIMEOUT: Duration = Duration::from_mins(5);
 const COMMAND_HOURS: u64 = 6;
 /// In a task's directory: the container and command that must follow, even if the agent dies first.
 const PENDING: &str = "after.json";
+/// Beside it: the id of the command that was started last.
+const STARTED: &str = "started";
 const MESSAGE_BYTES: usize = 300;
 
 /// What a Pod asks for one of its volumes.
@@ -93,14 +95,34 @@ impl Commands {
                 .await?;
         }
         if let Some(before) = &self.before {
-            hook(engine, &id, before, BEFORE).await?;
+            hook(engine, &id, before, BEFORE, scratch).await?;
         }
         Ok(id)
     }
 }
 
-async fn hook(engine: &Engine, container: &str, command: &[String], key: &str) -> Result<(), TaskError> {
-    match engine.exec(container, command, HOOK_TIMEOUT).await {
+async fn create(engine: &Engine, container: &str, command: &[String], scratch: &Path) -> Result<String, TaskError> {
+    let id = exec::create(engine, container, command.to_vec()).await?;
+    tokio::fs::write(scratch.join(STARTED), &id).await?;
+    Ok(id)
+}
+
+async fn hook(
+    engine: &Engine,
+    container: &str,
+    command: &[String],
+    key: &str,
+    scratch: &Path,
+) -> Result<(), TaskError> {
+    // The command after a backup must run on a full disk too, and may finish by itself.
+    let id = if key == AFTER {
+        exec::create(engine, container, command.to_vec()).await.map_err(Into::into)
+    } else {
+        create(engine, container, command, scratch).await
+    };
+    let id =
+        id.map_err(|error| TaskError::Refused(format!("{key} failed: {}", barque_process::errors::chain(&error))))?;
+    match exec::run_created(engine, container, id, Some(HOOK_TIMEOUT)).await {
         Ok((0, _)) => Ok(()),
         Ok((code, output)) => Err(TaskError::Refused(exited(key, code, output.as_bytes()))),
         Err(error) => Err(TaskError::Refused(format!("{key} failed: {error}"))),
@@ -114,13 +136,19 @@ fn exited(key: &str, code: i64, output: &[u8]) -> String {
 
 /// Runs the command that must follow a backup, if that is still to be done.
 pub(super) async fn run_pending(engine: &Engine, scratch: &Path) -> Result<(), TaskError> {
+    // An interrupted one could take its lock after the command that is to release it.
+    if let Ok(id) = tokio::fs::read_to_string(scratch.join(STARTED)).await
+        && let Err(error) = exec::stop(engine, &id).await
+    {
+        tracing::warn!(%error, "cannot stop the command of an interrupted backup");
+    }
     let path = scratch.join(PENDING);
     let json = match tokio::fs::read(&path).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         json => json?,
     };
     let (container, command): (String, Vec<String>) = serde_json::from_slice(&json).map_err(std::io::Error::from)?;
-    let outcome = hook(engine, &container, &command, AFTER).await;
+    let outcome = hook(engine, &container, &command, AFTER, scratch).await;
     tokio::fs::remove_file(path).await?;
     outcome
 }
@@ -131,11 +159,9 @@ pub(super) async fn output(
     container: &str,
     command: &[String],
     max_bytes: u64,
+    scratch: &Path,
 ) -> Result<BoxStream<'static, Result<Bytes, String>>, TaskError> {
-    let (attach, cmd) = (Some(true), Some(command.to_vec()));
-    let options =
-        CreateExecOptions { attach_stdout: attach, attach_stderr: attach, cmd, ..CreateExecOptions::default() };
-    let id = engine.docker.create_exec(container, options).await?.id;
+    let id = create(engine, container, command, scratch).await?;
     let StartExecResults::Attached { output, .. } = engine.docker.start_exec(&id, None).await? else {
         return Err(TaskError::Refused(format!("the output of {COMMAND} cannot be read")));
     };

@@ -120,7 +120,10 @@ async fn attempt(
         if let Some((commands, pod)) = commands {
             let container = commands.begin(engine, pod, scratch).await?;
             if let Some((command, file)) = &commands.output {
-                stream = Some((commands::output(engine, &container, command, options.max_output_bytes).await?, file));
+                stream = Some((
+                    commands::output(engine, &container, command, options.max_output_bytes, scratch).await?,
+                    file,
+                ));
             }
         }
         Ok::<_, TaskError>(match stream {

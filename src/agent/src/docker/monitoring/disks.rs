@@ -158,6 +158,7 @@ fn claimed_volumes(data_dir: &Path, desired: &Desired) -> Vec<Volume> {
 
 /// The file system that a directory is on.
 fn filesystem(directory: &Path) -> Option<Filesystem> {
+    barque_process::shares::responds(directory).ok()?;
     let device = std::fs::metadata(directory).ok().filter(std::fs::Metadata::is_dir)?.dev();
     let disk = statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());

@@ -39,6 +39,8 @@ impl Worker {
                 }
             }
         }
+        self.memory.follow_clock(now);
+        self.tokens.follow_clock(now, Instant::now());
         if self.memory.status.is_none() || self.key != desired.key {
             self.hold_unsupported(desired);
         }

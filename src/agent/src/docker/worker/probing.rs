@@ -25,6 +25,17 @@ impl Worker {
             }
             if !self.probers.contains_key(&record.id) {
                 let Some(mut prober) = Prober::new(container, started_at) else { continue };
+                // As a Compose service has them. Others that do lose nothing: kubelets also probe early while a Pod is unready.
+                let is_of_project =
+                    desired.pod.metadata.labels.as_ref().is_some_and(|it| it.contains_key("app.kubernetes.io/part-of"));
+                if is_of_project
+                    && container
+                        .readiness_probe
+                        .as_ref()
+                        .is_some_and(|it| it.exec.is_some() && it.success_threshold <= Some(1))
+                {
+                    prober.hurry();
+                }
                 if let Some(before) = desired.reported(&record.id) {
                     prober.resume(before);
                 }

@@ -54,7 +54,7 @@ pub fn reconcile(context: &ReconcileContext, record: &Record) -> Reconcile {
 fn assign(context: &ReconcileContext, record: &Record) -> Reconcile {
     let volume = record.object();
     let deleted = volume.text(&["metadata", "deletionTimestamp"]).parse::<Timestamp>().unwrap_or(context.now);
-    let turn = (clock::since(context.now, deleted).as_secs() / TURN.as_secs()) as usize;
+    let turn = (clock::age(context.now, deleted).unwrap_or(context.running_for).as_secs() / TURN.as_secs()) as usize;
     // Spreads the volumes of a deleted namespace over the nodes.
     let first: usize = record.uid().bytes().map(usize::from).sum();
     let nodes = candidates(&context.snapshot);

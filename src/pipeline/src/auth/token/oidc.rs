@@ -103,7 +103,7 @@ impl OidcAuthenticator {
     /// The provider's keys; fetched if they are old, or lack the one named.
     async fn keys(&self, id: &str) -> Result<Arc<Vec<PublicKey>>, String> {
         let good = |keys: &Keys, now: i64| {
-            let age = keys.fetched.map(|at| now - at);
+            let age = keys.fetched.map(|at| (now - at).abs());
             let known = id.is_empty() || keys.keys.iter().any(|key| key.id == id);
             age.is_some_and(|age| age < MIN_FETCH_SECONDS || (known && age < MAX_AGE_SECONDS))
         };

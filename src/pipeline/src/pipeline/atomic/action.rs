@@ -108,7 +108,9 @@ impl Pipeline {
             }
             Undo::Write(value) => Object::from_value(value).unwrap_or_default(),
         };
-        if let Some(why) = protect::against_writing(&key.resource, &restored) {
+        if let Some(why) = protect::against_writing(&key.resource, &restored)
+            .or_else(|| protect::against_detaching(&restored, live.as_deref()?))
+        {
             *kept = Some(why.to_owned());
             return Ok(Plan::default());
         }

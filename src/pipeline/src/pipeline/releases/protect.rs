@@ -43,6 +43,17 @@ pub fn against_writing(storage: &str, restored: &Object) -> Option<&'static str>
     }
 }
 
+/// Why a rollback must not restore a Compose service, if its data has since moved from an anonymous volume to a claim.
+pub fn against_detaching(restored: &Object, live: &Object) -> Option<&'static str> {
+    let source = ["spec", "template", "metadata", "annotations", barque_api::compose::POPULATE_FROM];
+    let (before, volumes) = (restored.get(&["spec", "template"])?, live.get(&["spec", "template", "spec", "volumes"])?);
+    let mut claims =
+        volumes.as_array()?.iter().filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+    let has_moved = live.get(&source).is_some_and(|from| restored.get(&source) != Some(from));
+    (has_moved && claims.any(|claim| !mentions(before, claim)))
+        .then_some("its data has moved to a claim, and it would start without that")
+}
+
 /// Why a rollback must not delete what a revision has created, beyond [`against_deleting`].
 pub fn against_undoing(storage: &str, live: &Object) -> Option<&'static str> {
     let has_started = live.get(&["status", "startTime"]).is_some() && !live.has_condition("Failed", "True");
@@ -183,5 +194,19 @@ mod tests {
         assert!(against_deleting(STATEFUL_SETS, &set(1, "Retain")).is_none());
         assert!(against_deleting(CLAIMS, &Object::default()).is_some());
         assert!(against_deleting("volumesnapshots.snapshot.storage.k8s.io", &Object::default()).is_some());
+    }
+
+    #[test]
+    fn a_service_does_not_go_back_to_before_its_data_moved() {
+        let service = |annotations: Value, volumes: Value| {
+            let template = json!({"metadata": {"annotations": annotations}, "spec": {"volumes": volumes}});
+            Object::from_value(json!({"spec": {"template": template}})).unwrap()
+        };
+        let (claim, before) =
+            (json!([{"persistentVolumeClaim": {"claimName": "data"}}]), service(json!({}), json!([])));
+        let moved = service(json!({barque_api::compose::POPULATE_FROM: "uid"}), claim.clone());
+        assert!(against_detaching(&before, &moved).is_some());
+        assert_eq!(against_detaching(&moved, &moved), None);
+        assert_eq!(against_detaching(&before, &service(json!({}), claim)), None);
     }
 }

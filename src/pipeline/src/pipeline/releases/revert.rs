@@ -20,6 +20,7 @@ const BOOKKEEPING: &[&[&str]] = &[
     &["metadata", "deletionGracePeriodSeconds"],
     &["metadata", "annotations", "deployment.kubernetes.io/revision"],
     &["metadata", "annotations", "deprecated.daemonset.template.generation"],
+    &["metadata", "annotations", barque_api::cron::SCHEDULE_CHANGED],
 ];
 /// An autoscaler's changes are no conflict.
 const REPLICAS: &str = ".spec.replicas";
