@@ -20,6 +20,11 @@ pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>,
         }
         let [namespace, claim, uid] =
             ["namespace", "name", "uid"].map(|field| record.object().text(&["spec", "claimRef", field]));
+        // It has probably been filled, written to and backed up since.
+        if let Some(mut restore) = Restore::of(&volume) {
+            restore.of_claim = Some(uid.to_owned());
+            volume = restore.applied_to(&volume);
+        }
         let is_used = volume.annotation(node_volumes::UNUSED).is_none() && volume.text(&["status", "phase"]) == "Bound";
         // The other node of a move may have the data.
         if let Some(namespace) = snapshot.find("namespaces", "", namespace)
@@ -29,7 +34,7 @@ pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>,
                 .is_none_or(|it| survivors.is_some_and(|all| !all.contains(&it.from) && !all.contains(&it.to)))
         {
             let repository = volume_restore::repository(namespace.object(), claim);
-            let mut restore = Restore::of(&volume).filter(|it| it.phase == Phase::Filling).unwrap_or_else(|| {
+            let mut restore = Restore::of(&volume).unwrap_or_else(|| {
                 let mut restore = Restore::new(String::new(), Phase::Awaiting, repository);
                 restore.of_claim = Some(uid.to_owned());
                 restore

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_admin::volume_backups::VolumeBackup;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes::{self, UNUSED};
 use barque_api::volume_restore::{self, Restore};
 use barque_api::{Object, volume_move};
@@ -100,18 +101,39 @@ impl Claim {
         self.record.backups.iter().find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
     }
 
+    /// How many backups retention leaves; 0 for all. Nothing is removed by a rule that may be mistyped, before the
+    /// cluster has seen the repository, or while the data may be only in an earlier backup.
+    pub fn keep(&self) -> u64 {
+        let is_in_doubt = self.record.unrestored.as_ref().is_some_and(|it| Some(it.claim_uid.as_str()) == self.uid());
+        if is_in_doubt || self.newest().is_none() || self.policy.problem.is_some() { 0 } else { self.policy.keep }
+    }
+
+    /// Its record after a backup, with what is surprising in the repository's list.
+    pub fn backed_up(&self, listed: Vec<barque_proto::v1::VolumeBackup>, warning: &str) -> Record {
+        let (before, mut record) = (&self.record, self.record.succeeded(listed, warning));
+        let created = self.volume.as_ref().map(|it| it.text(&["metadata", "creationTimestamp"]));
+        if let Some(created) = created.and_then(|it| it.parse::<Timestamp>().ok()).filter(|_| self.newest().is_none()) {
+            let previous = record.backups.iter().skip(1).find(|it| it.time < created.as_second());
+            record.unrestored = previous.filter(|it| !before.knows(it)).cloned();
+        }
+        if record.backups.len() == 1 && !before.backups.is_empty() && self.keep() != 1 {
+            record.warning = Some(format!("the bucket has lost its {} earlier backups", before.backups.len()));
+        }
+        record
+    }
+
     /// Those that deleted claims of its name have left. No retention removes them.
     pub fn old_backups(&self) -> usize {
         self.record.backups.iter().filter(|backup| Some(backup.claim_uid.as_str()) != self.uid()).count()
     }
 
-    /// Whether it is deleted, and has left only failures.
+    /// Whether it is deleted, and has left no backup.
     pub fn is_obsolete(&self) -> bool {
         let record = &self.record;
         self.object.is_none()
             && record.backups.is_empty()
             && record.task.is_none()
-            && record.failures > 0
+            && (record.failures > 0 || record.restored.is_some())
             && !record.is_deleting
     }
 

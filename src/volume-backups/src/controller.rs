@@ -149,11 +149,11 @@ async fn write(
 }
 
 /// The node, and what it is to do for a claim.
-fn assignment<'a>(claim: &'a Claim, is_read: bool) -> Option<(String, Assigned<'a>)> {
+fn assignment(claim: &Claim, is_read: bool) -> Option<(String, Assigned<'_>)> {
     let volume = claim.volume.as_ref()?;
     let (node, id, work, restore) = if let Some(task) = &claim.record.task {
-        // Nothing is removed under a restore, or by a rule that may be mistyped.
-        let keep = if is_read || claim.policy.problem.is_some() { 0 } else { claim.policy.keep };
+        // Nothing is removed under a restore.
+        let keep = if is_read { 0 } else { claim.keep() };
         let take = TakeVolumeBackup {
             claim_uid: task.claim_uid.clone(),
             time: task.started,
@@ -171,7 +171,7 @@ fn assignment<'a>(claim: &'a Claim, is_read: bool) -> Option<(String, Assigned<'
             _ => return None,
         };
         let (backup, claim_uid) =
-            (restore.backup.clone().unwrap_or_default(), restore.of_claim.clone().unwrap_or_default());
+            (restores::source(claim, &restore).1.to_owned(), restore.of_claim.clone().unwrap_or_default());
         let work = Work::Restore(RestoreVolumeBackup { backup, claim_uid, mode: mode.into() });
         (node_volumes::node(volume)?, restore.id.clone(), work, Some(restore))
     };
@@ -226,7 +226,9 @@ impl Controller<'_> {
             }
             let access = match (known.remove(&id), &assigned.restore) {
                 (Some(access), _) => Ok(access),
-                (None, Some(restore)) => self.master.access(snapshot, &restore.repository).await,
+                (None, Some(restore)) => {
+                    self.master.access(snapshot, restores::source(assigned.claim, restore).0).await
+                }
                 (None, None) => self.master.access_to_write(snapshot, &assigned.claim.repository).await,
             };
             match access {
@@ -281,14 +283,24 @@ impl Controller<'_> {
     ) -> Result<(), LoopError> {
         let Some((restore, volume)) = restore.as_ref().zip(claim.volume.as_ref()) else {
             let record = match report.map(|state| (state.phase(), state)) {
-                Ok((Reported::Done, state)) => claim.record.succeeded(state.backups.clone(), &state.message),
+                Ok((Reported::Done, state)) => claim.backed_up(state.backups.clone(), &state.message),
                 Ok((Reported::Failed, state)) => claim.record.failed(&state.message),
                 Ok(_) => return Ok(()),
                 Err(why) => claim.record.failed(why),
             };
             return write_record(context, snapshot, claim, &record).await;
         };
-        let next = restores::after(restore, report);
+        // First, so that the end of a restore can be told from its cancellation. The node repeats its report.
+        if let Ok(state) = report
+            && state.phase() == Reported::Done
+            && claim.record.restored.as_ref() != Some(&restore.id)
+        {
+            let is_own = restores::source(claim, restore).0 == claim.repository;
+            let record =
+                claim.record.after_restore(&restore.id, if is_own { state.backups.clone() } else { Vec::new() });
+            return write_record(context, snapshot, claim, &record).await;
+        }
+        let next = restores::after(restore, report).map(|next| restores::checked(snapshot, claim, restore.phase, next));
         if restore.phase == Phase::Filling && report.is_ok_and(|state| state.phase() == Reported::Failed) {
             self.paused.insert(restore.id.clone(), Instant::now() + RETRY_PAUSE);
         }

@@ -56,6 +56,13 @@ fn problem(claim: &Claim, now: i64) -> Option<(String, String)> {
     if !claim.is_scheduled() {
         return None;
     }
+    if let Some(backup) = &record.unrestored {
+        let command = format!("barque volume restore {name} -n {namespace}");
+        return Some((
+            format!("its volume is new, but the bucket has the earlier backup {}, {}", backup.id, backup.ago(now)),
+            format!("run `{command} --backup {}`, or keep the present data with `{command} --cancel`", backup.id),
+        ));
+    }
     let limit = PERIODS * claim.policy.every_minutes * 60 + GRACE_SECONDS;
     let (state, is_stale) = match claim.newest() {
         Some(newest) => (format!("its last backup is {}", newest.ago(now)), now.abs_diff(newest.time) > limit),
@@ -84,6 +91,7 @@ pub(crate) fn view(claim: &Claim, now: i64) -> ClaimBackups {
     view.every_minutes = claim.is_scheduled().then_some(claim.policy.every_minutes);
     (view.backups, view.running_on) = (record.backups.clone(), record.task.as_ref().map(|task| task.node.clone()));
     (view.requested, view.served, view.failure) = (record.requested, record.served(), record.failure.clone());
+    view.restored.clone_from(&record.restored);
     (view.problem, view.restore) = (problem(claim, now).map(|(problem, _)| problem), claim.restore());
     view
 }

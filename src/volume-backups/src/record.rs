@@ -27,6 +27,10 @@ pub struct Record {
     pub requested: u64,
     /// The repository is being deleted, so no task starts.
     pub is_deleting: bool,
+    /// The id of the last restore that has finished.
+    pub restored: Option<String>,
+    /// A backup from before the present volume, of which the cluster knew nothing: it was restored to an earlier time.
+    pub unrestored: Option<VolumeBackup>,
 }
 
 /// A backup that a node is to take.
@@ -55,6 +59,18 @@ impl Record {
     pub fn failed(&self, why: &str) -> Self {
         let (last, failures) = (self.task.clone(), self.failures.saturating_add(1));
         Self { task: None, last, failures, failure: Some(message(why)), ..self.clone() }
+    }
+
+    /// The list lacks the restored backup if that is newer than the cluster's own.
+    pub fn after_restore(&self, id: &str, of_repository: Vec<barque_proto::v1::VolumeBackup>) -> Self {
+        let mut backups = self.succeeded(of_repository, "").backups;
+        backups.retain(|backup| !self.knows(backup));
+        backups.extend(self.backups.iter().cloned());
+        Self { backups, restored: Some(id.to_owned()), unrestored: None, ..self.clone() }
+    }
+
+    pub fn knows(&self, backup: &VolumeBackup) -> bool {
+        self.backups.iter().any(|known| known.id == backup.id)
     }
 
     pub fn succeeded(&self, listed: Vec<barque_proto::v1::VolumeBackup>, warning: &str) -> Self {

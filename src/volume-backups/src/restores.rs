@@ -12,6 +12,9 @@ use barque_store::Snapshot;
 use crate::claims::{Claim, check_node};
 use crate::record::message;
 
+/// How an agent says that the repository is missing, or has nothing of the claim.
+const NO_BACKUP: &str = "the bucket has no backup of this claim";
+
 /// The volume with another state of its restore, or with none.
 pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
     restore.map_or_else(
@@ -79,4 +82,34 @@ pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>) -> Optio
     let mut next = restore.at(phase);
     next.error = error.map(message);
     Some(next)
+}
+
+/// The repository and the backup's id, which is empty for the newest. With `of_claim` that is the claim's own newest,
+/// and what the restore names is only the fallback.
+pub fn source<'a>(claim: &'a Claim, restore: &'a Restore) -> (&'a str, &'a str) {
+    match restore.of_claim {
+        Some(_) => (&claim.repository, ""),
+        None => (&restore.repository, restore.backup.as_deref().unwrap_or_default()),
+    }
+}
+
+/// Why the claim's Pods cannot be stopped for a restore, if so.
+pub fn against_stopping(snapshot: &Snapshot, claim: &Claim) -> Option<String> {
+    let bare = claim.pods(snapshot).into_iter().find(|pod| pod.controller().is_none())?;
+    Some(format!("Pod {} has no controller and would not come back; delete it first", bare.name()))
+}
+
+/// Corrects the result of [`after`] by what is known of the claim.
+pub fn checked(snapshot: &Snapshot, claim: &Claim, before: Phase, mut next: Restore) -> Restore {
+    if (before, next.phase) == (Phase::Copying, Phase::Switching)
+        && let Some(why) = against_stopping(snapshot, claim)
+    {
+        (next.phase, next.error) = (Phase::Failed, Some(why));
+    }
+    let has_fallback = next.backup.is_some() || next.repository != claim.repository;
+    let has_none = next.error.as_ref().is_some_and(|why| why.ends_with(NO_BACKUP));
+    if has_fallback && has_none && next.of_claim.take().is_some() {
+        next.error = None;
+    }
+    next
 }

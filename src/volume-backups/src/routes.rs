@@ -154,7 +154,10 @@ impl VolumeBackups {
     pub(crate) async fn restore(&self, user: &User, request: RestoreVolume) -> Result<ClaimBackups, StatusError> {
         let rights = [("delete", CLAIMS, request.claim.as_str()), ("create", "pods", ""), ("delete", "pods", "")];
         let scope = self.scope(user, &request.namespace, &rights).await?;
-        let (claim, source) = (scope.claim(&request.claim)?, scope.source(&request.body.backup)?);
+        let claim = scope.claim(&request.claim)?;
+        // Only the bucket knows that one, because the cluster may have been restored.
+        let takes_newest = request.body.abandon && request.body.backup.is_empty();
+        let source = if takes_newest { claim } else { scope.source(&request.body.backup)? };
         let volume = claim.volume.as_ref().filter(|volume| volume.annotation(node_volumes::NODE).is_some());
         let volume =
             volume.ok_or_else(|| refused("only a bound node-local claim is restored in place; pass --to NEW_CLAIM"))?;
@@ -164,7 +167,14 @@ impl VolumeBackups {
         }
         self.access(&scope.snapshot, &source.repository).await.map_err(|error| refused(chain(&error)))?;
         let mut restore = Restore::new(self.pipeline.world().new_uid(), phase, source.repository.clone());
-        restore.backup = Some(request.body.backup);
+        if takes_newest {
+            restore.of_claim = claim.uid().map(str::to_owned);
+            if let Some(begun) = claim.restore().filter(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling)) {
+                (restore.repository, restore.backup) = (begun.repository, begun.backup);
+            }
+        } else {
+            restore.backup = Some(request.body.backup);
+        }
         self.update(restore.applied_to(volume)).await?;
         info!(
             user = user.name,
@@ -192,7 +202,16 @@ impl VolumeBackups {
             Some((Phase::Unplaced, _)) => {
                 return Err(refused("the volume has no node; to go on without its data, delete the claim"));
             }
+            Some((Phase::Filling, _)) if claim.restore().is_some_and(|it| it.error.is_none()) => {
+                return Err(refused("the volume has no other data; to go on without it, delete the claim"));
+            }
             Some((_, volume)) => self.update(restores::with(volume, None)).await?,
+            None if claim.record.unrestored.is_some() => {
+                let record = Record { unrestored: None, ..claim.record.clone() };
+                if !self.commit(&scope.snapshot, &claim.repository, RECORDS.put(&claim.repository, &record)).await? {
+                    return Err(StatusError::new(Reason::Conflict, "the claim's backups have just changed; try again"));
+                }
+            }
             None => {}
         }
         Ok(view(claim, self.now()))
@@ -257,10 +276,5 @@ fn first_phase(scope: &Scope, claim: &Claim, volume: &Object, abandon: bool) -> 
     claim
         .node(&scope.snapshot)
         .map_err(|why| refused(format!("{why}; for a machine that is lost, see `barque volume abandon`")))?;
-    match claim.pods(&scope.snapshot).iter().find(|pod| pod.controller().is_none()) {
-        Some(pod) => {
-            Err(refused(format!("Pod {} has no controller and would not come back; delete it first", pod.name())))
-        }
-        None => Ok(Phase::Copying),
-    }
+    restores::against_stopping(&scope.snapshot, claim).map_or(Ok(Phase::Copying), |why| Err(refused(why)))
 }

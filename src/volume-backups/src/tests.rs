@@ -225,3 +225,46 @@ fn the_backups_of_deleted_claims_are_charged_to_their_namespace() {
     cluster.snapshot.stage(&Op::Delete(Key::new(CLAIMS, "ns", "new")));
     assert_eq!(cluster.all().iter().map(Claim::is_obsolete).collect::<Vec<_>>(), [false, false, true]);
 }
+
+#[test]
+fn a_backup_that_a_restored_cluster_never_saw_is_named_and_not_pruned() {
+    let mut cluster = Cluster::new();
+    cluster.claim("data", json!({}), json!({}));
+    let metadata = json!({"creationTimestamp": "2027-01-15T08:00:00Z", "annotations": {NODE: "a"}});
+    cluster.put(VOLUMES, "", "data", json!({"metadata": metadata, "spec": {"claimRef": {"uid": "data"}}}));
+    let backup =
+        |id: &str, time| VolumeBackup { id: id.into(), time, claim_uid: "data".into(), ..VolumeBackup::default() };
+    let mut step = |change: &dyn Fn(&Claim) -> crate::record::Record| {
+        let claim = cluster.all().remove(0);
+        cluster.snapshot.stage(&RECORDS.put(&claim.repository, &change(&claim)));
+        (cluster.all()[0].keep(), cluster.problems(NOW + 60))
+    };
+    assert_eq!(step(&|claim| claim.record.clone()).0, 0);
+    let (keep, problem) = step(&|claim| claim.backed_up(vec![backup("empty", NOW + 60), backup("full", NOW - 60)], ""));
+    assert!(keep == 0 && problem.contains("the bucket has the earlier backup full"), "{problem}");
+    assert_eq!(step(&|claim| claim.record.after_restore("1", vec![backup("full", NOW - 60)])), (24, String::new()));
+    let (_, problem) = step(&|claim| claim.backed_up(vec![backup("only", NOW + 60)], ""));
+    assert_eq!(problem, "claim ns/data: the bucket has lost its 2 earlier backups");
+}
+
+#[test]
+fn a_claims_own_backup_comes_before_the_source_that_it_was_being_filled_from() {
+    let mut cluster = Cluster::new();
+    cluster.claim("copy", json!({}), json!({NODE: "a"}));
+    let (claim, mut filling) = (cluster.all().remove(0), restore(Phase::Filling));
+    (filling.backup, filling.of_claim) = (Some("old".into()), Some("copy".into()));
+    for (error, expected) in
+        [("the bucket fails", ("ns/copy/ns", "")), ("the bucket has no backup of this claim", ("ns/data/ns", "old"))]
+    {
+        filling.error = Some(format!("on a: {error}"));
+        filling = restores::checked(&cluster.snapshot, &claim, Phase::Filling, filling);
+        assert_eq!(restores::source(&claim, &filling), expected);
+    }
+
+    let spec = json!({"nodeName": "a", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "copy"}}]});
+    cluster.put("pods", "ns", "bare", json!({"spec": spec}));
+    assert_eq!(
+        restores::checked(&cluster.snapshot, &claim, Phase::Copying, restore(Phase::Switching)).phase,
+        Phase::Failed
+    );
+}

@@ -157,12 +157,14 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.sh("h1", "barque volume abandon --node h2 --restore --yes").await.ok();
     has_its_data(&site, "h1").await;
     site.until("h1", "barque cluster backup now").await;
+    site.sh("h1", &format!("{}; barque volume backup files", exec("files", "echo later >>/data/rows"))).await.ok();
 
     site.power_off("h1");
     site.sh("h3", &format!("barque install --restore {BUCKET} --recovery-key recovery.key --delete-absent-nodes"))
         .await
         .ok();
     has_its_data(&site, "h3").await;
+    site.sh("h3", &exec("files", "grep later /tmp/at-start")).await.ok();
 
     site.step("backups are deleted on request");
     site.refused("h3", "barque volume forget db", "pass --yes").await;

@@ -46,6 +46,7 @@ pub(super) async fn read_all(
     let Some(s3) = config.s3.clone().filter(|_| !expected.is_empty()) else { return Ok(Vec::new()) };
     let s3 = S3Config {
         endpoint: flags.s3_endpoint.clone().unwrap_or(s3.endpoint),
+        region: flags.s3_region.clone().unwrap_or(s3.region),
         credentials_file: flags.s3_credentials_file.clone().or(s3.credentials_file),
         ca_file: flags.s3_ca_file.clone().or(s3.ca_file),
         ..s3

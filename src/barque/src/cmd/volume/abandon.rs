@@ -45,6 +45,15 @@ impl Loss {
         self.volume.text(&["spec", "persistentVolumeReclaimPolicy"])
     }
 
+    /// The cluster was restored, or the volume is being filled: the bucket may have a backup that is not listed.
+    fn may_have_other(&self) -> bool {
+        Restore::of(&self.volume).is_some_and(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling))
+    }
+
+    fn is_restorable(&self) -> bool {
+        self.backup.is_some() || self.may_have_other()
+    }
+
     fn pod_names(&self) -> Vec<&str> {
         self.pods.iter().map(Object::name).collect()
     }
@@ -123,9 +132,14 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
         "If node {node} still runs, these Pods run twice until it reaches a master. When it does, it stops them\n\
          and deletes the directories of volumes with the policy Delete. {kept} are kept.\n"
     ));
-    if args.restore || losses.iter().any(|loss| loss.backup.is_some()) {
+    if args.restore || losses.iter().any(Loss::is_restorable) {
         let line = |loss: &Loss| {
-            let backup = loss.backup.as_ref().map_or_else(|| "none, so it is deleted".to_owned(), backups::describe);
+            let backup = match (loss.backup.as_ref().map(backups::describe), loss.may_have_other()) {
+                (Some(known), true) => format!("{known}; or a newer one in the bucket"),
+                (Some(known), false) => known,
+                (None, true) => "the newest in the bucket".to_owned(),
+                (None, false) => "none, so it is deleted".to_owned(),
+            };
             format!("  {}: {backup}\n", full_name(&loss.claim))
         };
         let verb = if args.restore {
@@ -138,11 +152,12 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     if !args.yes {
         return Err(VolumeError::Unconfirmed);
     }
-    for Loss { claim, backup, volume, .. } in &losses {
-        match backup.as_ref().filter(|_| args.restore) {
-            _ if node_volumes::node(volume).is_none() => {}
-            Some(backup) => drop(restore::request(remote, claim.namespace(), claim.name(), &backup.id, true).await?),
-            None => delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?,
+    for loss in losses.iter().filter(|loss| node_volumes::node(&loss.volume).is_some()) {
+        let claim = &loss.claim;
+        if args.restore && loss.is_restorable() {
+            restore::request(remote, claim.namespace(), claim.name(), "", true).await?;
+        } else {
+            delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?;
         }
     }
     for pod in losses.iter().flat_map(|loss| &loss.pods) {
@@ -150,7 +165,7 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     }
     let mut text =
         format!("Abandoned the claims on node {node}. StatefulSets recreate theirs; create others yourself.");
-    if args.restore && losses.iter().any(|loss| loss.backup.is_some()) {
+    if args.restore && losses.iter().any(Loss::is_restorable) {
         text = format!(
             "Abandoned the volumes on node {node}. Their backups are restored before the next Pods start; see `barque volume backups -A`."
         );

@@ -139,7 +139,7 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
         }
         notes.extend(item.problem.as_ref().map(|problem| format!("{}/{}: {problem}", item.namespace, item.claim)));
     }
-    let mut all = list.items.iter().flat_map(|item| item.newest());
+    let mut all = list.items.iter().filter_map(|item| item.newest());
     notes.extend(
         all.find(|backup| backup.consistency == "live").map(|backup| format!("live: {}.", backup.explanation())),
     );

@@ -128,7 +128,12 @@ async fn wait(
 ) -> Result<bool, VolumeError> {
     let mut shown = None;
     loop {
-        let Some(restore) = claim_backups::poll(remote, namespace, claim).await?.restore else { return Ok(true) };
+        let found = claim_backups::poll(remote, namespace, claim).await?;
+        let Some(restore) = found.restore else {
+            // The restore into a new claim has that claim's UID.
+            let is_done = found.restored.is_some() && found.restored == id.or(found.claim_uid);
+            return if is_done { Ok(true) } else { Err(VolumeError::Step("the restore was cancelled".to_owned())) };
+        };
         if id.as_ref().is_some_and(|id| *id != restore.id) {
             return Err(VolumeError::Step("another restore has taken the place of this one".to_owned()));
         }
