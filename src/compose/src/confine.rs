@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::project::{NAME_LABEL, Project, checksum};
 
 /// The label of Pods with a policy. An agent that cannot enforce policies does not start them.
-const CONFINED: &str = "barque.dev/confined";
+pub const CONFINED: &str = "barque.dev/confined";
 /// Followed by a network's name, the label of its Pods.
 const MEMBER_OF: &str = "network.barque.dev/";
 const DEFAULT: &str = "default";

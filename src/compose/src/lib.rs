@@ -49,6 +49,7 @@ use std::{fmt, io};
 use serde_json::Value;
 
 pub use build::Build;
+pub use confine::CONFINED;
 pub use existing::{Existing, holds_data};
 pub use images::{Images, Inspection};
 pub use layout::PER_NODE_VOLUMES;

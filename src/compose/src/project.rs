@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::load::PROJECT_NAME;
-use crate::node::Node;
+use crate::node::{Node, weight};
 use crate::{Build, Error, Files, Images, Input, Options, Variables};
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
@@ -150,7 +150,10 @@ impl<'a> Project<'a> {
         object["metadata"]["labels"] = json!({PROJECT_LABEL: self.name});
         prune(&mut object);
         match self.origins.insert((kind.clone(), name.clone()), compose_name.to_owned()) {
-            None => self.objects.push(object),
+            None => {
+                at.log.charge(compose_name, weight(&object))?;
+                self.objects.push(object);
+            }
             Some(other) if other == compose_name && self.objects.contains(&object) => {}
             Some(other) => {
                 return Err(

@@ -330,6 +330,10 @@ fn keeps_image_volume(
         && service.value["scale"].is_null()
         && !project.options.existing.has(claim);
     let keeps = (is_single && !is_scaled) || layout.volume(project, mount)?.is_some();
+    if !keeps && project.images.has_claim(name, mount.target) {
+        let path = &mount.target;
+        mount.item.warn(format!("the service starts without the data at {path}, which stays in the claim {claim:?}"));
+    }
     if !keeps && !order::is_awaited(project, name) && service.value["deploy"]["mode"] != "replicated-job" {
         mount.item.warn(format!(
             "its VOLUME {} is deleted with each Pod, unless the service is a single replica",

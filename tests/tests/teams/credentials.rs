@@ -77,7 +77,7 @@ async fn a_connection_ends_with_its_certificate(cluster: &Cluster) {
 
 async fn a_dry_run_shows_no_secret(cluster: &Cluster) {
     let (admin, secrets) = (cluster.client(), "/api/v1/namespaces/default/secrets");
-    let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["patch", "delete"]});
+    let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["patch", "delete", "deletecollection"]});
     send(
         &admin,
         Method::POST,
@@ -100,6 +100,10 @@ async fn a_dry_run_shows_no_secret(cluster: &Cluster) {
             shown.iter().all(|text| text.contains("example.com/keep") && text.contains("aHVudGVyMg") == sees),
             "{shown:?}"
         );
+        let guess = json!([{"op": "test", "path": "/data/password", "value": "aHVudGVyMg=="}]);
+        let status = if sees { 200 } else { 403 };
+        client.patch(&path, "application/json-patch+json", &guess).await.unwrap().expect(status);
+        client.delete(&format!("{secrets}?dryRun=All")).await.unwrap().expect(status);
     }
 }
 

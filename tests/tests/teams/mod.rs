@@ -146,6 +146,7 @@ async fn a_name_is_taken_once(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_makes_a_team_that_cannot_take_from_others() {
+    const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/roles";
     let cluster = Cluster::start(Options::default()).await;
     // Waits for the roles and the feature level.
     grant(&cluster, "first", "--role view --cluster-wide").await;
@@ -157,6 +158,13 @@ async fn one_command_makes_a_team_that_cannot_take_from_others() {
         let error = barque(&cluster, &format!("team create {arguments}")).await.unwrap_err();
         assert!(error.contains(why), "{error}");
     }
+    barque(&cluster, "team create shop --existing --storage 7Gi").await.unwrap();
+    let kept = barque(&cluster, "team create shop --existing").await.unwrap();
+    assert!(kept.contains("7Gi of storage") && kept.contains("hosts: *.shop.test"), "{kept}");
+    let copy = json!({"metadata": {"name": "copy"}, "rules": [{"apiGroups": ["barque.dev"], "resources": ["iscsi"], "verbs": ["use"]}]});
+    expect(&cluster.client(), ROLES, &copy, "").await;
+    send(&cluster.client(), Method::POST, ROLES, &copy).await;
+    assert!(barque(&cluster, "team deny shop iscsi").await.unwrap_err().contains("the Role copy also has"));
     checklist(&cluster, "ok", "1 belong to teams").await;
     let shop = Client::new(&access(&cluster, "shop"));
     a_team_has_only_its_own(&cluster, &shop).await;

@@ -126,6 +126,7 @@ impl Api {
                 let mut context = call.writer("DeleteOptions", false)?;
                 context.dry_run = dry_run;
                 self.pipeline.authorize_target(&context, "deletecollection", &target, "")?;
+                self.authorize_revealing(&context, "list", &target)?;
                 let mut options = ListOptions::parse(&call.query)?;
                 // As upstream: whoever names a version means exactly that one.
                 options.version_match = options.version_match.or(Some(VersionMatch::Exact));
@@ -269,6 +270,10 @@ impl Api {
         let (patch, faults) = self.read_patch(call)?;
         let mut context = call.writer("PatchOptions", patch.kind == PatchType::Apply)?;
         context.faults = faults;
+        // It can copy a value to any field, or test it.
+        if patch.kind == PatchType::Json {
+            self.authorize_revealing(&context, "get", &target)?;
+        }
         let written = self.pipeline.patch(&context, &target, door, &patch).await?;
         self.written(call, &target.resource, accepted, &self.conceal(&context, written).await)
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use barque_api::Object;
+use barque_api::{Object, StatusError};
 use barque_store::{Draft, Record, Revision};
 
 use super::Api;
 use crate::auth::{Attributes, Decision, User};
-use crate::pipeline::{RequestContext, Written};
+use crate::pipeline::{RequestContext, Target, Written};
 
 pub(super) const SECRETS: &str = "secrets";
 /// It repeats the whole object, a Secret's values included.
@@ -33,6 +33,17 @@ impl Api {
         remove_values(&mut secret);
         // Without a revision, no cache takes it for the stored version.
         Written { record: Arc::new(Record::seal(key.clone(), &Draft::encode(&secret), Revision(0))), ..written }
+    }
+
+    /// A dry run whose response cannot be concealed needs the right to read Secrets with `verb`.
+    pub(super) fn authorize_revealing(
+        &self,
+        context: &RequestContext,
+        verb: &str,
+        target: &Target,
+    ) -> Result<(), StatusError> {
+        let is_secret = target.resource.custom().is_none() && target.resource.kind == "Secret";
+        if context.dry_run && is_secret { self.pipeline.authorize_target(context, verb, target, "") } else { Ok(()) }
     }
 
     pub(super) async fn may_get_secret(&self, user: &User, namespace: &str, name: &str) -> bool {

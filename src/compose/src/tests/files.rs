@@ -122,6 +122,7 @@ fn a_small_project_cannot_expand_without_bounds() {
         format!("{}  base: {{image: i, expose: [{}]}}\n", services("extends: base"), many(&|port| format!("{port}, ")));
     for (source, dotenv) in [
         (wide, String::new()),
+        (format!("{}  base: {{image: i, expose: [1000-1999]}}\n", services("extends: base")), String::new()),
         (web(""), format!("{big}{}", many(&|number| format!("V{number}=$BIG\n")))),
         (services("image: i, environment: [A=$BIG]"), big.clone()),
         (services("image: i, environment: [BIG]"), big.clone()),

@@ -54,7 +54,8 @@ pub fn run(builds: &[Build], directory: &ProjectDirectory, push: bool) -> Result
 
 fn build_image(build: &Build, directory: &ProjectDirectory) -> Result<String, BuildError> {
     let scratch = tempfile::tempdir().map_err(BuildError::Temporary)?;
-    let id_file = scratch.path().join("id");
+    // With the containerd image store, `--iidfile` can give a digest by which Docker does not find the image.
+    let temporary = format!("barque-build:{}", barque_api::world::World::system().new_uid());
     let input = match &build.inline {
         Some(text) => {
             let path = scratch.path().join("Dockerfile");
@@ -62,11 +63,12 @@ fn build_image(build: &Build, directory: &ProjectDirectory) -> Result<String, Bu
         }
         None => Stdio::null(),
     };
-    docker(&build.service, "build", &arguments(build, directory, &id_file), input)?;
-    let id = std::fs::read_to_string(&id_file).unwrap_or_default();
+    docker(&build.service, "build", &arguments(build, directory, &temporary), input)?;
+    let id = docker(&build.service, "inspect", &["--format={{.Id}}".into(), temporary.as_str().into()], Stdio::null())?;
     let tag = tag(&id).ok_or_else(|| BuildError::NoImage { service: build.service.clone() })?;
     let image = format!("{}:{tag}", build.repository);
-    docker(&build.service, "tag", &["--".into(), id.trim().into(), image.as_str().into()], Stdio::null())?;
+    docker(&build.service, "tag", &["--".into(), temporary.as_str().into(), image.as_str().into()], Stdio::null())?;
+    docker(&build.service, "rmi", &[temporary.into()], Stdio::null())?;
     Ok(image)
 }
 
@@ -75,7 +77,7 @@ fn tag(id: &str) -> Option<&str> {
 }
 
 /// Only flags that the classic builder has too. Each value shares an argument with its flag.
-fn arguments(build: &Build, directory: &ProjectDirectory, id_file: &Path) -> Vec<OsString> {
+fn arguments(build: &Build, directory: &ProjectDirectory, image: &str) -> Vec<OsString> {
     let flag = |name: &str, value: &Path| {
         let mut flag = OsString::from(format!("--{name}="));
         flag.push(value);
@@ -83,7 +85,7 @@ fn arguments(build: &Build, directory: &ProjectDirectory, id_file: &Path) -> Vec
     };
     let written = PathBuf::from(&build.context);
     let context = if build.is_remote() { written } else { directory.resolve(&written) };
-    let mut arguments = vec![flag("iidfile", id_file)];
+    let mut arguments = vec![flag("tag", Path::new(image))];
     match &build.dockerfile {
         _ if build.inline.is_some() => arguments.push("--file=-".into()),
         Some(file) if build.is_remote() => arguments.push(flag("file", Path::new(file))),
@@ -103,14 +105,15 @@ fn arguments(build: &Build, directory: &ProjectDirectory, id_file: &Path) -> Vec
     arguments
 }
 
-/// Docker's output goes to standard error: standard output is for the objects.
-fn docker(service: &str, step: &'static str, arguments: &[OsString], input: Stdio) -> Result<(), BuildError> {
+/// Docker's progress goes to standard error: standard output is for the objects. Any other output is returned.
+fn docker(service: &str, step: &'static str, arguments: &[OsString], input: Stdio) -> Result<String, BuildError> {
     let mut command = Command::new("docker");
     command.arg(step).args(arguments);
     // An attestation holds the time, and would give each build another id.
     command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
-    let run = Run::new(&mut command, TIMEOUT).stdio(input, Stdio::from(io::stderr()), Stdio::inherit());
-    run.output_blocking().map(drop).map_err(|error| match error {
+    let output = if matches!(step, "build" | "push") { Stdio::from(io::stderr()) } else { Stdio::piped() };
+    let run = Run::new(&mut command, TIMEOUT).stdio(input, output, Stdio::inherit());
+    run.output_blocking().map_err(|error| match error {
         RunError::Failed { status, .. } => BuildError::Failed { service: service.to_owned(), step, status },
         error => BuildError::Docker(error.into()),
     })
@@ -121,7 +124,7 @@ mod tests {
     use super::*;
 
     fn line(build: &Build) -> String {
-        let arguments = arguments(build, &ProjectDirectory("/shop".into()), Path::new("/id"));
+        let arguments = arguments(build, &ProjectDirectory("/shop".into()), "new");
         arguments.iter().map(|argument| argument.to_string_lossy()).collect::<Vec<_>>().join("|")
     }
 
@@ -137,10 +140,10 @@ mod tests {
         };
         assert_eq!(
             line(&build),
-            "--iidfile=/id|--file=/shop/--push/-|--build-arg=A=$(b) --c|--target=--d|--pull|--|/shop/--push"
+            "--tag=new|--file=/shop/--push/-|--build-arg=A=$(b) --c|--target=--d|--pull|--|/shop/--push"
         );
         build = Build { context: "git@git.test:a".to_owned(), dockerfile: Some("b".to_owned()), ..Build::default() };
-        assert_eq!(line(&build), "--iidfile=/id|--file=b|--|git@git.test:a");
+        assert_eq!(line(&build), "--tag=new|--file=b|--|git@git.test:a");
     }
 
     #[test]

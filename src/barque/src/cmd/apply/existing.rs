@@ -54,6 +54,18 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, 
     Ok(existing)
 }
 
+/// The Services in the project's namespace, and whether that is a team's. The apply reports a lack of rights.
+pub async fn read_namespace(remote: &Remote, conversion: &Conversion) -> Result<(Vec<Value>, bool), RemoteError> {
+    let path = format!("/api/v1/namespaces/{}", scope(conversion).0);
+    let services = format!("{path}/services");
+    match tokio::try_join!(list(remote, &services), remote.json(Method::GET, &path, None)) {
+        Err(RemoteError::Refused { code: 403 | 404, .. }) => Ok((Vec::new(), false)),
+        found => {
+            found.map(|(services, it)| (services, it["metadata"]["labels"][barque_teams::review::LABEL].is_string()))
+        }
+    }
+}
+
 /// Whether the user may not apply a Namespace that exists, as its own administrator may not.
 pub async fn is_given(remote: &Remote, namespace: &str) -> Result<bool, RemoteError> {
     let attributes = json!({"verb": "patch", "resource": "namespaces", "name": namespace, "namespace": namespace});

@@ -17,6 +17,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const PULL_TIMEOUT: Duration = Duration::from_mins(5);
 /// A wait that deserves an explanation.
 const SLOW: Duration = Duration::from_secs(5);
+/// For a quota to notice that a Pod is gone.
+const QUOTA_PAUSE: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 8;
 
 #[derive(Debug, PartialEq)]
@@ -26,6 +28,8 @@ enum Outcome {
     Unreadable(String),
     /// No node has tried.
     Untried(String),
+    /// The Pod was not admitted.
+    Refused(String),
 }
 
 /// Adds to `images` what the nodes say. An image that cannot be read gets a warning, and does not stop the apply:
@@ -48,7 +52,15 @@ pub async fn inspect(
     let runs: Vec<_> = inspections.iter().map(|inspection| run(remote, &pods, inspection)).collect();
     let outcomes: Vec<_> = futures::stream::iter(runs).buffered(CONCURRENCY).collect().await;
     for (inspection, outcome) in inspections.iter().zip(outcomes) {
-        let why = match outcome? {
+        let outcome = match outcome? {
+            // The others may have used up a quota.
+            Outcome::Refused(_) if inspections.len() > 1 => {
+                sleep(QUOTA_PAUSE).await;
+                run(remote, &pods, inspection).await?
+            }
+            outcome => outcome,
+        };
+        let why = match outcome {
             Outcome::Described(image) => {
                 images.learn(inspection, image);
                 continue;
@@ -57,7 +69,7 @@ pub async fn inspect(
                 images.learn_unreadable(inspection);
                 why
             }
-            Outcome::Untried(why) => why,
+            Outcome::Untried(why) | Outcome::Refused(why) => why,
         };
         let (image, why) = (&inspection.image, why.replace(char::is_control, " "));
         errln!("Warning: cannot read the VOLUME and HEALTHCHECK of {image}: {why}. Apply again once that is fixed.");
@@ -74,7 +86,7 @@ async fn run(remote: &Remote, pods: &str, inspection: &Inspection) -> Result<Out
     }
     let path = match created {
         Err(RemoteError::Refused { message, .. }) => {
-            return Ok(Outcome::Untried(format!("that takes the right and the quota for one more Pod: {message}")));
+            return Ok(Outcome::Refused(format!("that takes the right and the quota for one more Pod: {message}")));
         }
         created => format!("{pods}/{}", created?["metadata"]["name"].as_str().unwrap_or("-")),
     };

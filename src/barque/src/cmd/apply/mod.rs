@@ -8,6 +8,7 @@ mod existing;
 mod files;
 mod first;
 mod images;
+mod neighbours;
 mod project;
 mod request;
 mod sources;

@@ -110,6 +110,17 @@ impl Project {
         {
             conversion.converted.objects.retain(|object| object["kind"] != "Namespace");
         }
+        if let Some(remote) = remote {
+            let (services, is_team) = existing::read_namespace(remote, &conversion).await?;
+            let objects = &mut conversion.converted.objects;
+            if let Some((name, other)) = super::neighbours::taken_name(objects, &services) {
+                let message = format!("the project {other:?} has this name; rename it, or use another namespace");
+                return Err(barque_compose::Error { location: name.to_owned(), message }.into());
+            }
+            if is_team {
+                objects.extend(super::neighbours::openings(objects));
+            }
+        }
         for warning in &conversion.converted.warnings {
             if self.warned.insert(warning.clone()) {
                 errln!("Warning: {warning}");

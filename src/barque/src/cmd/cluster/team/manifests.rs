@@ -4,12 +4,13 @@ use barque_teams::rights::{GROUP, Right, VERB};
 use barque_teams::{hosts, review};
 use serde_json::{Value, json};
 
-const NAME: &str = "team";
+pub const NAME: &str = "team";
+const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// A LoadBalancer Service has a node port for each of its ports.
 const NODE_PORTS_PER_BALANCER: u32 = 4;
 /// The kinds that the role `admin` can create, which all take room in the datastore.
-const COUNTS: [(&str, u32); 19] = [
+const COUNTS: [(&str, u32); 22] = [
     ("pods", 100),
     ("services", 50),
     ("persistentvolumeclaims", 20),
@@ -29,6 +30,9 @@ const COUNTS: [(&str, u32); 19] = [
     ("poddisruptionbudgets.policy", 50),
     ("leases.coordination.k8s.io", 50),
     ("roles.rbac.authorization.k8s.io", 50),
+    ("rolebindings.rbac.authorization.k8s.io", 200),
+    ("resourceclaims.resource.k8s.io", 100),
+    ("resourceclaimtemplates.resource.k8s.io", 50),
 ];
 
 pub struct Team<'a> {
@@ -41,9 +45,33 @@ pub struct Team<'a> {
     pub pod_security: String,
 }
 
-impl Team<'_> {
+impl<'a> Team<'a> {
+    /// The settings that a namespace and its quota have, and the defaults for the rest. Either may be null.
+    pub fn read(name: &'a str, namespace: &Value, quota: &Value) -> Self {
+        let hard = |key: &str, default: &str| quota["spec"]["hard"][key].as_str().unwrap_or(default).to_owned();
+        let listed = namespace["metadata"]["annotations"][hosts::ANNOTATION].as_str().unwrap_or_default();
+        let is_restricted = namespace["metadata"]["labels"][ENFORCE] == "restricted";
+        Self {
+            name,
+            hosts: listed.split(',').map(str::trim).filter(|host| !host.is_empty()).map(str::to_owned).collect(),
+            cpu: hard("requests.cpu", "4"),
+            memory: hard("limits.memory", "8Gi"),
+            storage: hard("requests.storage", "50Gi"),
+            load_balancers: hard("services.loadbalancers", "0").parse().unwrap_or_default(),
+            pod_security: if is_restricted { "restricted" } else { "baseline" }.to_owned(),
+        }
+    }
+
+    pub fn summary(&self) -> String {
+        let Self { name, hosts, cpu, memory, storage, pod_security, .. } = self;
+        format!(
+            "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, Pod Security {pod_security}, hosts: {}",
+            if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
+        )
+    }
+
     pub fn objects(&self) -> Vec<Value> {
-        let labels = json!({review::LABEL: "true", "pod-security.kubernetes.io/enforce": self.pod_security, "pod-security.kubernetes.io/warn": self.pod_security});
+        let labels = json!({review::LABEL: "true", ENFORCE: self.pod_security, "pod-security.kubernetes.io/warn": self.pod_security});
         let metadata =
             json!({"name": self.name, "labels": labels, "annotations": {hosts::ANNOTATION: self.hosts.join(",")}});
         let object = |version: &str, kind: &str, name: &str, spec: Value| json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": self.name}, "spec": spec});
@@ -55,8 +83,9 @@ impl Team<'_> {
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
             "podSelector": {"matchLabels": {"app.kubernetes.io/name": "traefik"}},
         });
-        let policy =
-            json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"from": [{"podSelector": {}}, proxy]}]});
+        // Policies add up, so this one would open the networks of a Compose project.
+        let unconfined = json!({"matchExpressions": [{"key": barque_compose::CONFINED, "operator": "DoesNotExist"}]});
+        let policy = json!({"podSelector": unconfined, "policyTypes": ["Ingress"], "ingress": [{"from": [{"podSelector": {}}, proxy]}]});
         vec![
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}),
             object("v1", "ResourceQuota", NAME, json!({"hard": self.quota()})),
@@ -97,4 +126,14 @@ pub fn grant(namespace: &str, right: Right) -> [Value; 2] {
             "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": "system:authenticated"}],
         }),
     ]
+}
+
+/// Whether a Role has one of the rights.
+pub fn has_any(role: &Value, rights: &[Right]) -> bool {
+    let covers = |list: &Value, wanted: &str| list.as_array().into_iter().flatten().any(|it| it == wanted || it == "*");
+    role["rules"].as_array().into_iter().flatten().any(|rule| {
+        covers(&rule["apiGroups"], GROUP)
+            && covers(&rule["verbs"], VERB)
+            && rights.iter().any(|right| covers(&rule["resources"], right.resource()))
+    })
 }

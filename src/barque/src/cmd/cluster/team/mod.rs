@@ -43,22 +43,22 @@ pub struct CreateArgs {
     name: String,
     /// The host names that it may route, publish and get certificates for, such as shop.example.com,*.shop.example.com.
     #[arg(long, value_delimiter = ',', value_name = "HOST", value_parser = host)]
-    hosts: Vec<String>,
-    /// The CPUs that its Pods may request together.
-    #[arg(long, default_value = "4", value_parser = quantity)]
-    cpu: String,
-    /// The sum of its Pods' memory limits.
-    #[arg(long, default_value = "8Gi", value_parser = quantity)]
-    memory: String,
-    /// The sum of its claims' sizes.
-    #[arg(long, default_value = "50Gi", value_parser = quantity)]
-    storage: String,
-    /// How many LoadBalancer Services it may have.
-    #[arg(long, default_value_t = 0, value_name = "COUNT")]
-    load_balancers: u16,
-    /// The Pod Security level to enforce.
-    #[arg(long, default_value = "baseline", value_parser = ["baseline", "restricted"])]
-    pod_security: String,
+    hosts: Option<Vec<String>>,
+    /// The CPUs that its Pods may request together; 4 for a new team.
+    #[arg(long, value_parser = quantity)]
+    cpu: Option<String>,
+    /// The sum of its Pods' memory limits; 8Gi for a new team.
+    #[arg(long, value_parser = quantity)]
+    memory: Option<String>,
+    /// The sum of its claims' sizes; 50Gi for a new team.
+    #[arg(long, value_parser = quantity)]
+    storage: Option<String>,
+    /// How many LoadBalancer Services it may have; none for a new team.
+    #[arg(long, value_name = "COUNT")]
+    load_balancers: Option<u16>,
+    /// The Pod Security level to enforce; baseline for a new team.
+    #[arg(long, value_parser = ["baseline", "restricted"])]
+    pod_security: Option<String>,
     /// The role of the kubeconfig.
     #[arg(long, default_value = "edit", value_parser = ["edit", "admin"])]
     role: String,
@@ -68,7 +68,7 @@ pub struct CreateArgs {
     /// The kubeconfig to create; without it, NAME.kubeconfig.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Make an existing namespace a team's, or replace a team's settings. Running applications get the NetworkPolicy at once.
+    /// Make an existing namespace a team's, or change the named settings of a team. Running applications get the NetworkPolicy at once.
     #[arg(long)]
     existing: bool,
     /// Print the objects, and change nothing.
@@ -102,6 +102,8 @@ pub enum TeamError {
          (see docs/operate/teams.md)"
     )]
     NoIsolation,
+    #[error("the Role {role} also has such a right; remove it with `kubectl edit role {role} -n {namespace}`")]
+    StillGranted { namespace: String, role: String },
     #[error(
         "the namespace is ready, but has no kubeconfig; run `barque cluster access grant {name} --role {role} -n {name}`"
     )]
@@ -173,11 +175,23 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
         existing,
         dry_run,
     } = args;
-    let summary = format!(
-        "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, Pod Security {pod_security}, hosts: {}",
-        if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
-    );
-    let objects = Team { name: &name, hosts, cpu, memory, storage, load_balancers, pod_security }.objects();
+    let path = format!("/api/v1/namespaces/{name}");
+    let found = if dry_run && !existing { None } else { api::find(remote, &path).await? };
+    let quota = match found {
+        Some(_) => api::find(remote, &format!("{path}/resourcequotas/{}", manifests::NAME)).await?,
+        None => None,
+    };
+    let present = Team::read(&name, found.as_ref().unwrap_or(&Value::Null), &quota.unwrap_or_default());
+    let team = Team {
+        name: &name,
+        hosts: hosts.unwrap_or(present.hosts),
+        cpu: cpu.unwrap_or(present.cpu),
+        memory: memory.unwrap_or(present.memory),
+        storage: storage.unwrap_or(present.storage),
+        load_balancers: load_balancers.unwrap_or(present.load_balancers),
+        pod_security: pod_security.unwrap_or(present.pod_security),
+    };
+    let (summary, objects) = (team.summary(), team.objects());
     if dry_run {
         let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
         output
@@ -187,7 +201,7 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     if !remote.call(GetSurvival {}).await?.body.teams.is_some_and(|teams| teams.isolation) {
         return Err(TeamError::NoIsolation);
     }
-    let found = api::find(remote, &format!("/api/v1/namespaces/{name}")).await?;
+
     if found.is_some() && !existing {
         return Err(TeamError::Exists(name));
     }
@@ -222,6 +236,12 @@ async fn change_rights(remote: &Remote, args: &RightsArgs, is_allowed: bool, out
                 )
                 .await?;
             }
+        }
+        // A team with the role `admin` can copy what it was granted.
+        let roles = api::find(remote, &format!("{RBAC}/namespaces/{namespace}/roles")).await?.unwrap_or_default();
+        if let Some(role) = roles["items"].as_array().into_iter().flatten().find(|it| manifests::has_any(it, rights)) {
+            let role = role["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+            return Err(TeamError::StillGranted { namespace: namespace.clone(), role });
         }
     }
     let names: Vec<&str> = rights.iter().map(|right| right.resource()).collect();
