@@ -456,14 +456,14 @@ async fn stuck(cluster: &Cluster) {
     let things = format!("/apis/stuck.test/v1alpha1/namespaces/{namespace}/things");
     shows(&things, "ThingList").await;
     let thing = json!({"apiVersion": "stuck.test/v1alpha1", "kind": "Thing", "metadata": {"name": "t"}});
-    cluster.client().post(&things, &thing).await.unwrap().expect(201);
+    let _ = cluster.client().post(&things, &thing).await.unwrap().expect(201);
     let gone = json!({"conversionReviewVersions": ["v1"], "clientConfig": {"service": {"name": "gone", "namespace": "default"}}});
     define("v1", json!({"strategy": "Webhook", "webhook": gone})).await;
     shows(&things.replace("v1alpha1", "v1"), "conversion webhook").await;
     let definition = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/things.stuck.test";
     let paths = [&format!("/api/v1/namespaces/{namespace}"), definition];
     for path in paths {
-        cluster.client().delete(path).await.unwrap().expect(200);
+        let _ = cluster.client().delete(path).await.unwrap().expect(200);
         shows(path, "conversion webhook for").await;
     }
     define("v1", json!({"strategy": "None"})).await;

@@ -120,10 +120,14 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
 
     let mut trusted = String::new();
     for name in ["shop", "gateway"] {
-        let certificate = rcgen::generate_simple_self_signed([format!("{name}.test")]).unwrap();
-        trusted += &certificate.cert.pem();
+        // OpenSSL trusts only the first of two roots with one subject.
+        let mut params = rcgen::CertificateParams::new([format!("{name}.test")]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        trusted += &certificate;
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "type": "kubernetes.io/tls",
-            "stringData": {"tls.crt": certificate.cert.pem(), "tls.key": certificate.signing_key.serialize_pem()}});
+            "stringData": {"tls.crt": certificate, "tls.key": key.serialize_pem()}});
         kubectl.apply(&secret.to_string()).await;
     }
     std::fs::write(hosts.bed().dir().join("shop.crt"), trusted).unwrap();

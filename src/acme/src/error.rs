@@ -93,7 +93,7 @@ pub enum Error {
     #[error("the CNAMEs at {0} do not end")]
     CnameLoop(String),
     #[error(
-        "the TXT record would hide the wildcard from {0}, and the key cannot add a CNAME there; let it, or give the host records of its own"
+        "the TXT record would hide the wildcard from {0}, and the key cannot add addresses or a CNAME there; let it, or give the host records of its own"
     )]
     Wildcard(String, #[source] DnsError),
     #[error("another order has records below {0}")]

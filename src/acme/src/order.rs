@@ -183,7 +183,7 @@ impl Issuer {
             Err(error @ DnsError::Rejected(_)) => {
                 State { dns_records: before, ..State::load(&self.context, wanted) }.save(&self.context, wanted).await?;
                 Err(match records.last() {
-                    Some(dns::Record::Cname(name, _)) => Error::Wildcard(name.clone(), error),
+                    Some(record) if record.is_stand_in() => Error::Wildcard(record.name().to_owned(), error),
                     _ => error.into(),
                 })
             }

@@ -17,6 +17,7 @@ pub mod masters;
 pub mod messages;
 pub mod network;
 pub mod operations;
+mod refusal;
 pub mod reissue;
 pub mod remote;
 pub mod renewal;

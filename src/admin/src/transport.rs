@@ -3,6 +3,7 @@
 //! used: that is bound to one server, and speaks only HTTP/1.1.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use barque_kubeconfig::Selected;
@@ -27,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 use tower::{BoxError, ServiceBuilder};
 
 use crate::address::{CLUSTER_PORT_HINT, is_cluster_port, is_grpc};
+use crate::refusal::Probe;
 
 /// Idle time before a TCP keepalive probe, and between probes.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -185,6 +187,7 @@ fn pools(
 #[derive(Clone)]
 pub(crate) struct Transport {
     client: kube::Client,
+    probe: Arc<Probe>,
 }
 
 impl Transport {
@@ -208,14 +211,17 @@ impl Transport {
             .layer(config.extra_headers_layer()?)
             .map_err(BoxError::from)
             .service_fn(pools(&tls, name.as_ref(), connect_timeout));
-        Ok(Self { client: kube::Client::new(service, config.default_namespace) })
+        Ok(Self { client: kube::Client::new(service, config.default_namespace), probe: Probe::new(tls, name) })
     }
 
     /// Without a kubeconfig. Needs a Tokio runtime.
     pub fn with_tls(mut tls: ClientConfig, connect_timeout: Duration) -> Self {
         // The connector sets its own.
         tls.alpn_protocols.clear();
-        Self { client: kube::Client::new(tower::service_fn(pools(&tls, None, connect_timeout)), "default") }
+        Self {
+            client: kube::Client::new(tower::service_fn(pools(&tls, None, connect_timeout)), "default"),
+            probe: Probe::new(tls, None),
+        }
     }
 
     /// Sends a prepared request once. The timeout also covers reading the response's body.
@@ -261,9 +267,14 @@ impl Transport {
                 Err(TransportError::Connection(error)) if is_cluster_port(url.as_str(), &error) => {
                     return Err(TransportError::Client(CLUSTER_PORT_HINT.into()));
                 }
+                Err(TransportError::Connection(error)) if !error.is_connect() => {
+                    let alert = timeout_at(deadline, Box::pin(self.probe.alert(&url))).await.ok().flatten();
+                    return Err(alert.map_or(error.into(), |alert| TransportError::Client(alert.into())));
+                }
                 result => break result?,
             }
         };
+        self.probe.note_response();
         Ok(response.map(|body| with_deadline(body, deadline)).into())
     }
 }

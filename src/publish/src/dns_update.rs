@@ -78,6 +78,8 @@ pub enum Change {
     AddAddress(String, IpAddr),
     /// Adds a TXT value.
     AddTxt(String, String),
+    /// Deletes one A or AAAA record.
+    DeleteAddress(String, IpAddr),
     /// Adds a CNAME.
     AddCname(String, String),
     /// Deletes a CNAME, if it has this target.
@@ -276,6 +278,7 @@ fn update_message(
         message.add_update(match change {
             Change::Delete(name, kind) => record(name, DNSClass::ANY, 0, RData::Update0(*kind))?,
             Change::DeleteTxt(name, value) => record(name, DNSClass::NONE, 0, txt(value)?)?,
+            Change::DeleteAddress(name, address) => record(name, DNSClass::NONE, 0, RData::from(*address))?,
             Change::DeleteCname(name, to) => record(name, DNSClass::NONE, 0, RData::CNAME(CNAME(fqdn(to)?)))?,
             Change::AddCname(name, to) => {
                 record(name, DNSClass::IN, config.ttl_seconds, RData::CNAME(CNAME(fqdn(to)?)))?

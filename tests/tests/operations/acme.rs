@@ -175,7 +175,7 @@ async fn challenges_follow_cnames_hide_no_wildcard_and_leave_nothing() {
     else {
         return;
     };
-    let zone = "*.apps A 192.0.2.1\n*.alias CNAME elsewhere.test.\n_acme-challenge.shop CNAME shop.challenges\n\
+    let zone = "*.apps A 192.0.2.1\n*.mail A 192.0.2.1\n*.mail MX 1 ns\n*.alias CNAME elsewhere.test.\n_acme-challenge.shop CNAME shop.challenges\n\
                 _acme-challenge.away CNAME elsewhere.test.";
     let Some(knot) = Knot::start(&hosts, OUTSIDE, zone).await else { return };
     let Some(pebble) = Pebble::start(&hosts, OUTSIDE, knot.address(), Duration::from_hours(9)).await else { return };
@@ -199,11 +199,11 @@ async fn challenges_follow_cnames_hide_no_wildcard_and_leave_nothing() {
     };
 
     restart(600).await;
-    for (name, host) in [("deleted", "a.b.apps"), ("resumed", "c.apps")] {
+    for (name, host) in [("deleted", "a.b.apps"), ("resumed", "c.mail")] {
         user.create_ingress("default", name, &format!("{host}.example.test"), "dns-01").await;
         has(&format!("_acme-challenge.{host}"), "TXT", 1).await;
     }
-    for name in ["a.b.apps", "b.apps", "x.b.apps", "x.a.b.apps", "c.apps"] {
+    for name in ["a.b.apps", "b.apps", "x.b.apps", "x.a.b.apps", "c.mail"] {
         assert!(knot.lookup(&format!("{name}.example.test"), "A").await.contains(&"192.0.2.1".to_owned()), "{name}");
     }
     user.until("kubectl delete ingress deleted --ignore-not-found").await;
@@ -219,8 +219,11 @@ async fn challenges_follow_cnames_hide_no_wildcard_and_leave_nothing() {
         user.create_ingress("default", name, &format!("{host}.example.test"), "dns-01").await;
         user.await_event(name, reason, text).await;
     }
-    for (name, kind) in [("b.apps", "CNAME"), ("c.apps", "CNAME"), ("shop.challenges", "TXT")] {
+    for (name, kind) in [("c.mail", "CNAME"), ("shop.challenges", "TXT")] {
         has(name, kind, 0).await;
     }
-    has("c.apps", "A", 1).await;
+    has("c.mail", "A", 1).await;
+    // A copy that was left would hide this.
+    knot.update("add *.apps.example.test. 30 A 192.0.2.2").await;
+    has("x.a.b.apps", "A", 2).await;
 }

@@ -54,6 +54,15 @@ async fn only_an_expired_key_on_another_machine_needs_approval() {
     let doctor = hosts.barque("h2", &["doctor"]).await.stdout;
     assert!(doctor.contains(approve.trim()) && !doctor.contains("does not respond"), "{doctor}");
     hosts.until("h1", &format!("{status} | grep 'node h2 runs, but the TLS handshake'")).await;
+    let as_node = format!(
+        "export KUBECONFIG=/tmp/expired-$$; trap 'rm $KUBECONFIG' EXIT; cd /etc/barque-agent
+         kubectl config set-cluster c --server https://{}:6443 --insecure-skip-tls-verify
+         kubectl config set-credentials u --client-certificate agent.crt --client-key agent.key --embed-certs
+         kubectl config set-context c --cluster c --user u; {status} --context c",
+        hosts.ipv4("h1")
+    );
+    let refusal = hosts.sh("h2", &as_node).await.stderr;
+    assert!(refusal.contains("CertificateExpired") && !refusal.contains("cannot reach"), "{refusal}");
     hosts.sh("h1", &approve).await.ok();
     works(&hosts, "h2").await;
 

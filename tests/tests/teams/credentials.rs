@@ -35,7 +35,7 @@ async fn failed_release(cluster: &Cluster, user: &str, meanwhile: &str) -> (Valu
     // The rollout's own deadline ends the watch.
     let path = format!("/apis/apps/v1/namespaces/default/deployments/{user}");
     let patch = json!({"spec": {"progressDeadlineSeconds": 1}});
-    cluster.client().patch(&path, "application/merge-patch+json", &patch).await.unwrap().expect(200);
+    let _ = cluster.client().patch(&path, "application/merge-patch+json", &patch).await.unwrap().expect(200);
     eventually("the revision ends, and is audited", || async {
         let path = format!("/barque/v1/releases/default/{user}?revision=2");
         let revision = cluster.client().get(&path).await.map_err(|error| error.to_string())?.json();
@@ -61,7 +61,7 @@ async fn a_rollback_is_a_request(cluster: &Cluster) {
     let (revision, events) = failed_release(cluster, "leaves", "revoke certificate leaves.kubeconfig").await;
     assert!(revision["message"].as_str().unwrap().contains("is revoked"), "{revision}");
     assert_eq!(events, [json!([null, 401])]);
-    cluster.client().get("/api/v1/namespaces/default/configmaps/leaves").await.unwrap().expect(404);
+    let _ = cluster.client().get("/api/v1/namespaces/default/configmaps/leaves").await.unwrap().expect(404);
 }
 
 async fn a_connection_ends_with_its_certificate(cluster: &Cluster) {
@@ -102,8 +102,8 @@ async fn a_dry_run_shows_no_secret(cluster: &Cluster) {
         );
         let guess = json!([{"op": "test", "path": "/data/password", "value": "aHVudGVyMg=="}]);
         let status = if sees { 200 } else { 403 };
-        client.patch(&path, "application/json-patch+json", &guess).await.unwrap().expect(status);
-        client.delete(&format!("{secrets}?dryRun=All")).await.unwrap().expect(status);
+        let _ = client.patch(&path, "application/json-patch+json", &guess).await.unwrap().expect(status);
+        let _ = client.delete(&format!("{secrets}?dryRun=All")).await.unwrap().expect(status);
     }
 }
 

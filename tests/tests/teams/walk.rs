@@ -161,7 +161,7 @@ async fn walk(admin: &Client, role: &str, routes: &[(Method, String, String)], o
             let request = admin
                 .request(Method::PATCH, &format!("/api/v1/{path}?dryRun=All"))
                 .header("impersonate-user", &in_team);
-            request.body("application/merge-patch+json", patch.clone()).send().await.unwrap().expect(403);
+            let _ = request.body("application/merge-patch+json", patch.clone()).send().await.unwrap().expect(403);
         }
     }
 }
@@ -175,7 +175,7 @@ async fn no_built_in_role_reaches_beyond_its_namespace() {
         let namespace = json!({"metadata": {"name": name, "annotations": {"barque.dev/hosts": hosts}}});
         send(&admin, Method::POST, "/api/v1/namespaces", &namespace).await;
     }
-    send(&admin, Method::POST, "/barque/v1/apply?fieldManager=owner&namespace=other&release=x", &secret_list())
+    let _ = send(&admin, Method::POST, "/barque/v1/apply?fieldManager=owner&namespace=other&release=x", &secret_list())
         .await
         .expect(200);
     let rules = json!([{"nonResourceURLs": ["*"], "verbs": ["get"]}, {"apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list", "watch"]}]);
@@ -198,6 +198,6 @@ async fn no_built_in_role_reaches_beyond_its_namespace() {
         }
     }
     expect(&admin, "/api/v1/namespaces/team/pods", &pod(&own, None), "").await;
-    ask(&admin, "edit@team", &Method::POST, &ingresses("team"), &ingress("own", "own.test")).await.expect(201);
+    let _ = ask(&admin, "edit@team", &Method::POST, &ingresses("team"), &ingress("own", "own.test")).await.expect(201);
     futures::stream::iter(&roles).for_each_concurrent(8, |role| walk(&admin, role, &routes, &own)).await;
 }

@@ -113,7 +113,9 @@ impl ClusterPaths {
             let verdict = match self.verdict_of(&member, &new.settings, skip_checks).await {
                 Ok(verdict) => verdict,
                 Err(error) if error.reason == Reason::ServiceUnavailable => {
-                    warnings.push(format!("{name} does not respond; it applies the change when it is back"));
+                    let is_refused = barque_process::errors::is_tls_refusal(&error.message);
+                    let state = if is_refused { "fails the TLS handshake" } else { "does not respond" };
+                    warnings.push(format!("{name} {state}; it applies the change when it is back"));
                     continue;
                 }
                 Err(error) => {

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimePrinter;
 use barque_revocation::{Credential, Monitor};
 pub use barque_tls::ServerTls;
 use futures::FutureExt;
@@ -204,10 +205,15 @@ async fn connection(
         if let Some(user) = &user {
             request.extensions_mut().insert(PeerUser(Arc::clone(user)));
         }
+        // `barque doctor` reads the clock this way. The date that hyper caches never goes back.
+        let date = if request.method() == http::Method::HEAD { date(&answering) } else { None };
         let (answer, asked) = (answering.respond(request), Arc::clone(&asked));
         async move {
             let mut response = answer.await;
             asked.answered(&mut response);
+            if let Some(date) = date {
+                response.headers_mut().insert(http::header::DATE, date);
+            }
             Ok::<_, std::convert::Infallible>(response)
         }
     });
@@ -221,6 +227,10 @@ async fn connection(
     if let Err(error) = ended {
         debug!(%error, "connection ended");
     }
+}
+
+fn date(api: &Api) -> Option<http::HeaderValue> {
+    DateTimePrinter::new().timestamp_to_rfc9110_string(&api.pipeline.world().now()).ok()?.parse().ok()
 }
 
 /// Serves a connection to its end, and tells it to go when that is due.

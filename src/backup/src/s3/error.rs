@@ -13,7 +13,7 @@ pub enum S3Error {
     #[error(transparent)]
     File(#[from] FileError),
     /// The connection failed.
-    #[error("{}", barque_process::errors::cannot_reach("the bucket", .0))]
+    #[error("{}{}", barque_process::errors::cannot_reach("the bucket", .0), hint(.0))]
     Unreachable(#[source] reqwest::Error),
     /// The server is silent.
     #[error("cannot reach the bucket: the request timed out")]
@@ -36,6 +36,17 @@ pub enum S3Error {
     /// An upload was corrupted.
     #[error("the backup that was read back from the bucket differs from the one that was uploaded")]
     Mismatch,
+}
+
+fn hint(error: &reqwest::Error) -> &'static str {
+    let text = barque_process::errors::chain(error);
+    if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+        " (name its certificate or CA in backup.s3.caFile)"
+    } else if text.contains("tunnel error") {
+        " through the proxy"
+    } else {
+        ""
+    }
 }
 
 impl S3Error {

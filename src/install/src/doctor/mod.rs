@@ -252,8 +252,13 @@ async fn in_cluster(installed: &Installed, server: Option<String>) -> Vec<Findin
                 "start the agent, and see docs/operate/networking.md",
             )),
         }
-        let clients: Result<Vec<_>, _> = server.iter().chain(&urls).map(|url| api::as_node(options, url)).collect();
-        let state = async { ready::node(options, &clients.map_err(|error| chain(&error))?).await };
+        let state = async {
+            if certificate(&options.tls.cert).is_some() {
+                return Err("its certificate is not valid".to_owned());
+            }
+            let clients: Result<Vec<_>, _> = server.iter().chain(&urls).map(|url| api::as_node(options, url)).collect();
+            ready::node(options, &clients.map_err(|error| chain(&error))?).await
+        };
         services.push(service(&systemd::NODE, &options.data_dir, state.await));
     }
     findings.extend(services);

@@ -34,6 +34,8 @@ pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> R
     let answers = join_all(servers.iter().map(|server| client.call(server, GetCertificates {}))).await;
     let mut masters = BTreeMap::new();
     let (mut answered, mut failure) = (None, None);
+    let reasons = answers.iter().filter_map(|it| it.as_ref().err()).map(|error| barque_process::errors::chain(error));
+    let refusals: Vec<String> = reasons.filter(|why| barque_process::errors::is_tls_refusal(why)).collect();
     for (server, answer) in servers.iter().zip(answers) {
         match answer {
             Ok(reply) => {
@@ -51,7 +53,11 @@ pub async fn run(args: CertsReportArgs, remote: RemoteArgs, output: Output) -> R
         && let Ok(status) = client.call(server, GetStatus {}).await
     {
         for name in silent(&status.json, &masters) {
-            errln!("{name} does not respond; its certificates are not shown");
+            if refusals.is_empty() {
+                errln!("{name} does not respond; its certificates are not shown");
+            } else {
+                errln!("the certificates of {name} are not shown; {}", refusals.join("; "));
+            }
         }
     }
     if args.json || output == Output::Json {
