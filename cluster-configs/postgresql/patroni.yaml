@@ -128,7 +128,8 @@ spec:
       labels: {app: patroni, cluster-name: patroni}
       annotations:
         # A standby that has lost its primary would dump old data as new.
-        barque.dev/backup-command: curl -fsS -o /dev/null localhost:8008/readiness && pg_dumpall
+        # A replica that is ready has the database, and no longer needs a dump that was restored.
+        barque.dev/backup-command: curl -fsS -o /dev/null localhost:8008/readiness && rm -f /data/dump.sql && pg_dumpall
         barque.dev/backup-file: dump.sql
     spec:
       serviceAccountName: patroni

@@ -101,6 +101,11 @@ impl Objects {
         self.seen.as_ref().map_or(&self.header.members, |seen| &seen.members)
     }
 
+    /// The recovery keys that the restored cluster has.
+    pub fn recovery_keys(&self) -> Result<Vec<barque_backup::RecoveryKey>, DecodeError> {
+        barque_backup::stored_keys::all(self.seen.as_ref().map_or(&self.snapshot, |seen| &seen.records))
+    }
+
     /// What a restore would change besides the objects.
     pub fn preview(&self, target: Target<'_>) -> Result<Preview, RecoveryError> {
         Preview::new(&self.header, &self.snapshot, self.seen.as_ref(), target).map_err(refused)
@@ -146,7 +151,7 @@ impl Objects {
     pub fn restore_in_place(self, options: &Options, plan: &Plan, set_aside: bool) -> Result<Restored, RecoveryError> {
         let (header, objects) = (self.header.clone(), self.snapshot.usage().objects as usize);
         let mut ops = self.changes(Target::SameMachines(&plan.members)).map_err(refused)?;
-        ops.extend(volumes::changes(&self.snapshot, None, ""));
+        ops.extend(volumes::changes(&self.snapshot, None, plan.now));
         let backup = self.rewrite(ops, plan.now);
         let restored = recovery::restore(backup.as_slice(), &Vault::default(), options, plan, set_aside)?;
         Ok(Restored { header, objects, ..restored })
@@ -198,7 +203,7 @@ impl Objects {
             .filter(|lease| lease.object().label(IDENTITY_LABEL) == Some("kube-apiserver"));
         let mut ops: Vec<Op> = identities.map(|record| Op::Delete(record.key().clone())).collect();
         ops.extend(barque_controllers::nodes_after_restore(snapshot, survivors, now));
-        ops.extend(volumes::changes(snapshot, Some(survivors), &now.as_second().to_string()));
+        ops.extend(volumes::changes(snapshot, Some(survivors), now));
         ops.extend(former_masters::record(snapshot, self.last_members(), now));
         ops.extend(self.changes(Target::NewMachines).map_err(refused)?);
         recovery::restore(self.rewrite(ops, now).as_slice(), &Vault::default(), options, &plan, true)

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::volume_restore::{self, Phase, RESTORE, Restore};
+use barque_api::world::format_time;
 use barque_api::{Object, node_volumes, volume_move};
 use barque_store::{Draft, Op, Snapshot};
 
 /// A volume's restore in place that the backup has caught halfway was finished or cancelled long ago. It must not
 /// run again. A volume on a node that is not among the `survivors` waits for that, or else for its backup.
-pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>, id: &str) -> Vec<Op> {
+pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>, now: Timestamp) -> Vec<Op> {
     let mut ops = Vec::new();
     for record in snapshot.list("persistentvolumes", None) {
         let mut volume = Object::clone(record.object());
@@ -26,6 +28,10 @@ pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>,
             volume = restore.applied_to(&volume);
         }
         let is_used = volume.annotation(node_volumes::UNUSED).is_none() && volume.text(&["status", "phase"]) == "Bound";
+        // It starts empty, and the backups that it got after all must count as earlier ones, which are kept.
+        if is_absent && !is_used {
+            volume.set(&["metadata", "creationTimestamp"], format_time(now).into());
+        }
         // The other node of a move may have the data.
         if let Some(namespace) = snapshot.find("namespaces", "", namespace)
             && is_absent
@@ -39,7 +45,7 @@ pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>,
                 restore.of_claim = Some(uid.to_owned());
                 restore
             });
-            restore.id = format!("{id}-{}", record.uid());
+            restore.id = format!("{}-{}", now.as_second(), record.uid());
             volume.remove(&["metadata", "annotations", volume_move::MOVE]);
             volume = restore.at(Phase::Awaiting).applied_to(&volume);
         }
@@ -75,9 +81,14 @@ mod tests {
                 Restore::new("old".to_owned(), Phase::Copying, String::new()).applied_to(&volume),
             );
         }
-        for op in changes(&snapshot, Some(&BTreeSet::from(["alive".to_owned()])), "new") {
+        let metadata =
+            json!({"name": "new", "annotations": {node_volumes::NODE: "absent", node_volumes::UNUSED: "true"}});
+        put("persistentvolumes", "new", Object::from_value(json!({"metadata": metadata})).unwrap());
+        for op in changes(&snapshot, Some(&BTreeSet::from(["alive".to_owned()])), Timestamp::UNIX_EPOCH) {
             snapshot.stage(&op);
         }
+        let unused = snapshot.find("persistentvolumes", "", "new").unwrap();
+        assert_eq!(unused.text(&["metadata", "creationTimestamp"]), "1970-01-01T00:00:00Z");
         let restore = |name: &str| Restore::of(snapshot.find("persistentvolumes", "", name).unwrap().object());
         assert_eq!(restore("alive"), None);
         let absent = restore("absent").unwrap();

@@ -182,11 +182,15 @@ fn assignment(claim: &Claim, is_read: bool) -> Option<(String, Assigned<'_>)> {
 impl Controller<'_> {
     async fn advance(&self, context: &DutyContext, snapshot: &Snapshot, claim: &Claim) -> Result<(), StatusError> {
         let is_awaiting = claim.restore().is_some_and(|restore| restore.phase == Phase::Awaiting);
-        let presence = match claim.volume.as_ref().filter(|_| is_awaiting) {
-            Some(volume) => timeout(CALL_TIMEOUT, self.locate(snapshot, volume)).await.ok().flatten(),
-            None => None,
-        };
-        if let Some(volume) = restores::advanced(snapshot, claim, presence) {
+        let (mut presence, mut obstacle) = (None, None);
+        if let Some(volume) = claim.volume.as_ref().filter(|_| is_awaiting) {
+            presence = self.locate(snapshot, node_volumes::node(volume).unwrap_or_default(), volume).await;
+            if restores::is_node_gone(snapshot, volume, presence) {
+                let others = self.locate_elsewhere(snapshot, context.token.term().epoch(), volume).await;
+                obstacle = restores::against_refilling(&others);
+            }
+        }
+        if let Some(volume) = restores::advanced(snapshot, claim, presence, obstacle) {
             return write(context, VOLUMES, &volume, WriteKind::Update(volume.clone())).await;
         }
         for pod in restores::pods_to_delete(snapshot, claim) {
@@ -196,11 +200,34 @@ impl Controller<'_> {
         Ok(())
     }
 
-    async fn locate(&self, snapshot: &Snapshot, volume: &Object) -> Option<Presence> {
-        let node = node_volumes::node(volume).filter(|node| check_node(snapshot, node).is_ok())?;
-        let mut agent = AgentVolumesClient::new(self.master.nodes.channel(node).await.ok()?);
-        let located = agent.locate(LocateRequest { names: vec![volume.name().to_owned()] }).await.ok()?;
-        Some(located.into_inner().locations.first()?.presence())
+    /// `None` if the node does not say.
+    async fn locate(&self, snapshot: &Snapshot, node: &str, volume: &Object) -> Option<Presence> {
+        check_node(snapshot, node).ok()?;
+        let call = async {
+            let mut agent = AgentVolumesClient::new(self.master.nodes.channel(node).await.ok()?);
+            let located = agent.locate(LocateRequest { names: vec![volume.name().to_owned()] }).await.ok()?;
+            Some(located.into_inner().locations.first()?.presence())
+        };
+        timeout(CALL_TIMEOUT, call).await.ok()?
+    }
+
+    /// Asks the other nodes that are ready, or have not been heard of since the cluster's restore.
+    async fn locate_elsewhere(
+        &self,
+        snapshot: &Snapshot,
+        epoch: u32,
+        volume: &Object,
+    ) -> Vec<(String, Option<Presence>)> {
+        let names = snapshot.list("nodes", None).map(|node| node.key().object.name.to_string());
+        let mut nodes: BTreeSet<String> = names.filter(|node| check_node(snapshot, node).is_ok()).collect();
+        nodes.extend(barque_runtime::epoch::awaited(snapshot, epoch));
+        nodes.remove(node_volumes::node(volume).unwrap_or_default());
+        let mut calls = Vec::new();
+        for node in &nodes {
+            calls.push(self.locate(snapshot, node, volume));
+        }
+        let found = join_all(calls).await;
+        nodes.into_iter().zip(found).collect()
     }
 
     /// Tells each node its tasks, and records what has become of them.

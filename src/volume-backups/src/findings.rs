@@ -24,7 +24,14 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
         (Phase::Failed, _) => {
             ("has failed, and its data is unchanged".to_owned(), format!("restore it again, or run {cancel}"))
         }
-        (Phase::Awaiting, _) => (
+        (Phase::Awaiting, Some(_)) => (
+            "has not begun".to_owned(),
+            format!(
+                "start or delete a node that is off. To keep a copy, run {cancel} and `barque volume move {name} -n \
+                 {namespace} --to NODE`; to take the backup, `barque volume restore {name} -n {namespace} --yes`"
+            ),
+        ),
+        (Phase::Awaiting, None) => (
             format!("waits for its node {node}, which may have newer data"),
             format!("start the machine; if it is gone, `kubectl delete node {node}` restores the backup"),
         ),
@@ -33,7 +40,10 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
         }
         (Phase::Filling, Some(_)) => (
             "fails, and its Pods wait".to_owned(),
-            "remove the cause, restore another backup, or delete the claim to go on without the data".to_owned(),
+            format!(
+                "remove the cause, or restore another backup. If {node} has the volume's directory already, {cancel} \
+                 keeps that. To go on without any data, delete the claim"
+            ),
         ),
         _ => (format!("is in progress on {node}"), "wait for it".to_owned()),
     };

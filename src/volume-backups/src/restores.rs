@@ -27,23 +27,39 @@ pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
     )
 }
 
-/// The volume after a step that needs no node's word. `presence` is what its node has of it, if that is known.
-pub fn advanced(snapshot: &Snapshot, claim: &Claim, presence: Option<Presence>) -> Option<Object> {
+/// Whether a volume's node is deleted, or another machine has joined under its name.
+pub fn is_node_gone(snapshot: &Snapshot, volume: &Object, presence: Option<Presence>) -> bool {
+    presence == Some(Presence::Absent)
+        || node_volumes::node(volume).is_none_or(|node| snapshot.find("nodes", "", node).is_none())
+}
+
+/// Why such a volume must not get its backup yet. It may have moved after the cluster's backup was taken.
+/// `others` are the other nodes, each with what it has of the volume, if that is known.
+pub fn against_refilling(others: &[(String, Option<Presence>)]) -> Option<String> {
+    let with = |wanted: Option<Presence>| others.iter().find(|(_, presence)| *presence == wanted).map(|(node, _)| node);
+    let copy =
+        with(Some(Presence::Used)).map(|node| format!("node {node} has a copy, which may be newer than the backup"));
+    copy.or_else(|| with(None).map(|node| format!("node {node} has not said whether it has a newer copy")))
+}
+
+/// The volume after a step that needs no task. `presence` is what its node has of it, if that is known, and
+/// `obstacle` the result of [`against_refilling`].
+pub fn advanced(
+    snapshot: &Snapshot,
+    claim: &Claim,
+    presence: Option<Presence>,
+    obstacle: Option<String>,
+) -> Option<Object> {
     let (volume, restore) = (claim.volume.as_ref()?, claim.restore()?);
     match restore.phase {
         Phase::Awaiting if !claim.is_scheduled() && claim.newest().is_none() => Some(with(volume, None)),
-        Phase::Awaiting => {
-            let is_deleted = node_volumes::node(volume).is_none_or(|node| snapshot.find("nodes", "", node).is_none());
-            match presence {
-                // Another machine has joined under the name.
-                _ if is_deleted || presence == Some(Presence::Absent) => {
-                    Some(restore.at(Phase::Unplaced).applied_to(volume))
-                }
-                // Its disk may only be unmounted.
-                None | Some(Presence::Lost) => None,
-                Some(_) => Some(with(volume, None)),
-            }
+        Phase::Awaiting if is_node_gone(snapshot, volume, presence) => {
+            let mut next = restore.at(if obstacle.is_some() { Phase::Awaiting } else { Phase::Unplaced });
+            next.error = obstacle;
+            (next != restore).then(|| next.applied_to(volume))
         }
+        // If the directory is lost, its disk may only be unmounted.
+        Phase::Awaiting => presence.filter(|it| *it != Presence::Lost).map(|_| with(volume, None)),
         Phase::Unplaced => claim.pods(snapshot).iter().filter(|pod| !pod.is_terminating()).find_map(|pod| {
             let name = pod.text(&["spec", "nodeName"]);
             let node = check_node(snapshot, name).ok().and(snapshot.find("nodes", "", name))?.object_once();

@@ -19,12 +19,15 @@ const HOUR: i64 = 3_600;
 struct Cluster {
     snapshot: Snapshot,
     config: VolumeBackupsConfig,
+    /// What other nodes have of a volume.
+    others: Vec<(String, Option<Presence>)>,
 }
 
 impl Cluster {
     /// With the ready nodes `a` and `b`, and the namespace `ns`.
     fn new() -> Self {
-        let mut cluster = Self { snapshot: Snapshot::default(), config: VolumeBackupsConfig::default() };
+        let mut cluster =
+            Self { snapshot: Snapshot::default(), config: VolumeBackupsConfig::default(), others: Vec::new() };
         cluster.config.enabled = true;
         cluster.put("namespaces", "", "ns", json!({}));
         for name in ["a", "b"] {
@@ -96,7 +99,8 @@ impl Cluster {
     }
 
     fn advance(&mut self, presence: Option<Presence>) -> (Option<Phase>, Option<String>) {
-        if let Some(volume) = restores::advanced(&self.snapshot, &self.all()[0], presence) {
+        let obstacle = restores::against_refilling(&self.others);
+        if let Some(volume) = restores::advanced(&self.snapshot, &self.all()[0], presence, obstacle) {
             self.put(VOLUMES, "", "data", Value::Object(volume.0));
         }
         let claim = self.all().remove(0);
@@ -185,6 +189,12 @@ fn an_absent_nodes_volume_is_restored_only_once_the_machine_is_known_to_be_gone(
     let mut cluster = awaiting();
     cluster.pod("dead", "data", "a");
     cluster.snapshot.stage(&Op::Delete(Key::new("nodes", "", "a")));
+    for (presence, why) in [(None, "node b has not said"), (Some(Presence::Used), "node b has a copy")] {
+        cluster.others = vec![("b".to_owned(), presence), ("c".to_owned(), Some(Presence::Absent))];
+        assert_eq!(cluster.advance(None), (Some(Phase::Awaiting), on_a.clone()));
+        assert!(cluster.problems(NOW).contains(why), "{}", cluster.problems(NOW));
+    }
+    cluster.others = vec![("b".to_owned(), Some(Presence::Moved))];
     assert_eq!([(); 2].map(|()| cluster.advance(None).0), [Some(Phase::Unplaced); 2]);
     assert_eq!(cluster.tasks(NOW), "", "nothing is backed up meanwhile");
     cluster.pod("next", "data", "b");

@@ -157,6 +157,9 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.sh("h1", "barque volume abandon --node h2 --restore --yes").await.ok();
     has_its_data(&site, "h1").await;
     site.until("h1", "barque cluster backup now").await;
+    let status = "barque cluster status | grep 'default/db: the restored file rows may not have been loaded'";
+    site.sh("h1", status).await.ok();
+    site.sh("h1", &format!("{}; barque volume backup db; ! {status}", exec("db", "touch /data/rows"))).await.ok();
     site.sh("h1", &format!("{}; barque volume backup files", exec("files", "echo later >>/data/rows"))).await.ok();
 
     site.power_off("h1");

@@ -123,7 +123,7 @@ async fn restore_and_read(backup: source::Opened, flags: &Credentials) -> Result
     let snapshot = backup.objects.snapshot();
     let expected = READ.map(|(resource, _)| (resource, snapshot.count(resource)));
     let survivors = node_names(snapshot);
-    let volumes = volumes::read_all(snapshot, &backup.objects.header().cluster_id, config.backups(), flags).await?;
+    let volumes = volumes::read_all(&backup.objects, config.backups(), flags).await?;
     let options = replica::replica_options(&config)?;
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;

@@ -4,11 +4,11 @@ use std::fmt;
 
 use barque_admin::volume_backups::VolumeBackup;
 use barque_api::world::World;
-use barque_backup::{Bucket, S3Config, stored_keys};
+use barque_backup::{Bucket, S3Config};
 use barque_config::BackupConfig;
 use barque_process::errors::chain;
 use barque_restic::{Repository, Restic};
-use barque_store::Snapshot;
+use barque_server::restore::Objects;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -36,12 +36,12 @@ impl fmt::Display for ReadVolume {
 
 /// Fails if a claim that should have a backup has none that can be read. The flags override the cluster's bucket.
 pub(super) async fn read_all(
-    snapshot: &Snapshot,
-    cluster_id: &str,
+    objects: &Objects,
     mut config: BackupConfig,
     flags: &Credentials,
 ) -> Result<Vec<ReadVolume>, Error> {
     let failed = |error: &dyn std::error::Error| Error::Drill(chain(error));
+    let (snapshot, cluster_id) = (objects.snapshot(), &objects.header().cluster_id);
     let expected = barque_server::volume_backups::repositories(snapshot, &config).map_err(|error| failed(&error))?;
     let Some(s3) = config.s3.clone().filter(|_| !expected.is_empty()) else { return Ok(Vec::new()) };
     let s3 = S3Config {
@@ -52,7 +52,7 @@ pub(super) async fn read_all(
         ..s3
     };
     config.volumes.credentials_file = None;
-    let keys = stored_keys::all(snapshot).map_err(|error| failed(&error))?;
+    let keys = objects.recovery_keys().map_err(|error| failed(&error))?;
     let (mut read, mut problems) = (Vec::new(), Vec::new());
     for (name, claim_uid) in expected {
         let claim = name.rsplit_once('/').map_or(&*name, |(claim, _)| claim).to_owned();

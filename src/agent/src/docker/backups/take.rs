@@ -14,6 +14,7 @@ use barque_restic::{Consistency, DATA, Label, Restic, Summary, expired};
 use super::commands::{self, Commands};
 use super::{Node, Task, TaskError, blocking, described};
 use crate::pods::model::{Desired, claim};
+use crate::volumes::node_volumes::restore::is_as_restored;
 use crate::volumes::node_volumes::service::{VolumeLock, place};
 use crate::volumes::{self, Source, node_local};
 
@@ -60,8 +61,15 @@ async fn back_up(
         taken = attempt(node, &mut restic, &volume, options, scratch).await;
     }
     let summary = taken?;
+    let mut prunes = options.keep > 0;
+    if let Some(file) = unloaded_dump(node, &restic, &volume).await? {
+        prunes = false;
+        warnings.push(format!(
+            "the restored file {file} may not have been loaded, so old backups are kept; load it, and then delete it"
+        ));
+    }
     let old = expired(&restic.backups, &options.claim_uid, options.keep, options.keep_days);
-    let old: Vec<String> = old.into_iter().filter(|_| options.keep > 0).map(|backup| backup.id.clone()).collect();
+    let old: Vec<String> = old.into_iter().filter(|_| prunes).map(|backup| backup.id.clone()).collect();
     if !old.is_empty()
         && let Err(error) = restic.forget(&old, true).await
     {
@@ -72,6 +80,15 @@ async fn back_up(
         newest.bytes = Some(summary.bytes);
     }
     Ok(BackupTaskState { phase: Phase::Done.into(), message: warnings.join("; "), backups })
+}
+
+/// A command's output that a restore has put into the volume, while it is untouched. A database that has started
+/// empty beside it gives good-looking backups, which would push out those with the data.
+async fn unloaded_dump(node: &Node, restic: &Restic, volume: &LocalVolume) -> Result<Option<String>, TaskError> {
+    let newest = restic.backups.first().filter(|it| it.consistency == Consistency::Command && !volume.path.is_empty());
+    let Some(file) = newest.map(|backup| backup.entry.clone()) else { return Ok(None) };
+    let path = place(node.data_dir(), volume)?;
+    Ok(blocking(move || Ok(is_as_restored(&path, &file)?.then_some(file))).await?)
 }
 
 /// The Pod that has not ended and has the volume; of several, one that names commands.

@@ -23,6 +23,15 @@ pub(super) fn receipt_of(volume: &Path) -> PathBuf {
     sibling(volume, "restored")
 }
 
+/// Whether a restore has written this file of the volume, and nothing has changed or deleted it since.
+pub(crate) fn is_as_restored(volume: &Path, file: &str) -> io::Result<bool> {
+    let modified = |path: PathBuf| path.symlink_metadata()?.modified();
+    match modified(receipt_of(volume)).and_then(|restored| Ok(modified(volume.join(file))? <= restored)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        found => found,
+    }
+}
+
 /// One restore of one volume.
 #[derive(Clone)]
 pub(crate) struct Restore {
@@ -148,5 +157,10 @@ mod tests {
         of("b").commit(true).unwrap();
         discard_all(dir.path()).unwrap();
         assert_eq!((state("b"), of("b").staging().exists()), (("b".to_owned(), true), false));
+
+        assert_eq!(["rows", "other"].map(|file| is_as_restored(&path, file).unwrap()), [true, false]);
+        let later = receipt_of(&path).metadata().unwrap().modified().unwrap() + std::time::Duration::from_secs(1);
+        File::open(path.join("rows")).unwrap().set_modified(later).unwrap();
+        assert!(!is_as_restored(&path, "rows").unwrap());
     }
 }

@@ -25,18 +25,31 @@ pub struct ListArgs {
 
 pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(), VolumeError> {
     let mut list = remote.call(ListVolumes {}).await?.body;
+    let backups = claim_backups::fetch_if_served(remote).await?;
+    let others = if args.node.is_none() {
+        other_problems(&list.items, &backups, args.namespace.as_deref())
+    } else {
+        String::new()
+    };
     list.items.retain(|item| {
         args.namespace.as_ref().is_none_or(|namespace| *namespace == item.namespace)
             && args.node.as_ref().is_none_or(|node| *node == item.node)
     });
-    let (backups, mut json) = (claim_backups::fetch_if_served(remote).await?, json!(list));
+    let mut json = json!(list);
     for (index, item) in list.items.iter().enumerate() {
         if let Some(claim) = of_volume(&backups, item) {
             json["items"][index]["backup"] = json!({"newest": claim.newest(), "problem": claim.problem});
         }
     }
-    output.print(&json, text(&list.items, &backups).trim_end());
+    output.print(&json, text(&list.items, &backups).trim_end().to_owned() + &others);
     Ok(())
+}
+
+/// What is wrong with the backups of claims that are not node-local, and so have no row.
+fn other_problems(volumes: &[VolumeReport], backups: &ClaimBackupsList, namespace: Option<&str>) -> String {
+    let has_row = |it: &ClaimBackups| volumes.iter().any(|row| row.namespace == it.namespace && row.claim == it.claim);
+    let others = backups.items.iter().filter(|it| namespace.is_none_or(|name| name == it.namespace) && !has_row(it));
+    others.filter_map(|it| Some(format!("\n{}/{}: {}", it.namespace, it.claim, it.problem.as_ref()?))).collect()
 }
 
 /// A released volume's claim may have been created again, and be another volume's.
@@ -109,5 +122,14 @@ mod tests {
             "shop/data: down",
         ];
         assert_eq!(text(&[known, unknown], &ClaimBackupsList::default()), expected.join("\n"));
+    }
+
+    #[test]
+    fn a_claim_without_a_row_shows_its_problem() {
+        let (mut backups, mut claim) = (ClaimBackupsList::default(), ClaimBackups::default());
+        (claim.namespace, claim.claim, claim.problem) = ("shop".into(), "nfs".into(), Some("it has no backup".into()));
+        backups.items.push(claim);
+        let shown = [None, Some("other")].map(|namespace| other_problems(&[], &backups, namespace));
+        assert_eq!(shown, ["\nshop/nfs: it has no backup", ""]);
     }
 }

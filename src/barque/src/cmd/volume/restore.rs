@@ -3,7 +3,7 @@
 use barque_admin::remote::Remote;
 use barque_admin::routes::{CancelVolumeRestore, RestoreVolume};
 use barque_admin::volume_backups::{ClaimBackups, RestoreRequest, VolumeBackup};
-use barque_api::volume_restore::{Phase, SOURCE_GROUP, SOURCE_KIND};
+use barque_api::volume_restore::{Phase, SOURCE_GROUP, SOURCE_KIND, repository};
 use barque_operations::volume::VolumeError;
 use barque_operations::volume::api::{self, claim_path};
 use clap::Args;
@@ -88,6 +88,13 @@ async fn create_claim(
     name: &str,
     node: Option<&str>,
 ) -> Result<(), VolumeError> {
+    // Only administrators, who can read the namespace, see the backups of an earlier one.
+    if let Ok(Some(namespace)) = api::get(remote, &format!("/api/v1/namespaces/{}", owner.namespace)).await
+        && repository(&namespace, &owner.claim) != owner.repository
+    {
+        let why = "the backup is of an earlier namespace with this name; create the claim, and restore it in place";
+        return Err(VolumeError::Step(why.to_owned()));
+    }
     let original = api::get(remote, &claim_path(&owner.namespace, &owner.claim)).await?;
     let size = original.and_then(|claim| claim.get(&["spec", "resources", "requests", "storage"]).cloned());
     let size = size.unwrap_or_else(|| json!(format!("{}Gi", backup.bytes.unwrap_or(0) / (1 << 29) + 1)));
