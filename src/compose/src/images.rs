@@ -37,6 +37,8 @@ struct Service {
     /// Its workload lacks a [`DESCRIPTION`].
     is_of_earlier_release: bool,
     is_scaled: bool,
+    /// A node was to describe its image, and has not.
+    is_undescribed: bool,
     populate_from: Option<String>,
     pod: Option<RunningPod>,
 }
@@ -47,6 +49,8 @@ pub(crate) struct RunningPod {
     pub uid: String,
     pub node: String,
     mounts: Vec<String>,
+    /// The `VOLUME`s of the image that it runs, if they are known.
+    declared: Option<Vec<String>>,
 }
 
 /// An image that a node is to describe.
@@ -96,9 +100,12 @@ impl Images {
             else {
                 continue;
             };
-            let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().into_iter().flatten();
+            let container = &pod["spec"]["containers"][0];
+            let image = service.image.as_ref().filter(|image| container["image"] == image.name);
+            let declared = image.map(|image| image.volumes.clone());
+            let mounts = container["volumeMounts"].as_array().into_iter().flatten();
             let mounts = mounts.filter_map(|mount| text(&mount["mountPath"])).collect();
-            service.pod.get_or_insert(RunningPod { uid, node, mounts });
+            service.pod.get_or_insert(RunningPod { uid, node, mounts, declared });
         }
         for claim in by_age(claims) {
             let subject = claim["metadata"]["annotations"][CLAIMED_FOR].as_str().and_then(|it| it.split_once(':'));
@@ -153,8 +160,16 @@ impl Images {
         }
     }
 
+    /// Notes that no node could be asked.
+    pub fn learn_nothing(&mut self, inspection: &Inspection) {
+        for name in &inspection.services {
+            self.services.entry(name.clone()).or_default().is_undescribed = true;
+        }
+    }
+
     /// Notes that a node has tried, and could not get the image.
     pub fn learn_unreadable(&mut self, inspection: &Inspection) {
+        self.learn_nothing(inspection);
         for name in &inspection.services {
             let service = self.services.entry(name.clone()).or_default();
             if service.image.is_none() && !service.is_of_earlier_release {
@@ -188,6 +203,12 @@ impl Images {
         self.service(service).is_some_and(|it| it.is_of_earlier_release && it.image.is_none())
     }
 
+    /// Whether such a service runs, and its inspection has failed, so that this apply cannot move the data.
+    pub(crate) fn would_strand_data(&self, service: &str) -> bool {
+        self.is_unsafe_to_restart(service)
+            && self.service(service).is_some_and(|it| it.is_undescribed && it.pod.is_some() && !it.is_scaled)
+    }
+
     pub(crate) fn has_claim(&self, service: &str, path: &str) -> bool {
         self.service(service).is_some_and(|it| it.claimed.iter().any(|claimed| claimed == path))
     }
@@ -203,7 +224,8 @@ impl Images {
     /// The Pod that has an anonymous volume of the engine at the path of a `VOLUME`.
     pub(crate) fn pod_with_data(&self, service: &str, path: &str) -> Option<&RunningPod> {
         let (pod, path) = (self.service(service)?.pod.as_ref()?, Path::new(path));
-        pod.mounts.iter().all(|mount| Path::new(mount) != path).then_some(pod)
+        let has = |paths: &[String]| paths.iter().any(|it| Path::new(it) == path);
+        (!has(&pod.mounts) && pod.declared.as_deref().is_none_or(has)).then_some(pod)
     }
 }
 

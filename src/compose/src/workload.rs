@@ -62,6 +62,9 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let ports = Ports::read(service, confinement.is_closed)?;
     let container_ports = ports.of_container();
 
+    if is_single {
+        refuse_unknown_volumes(project, name, service)?;
+    }
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let (mut container, probe_has_variables) =
         container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
@@ -151,6 +154,18 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     }
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     project.add(service, &workload, object)?;
+    Ok(())
+}
+
+/// Any change replaces the Pod, and only an apply that knows the image takes the data in its `VOLUME`s along.
+fn refuse_unknown_volumes(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<(), Error> {
+    let wanted = service.get("x-image-volumes");
+    if project.images.would_strand_data(name) && wanted.flag()? != Some(false) && !wanted.is_waived() {
+        return Err(service.get("image").error(
+            "a restart would lose the data in this image's VOLUMEs, which could not be read; \
+             fix that, or pass --waive x-image-volumes if the service has no such data",
+        ));
+    }
     Ok(())
 }
 

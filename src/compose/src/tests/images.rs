@@ -11,6 +11,7 @@ struct Cluster {
     objects: Vec<Value>,
     pods: Vec<Value>,
     inspected: Vec<Value>,
+    waived: Vec<String>,
 }
 
 impl Cluster {
@@ -20,11 +21,16 @@ impl Cluster {
 
     /// A node describes each image as `declared`; `null` if it cannot.
     fn apply(&mut self, text: &str, declared: &Value) -> Converted {
+        self.try_apply(text, declared).unwrap()
+    }
+
+    fn try_apply(&mut self, text: &str, declared: &Value) -> Result<Converted, Error> {
         let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
         let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
         let (files, claims) = (Memory(&[(".env", "PW=hunter2")]), self.all(&["PersistentVolumeClaim"]));
         let mut images = Images::of(&self.all(&["Deployment", "Job"]), &self.pods, &claims);
-        let options = Options { existing: Existing::of(&claims, &self.pods, &[]), ..Options::default() };
+        let existing = Existing::of(&claims, &self.pods, &[]);
+        let options = Options { existing, waived: self.waived.clone(), ..Options::default() };
         self.inspected.clear();
         for inspection in images.inspections(&convert_with(&input, &files, &options).unwrap()) {
             match serde_json::from_value::<Option<Image>>(declared.clone()).unwrap() {
@@ -33,19 +39,24 @@ impl Cluster {
             }
             self.inspected.push(inspection.pod);
         }
-        let converted = convert_with_images(&input, &files, &options, &images).unwrap().converted;
+        let converted = convert_with_images(&input, &files, &options, &images)?.converted;
         self.objects = [claims, converted.objects.clone()].concat();
-        converted
+        Ok(converted)
     }
 
-    /// With a running service as an earlier release has converted it.
-    fn with_earlier_release(text: &str) -> Self {
+    fn running(text: &str, declared: &Value) -> Self {
         let mut cluster = Self::default();
-        let converted = cluster.apply(text, &json!({}));
+        let converted = cluster.apply(text, declared);
         let mut pod = converted.template().clone();
         (pod["metadata"]["uid"], pod["spec"]["nodeName"]) = (json!("old"), json!("n2"));
         pod["status"] = json!({"phase": "Running"});
         cluster.pods.push(pod);
+        cluster
+    }
+
+    /// With a running service as an earlier release has converted it.
+    fn with_earlier_release(text: &str) -> Self {
+        let mut cluster = Self::running(text, &json!({}));
         cluster.objects.iter_mut().for_each(|object| object["metadata"]["annotations"] = Value::Null);
         cluster
     }
@@ -101,6 +112,9 @@ fn an_image_that_cannot_be_read_unmounts_no_claim() {
 fn a_running_service_of_an_earlier_release_takes_its_data_along() {
     let mut cluster = Cluster::with_earlier_release(&web("environment: {PW: hunter2}"));
     let (before, text) = (cluster.all(&["Deployment"]).remove(0), web("environment: [PW]"));
+    let refusal = cluster.try_apply(&text, &Value::Null).unwrap_err();
+    assert!(refusal.message.contains("--waive x-image-volumes"), "{refusal}");
+    cluster.waived.push("x-image-volumes".to_owned());
     assert_eq!(cluster.apply(&text, &Value::Null).template(), &before["spec"]["template"], "it must not restart yet");
     assert!(cluster.inspected[0]["spec"]["affinity"].to_string().contains("n2"));
 
@@ -113,6 +127,18 @@ fn a_running_service_of_an_earlier_release_takes_its_data_along() {
     cluster.objects.retain(|object| object["kind"] != "PersistentVolumeClaim");
     let anew = cluster.apply(&text, &Value::Null);
     assert!(anew.template()["metadata"]["annotations"][compose::POPULATE_FROM].is_null(), "deleted data stays deleted");
+}
+
+#[test]
+fn a_volume_that_only_the_new_image_declares_has_no_data_to_move() {
+    let mut cluster = Cluster::running(&web(""), &database());
+    let updated = cluster.apply(&web("").replace("image: i", "image: j"), &json!({"volumes": ["/data", "/cache"]}));
+    assert_eq!((mounts(&updated), updated.warned()), (vec!["/cache", "/data"], vec![]));
+    assert!(updated.template()["metadata"]["annotations"][compose::POPULATE_FROM].is_null(), "it can be rolled back");
+
+    let mut cluster = Cluster::running(&web("x-image-volumes: false"), &database());
+    let claimed = cluster.apply(&web(""), &database());
+    assert_eq!(claimed.template()["metadata"]["annotations"][compose::POPULATE_FROM], "old");
 }
 
 #[test]

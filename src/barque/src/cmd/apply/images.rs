@@ -69,7 +69,10 @@ pub async fn inspect(
                 images.learn_unreadable(inspection);
                 why
             }
-            Outcome::Untried(why) | Outcome::Refused(why) => why,
+            Outcome::Untried(why) | Outcome::Refused(why) => {
+                images.learn_nothing(inspection);
+                why
+            }
         };
         let (image, why) = (&inspection.image, why.replace(char::is_control, " "));
         errln!("Warning: cannot read the VOLUME and HEALTHCHECK of {image}: {why}. Apply again once that is fixed.");
