@@ -11,7 +11,9 @@ use crate::stored::NAMESPACES;
 /// The label of a team's Namespace.
 pub const LABEL: &str = "barque.dev/team";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
-/// What a team's namespace must have one of.
+/// The name of a team's ResourceQuota, LimitRange and NetworkPolicy.
+pub const NAME: &str = "team";
+/// What a team's namespace must have. Another object of the kind may cover only some of its Pods.
 const PARTS: [(&str, &str); 3] = [
     ("resourcequotas", "ResourceQuota"),
     ("limitranges", "LimitRange"),
@@ -43,7 +45,7 @@ pub fn review(snapshot: &Snapshot) -> Review {
             continue;
         }
         review.teams += 1;
-        let is_missing = |(storage, _): &(&str, &str)| snapshot.list(storage, Some(name)).next().is_none();
+        let is_missing = |(storage, _): &(&str, &str)| snapshot.find(storage, name, NAME).is_none();
         let mut lacks: Vec<&str> = PARTS.into_iter().filter(is_missing).map(|(_, kind)| kind).collect();
         if !matches!(namespace.label(POD_SECURITY), Some("baseline" | "restricted")) {
             lacks.push("Pod Security");

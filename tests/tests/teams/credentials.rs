@@ -10,28 +10,48 @@ use serde_json::{Value, json};
 use super::{RBAC, barque, deployment, grant, pod, send};
 use crate::identities::credentials::{Credential, subject};
 
-const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, users: [stays, leaves]}]}";
+const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, users: [stays, leaves, deputy]}]}";
 /// Long enough for a busy machine to open a watch.
 const LIFETIME: Duration = Duration::from_secs(15);
 
 async fn apply(client: &Client, query: &str, objects: &[Value]) -> Value {
+    apply_as(client, None, query, objects).await
+}
+
+async fn apply_as(client: &Client, impersonated: Option<&str>, query: &str, objects: &[Value]) -> Value {
     eventually(query, || async {
         let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-        let response = send(client, Method::POST, &format!("/barque/v1/apply?fieldManager=test&{query}"), &list).await;
+        let mut request = client.request(Method::POST, &format!("/barque/v1/apply?fieldManager=test&{query}"));
+        if let Some(user) = impersonated {
+            request = request.header("impersonate-user", user);
+        }
+        let response = request.json(&list).send().await.map_err(|error| error.to_string())?;
         if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
     })
     .await
 }
 
 /// A revision prunes a ConfigMap, and fails once `meanwhile` has run. Returns how it ended, and the audit events.
-async fn failed_release(cluster: &Cluster, user: &str, meanwhile: &str) -> (Value, Vec<Value>) {
-    let client = grant(cluster, user, "--role edit -n default").await;
+async fn failed_release(
+    cluster: &Cluster,
+    user: &str,
+    impersonated: Option<&str>,
+    meanwhile: impl Future,
+) -> (Value, Vec<Value>) {
+    let role = if impersonated.is_some() { "--role deputy --cluster-wide" } else { "--role edit -n default" };
+    let client = grant(cluster, user, role).await;
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": user}});
-    apply(&client, &format!("release={user}"), &[config]).await;
+    apply_as(&client, impersonated, &format!("release={user}"), &[config]).await;
     let mut workload = deployment(&pod(&json!({}), None));
     workload["metadata"]["name"] = json!(user);
-    apply(&client, &format!("release={user}&prune=true&rollbackOnFailure=true&healthTimeout=3600"), &[workload]).await;
-    eventually_by_command(meanwhile, || barque(cluster, meanwhile)).await;
+    apply_as(
+        &client,
+        impersonated,
+        &format!("release={user}&prune=true&rollbackOnFailure=true&healthTimeout=3600"),
+        &[workload],
+    )
+    .await;
+    meanwhile.await;
     // The rollout's own deadline ends the watch.
     let path = format!("/apis/apps/v1/namespaces/default/deployments/{user}");
     let patch = json!({"spec": {"progressDeadlineSeconds": 1}});
@@ -51,14 +71,23 @@ async fn failed_release(cluster: &Cluster, user: &str, meanwhile: &str) -> (Valu
 }
 
 async fn a_rollback_is_a_request(cluster: &Cluster) {
-    let (revision, events) = failed_release(cluster, "stays", "access list").await;
+    let (revision, events) = failed_release(cluster, "stays", None, async {}).await;
     assert_eq!(revision["phase"], "RolledBack", "{revision}");
     assert!(
         events.ends_with(&[json!(["configmaps", 200]), json!(["deployments", 200]), json!([null, 200])]),
         "{events:?}"
     );
 
-    let (revision, events) = failed_release(cluster, "leaves", "revoke certificate leaves.kubeconfig").await;
+    let roles = format!("{RBAC}/clusterroles");
+    let rule = json!({"apiGroups": [""], "resources": ["users"], "verbs": ["impersonate"]});
+    send(&cluster.client(), Method::POST, &roles, &json!({"metadata": {"name": "deputy"}, "rules": [rule]})).await;
+    let dismiss = async { send(&cluster.client(), Method::DELETE, &format!("{roles}/deputy"), &json!({})).await };
+    let (revision, events) = failed_release(cluster, "deputy", Some("stays"), dismiss).await;
+    assert!(revision["message"].as_str().unwrap().contains("cannot impersonate"), "{revision}");
+    assert_eq!(events, [json!([null, 403])]);
+
+    let revoke = eventually_by_command("revoke", || barque(cluster, "revoke certificate leaves.kubeconfig"));
+    let (revision, events) = failed_release(cluster, "leaves", None, revoke).await;
     assert!(revision["message"].as_str().unwrap().contains("is revoked"), "{revision}");
     assert_eq!(events, [json!([null, 401])]);
     let _ = cluster.client().get("/api/v1/namespaces/default/configmaps/leaves").await.unwrap().expect(404);

@@ -144,6 +144,24 @@ async fn a_name_is_taken_once(cluster: &Cluster) {
     }
 }
 
+async fn settings_that_are_not_named_stay(cluster: &Cluster) {
+    let (admin, path) = (cluster.client(), |resource: &str| format!("/api/v1/namespaces/shop/{resource}/team"));
+    let limits = json!({"limits": [{"type": "Container", "default": {"memory": "2Gi"}}]});
+    for (resource, spec) in [("resourcequotas", json!({"hard": {"count/pods": "7"}})), ("limitranges", limits)] {
+        let patched = admin.patch(&path(resource), "application/merge-patch+json", &json!({"spec": spec})).await;
+        let _ = patched.unwrap().expect(200);
+    }
+    barque(cluster, "team create shop --existing --cpu 8").await.unwrap();
+    let spec = async |resource: &str| admin.get(&path(resource)).await.unwrap().json()["spec"].take();
+    let hard = spec("resourcequotas").await["hard"].take();
+    assert_eq!(
+        ["requests.cpu", "requests.storage", "count/pods"].map(|key| hard[key].as_str().unwrap()),
+        ["8", "7Gi", "7"]
+    );
+    assert_eq!(spec("limitranges").await["limits"][0]["default"]["memory"], "2Gi");
+    let _ = admin.get("/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/team").await.unwrap().expect(200);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_makes_a_team_that_cannot_take_from_others() {
     const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/roles";
@@ -172,6 +190,9 @@ async fn one_command_makes_a_team_that_cannot_take_from_others() {
     checklist(&cluster, "WARN", "no team's: rival").await;
     send(&shop, Method::DELETE, "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/team", &json!({})).await;
     checklist(&cluster, "FAIL", "team shop has no NetworkPolicy").await;
+    settings_that_are_not_named_stay(&cluster).await;
+    send(&cluster.client(), Method::DELETE, "/api/v1/namespaces/shop/resourcequotas/team", &json!({})).await;
+    checklist(&cluster, "FAIL", "team shop has no ResourceQuota").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

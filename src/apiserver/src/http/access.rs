@@ -12,17 +12,10 @@ use super::expiry::Expiry;
 use super::path::Route;
 use super::{Api, PeerProxy, PeerUser};
 use crate::auth::authn::{Asker, unauthorized};
-use crate::auth::impersonate::{Attempt, Check};
+use crate::auth::impersonate::Attempt;
 use crate::auth::proof::Proof;
 use crate::auth::{Attributes, Credentials, User, impersonate};
 use crate::pipeline::{Permission, judge};
-
-/// As whom a request is answered that asks to be somebody else's.
-pub(super) struct ActsAs {
-    pub user: Arc<User>,
-    /// The verb that allows that, "" for the one without constraints.
-    pub constraint: &'static str,
-}
 
 impl Api {
     /// Finds out who asks, and what they are to be warned of.
@@ -68,32 +61,15 @@ impl Api {
         user: &Arc<User>,
         asked: &Attributes,
         parts: &Parts,
-    ) -> Result<Option<ActsAs>, StatusError> {
+    ) -> Result<Option<Attempt>, StatusError> {
         let Some(wanted) = impersonate::wanted(&parts.headers)? else { return Ok(None) };
         // Few act as others: the room for that is not taken up by every request.
-        let found = Box::pin(self.act_as(user, &wanted, asked)).await;
+        let found = Box::pin(self.pipeline.act_as(user, &wanted, asked)).await;
         // Not each way that is refused is worth waiting for, only the end is.
         if found.is_ok() || !user.is_authenticated() || !self.pipeline.hear_news().await {
             return found.map(Some);
         }
-        Box::pin(self.act_as(user, &wanted, asked)).await.map(Some)
-    }
-
-    /// The first way in which somebody may act as another user.
-    pub(super) async fn act_as(
-        &self,
-        asker: &Arc<User>,
-        wanted: &User,
-        asked: &Attributes,
-    ) -> Result<ActsAs, StatusError> {
-        let mut first = None;
-        for attempt in impersonate::attempts(asker, wanted, asked) {
-            match self.attempt(&attempt).await {
-                Ok(()) => return Ok(ActsAs { user: attempt.user, constraint: attempt.constraint }),
-                Err(error) => first = first.or(Some(error)),
-            }
-        }
-        Err(first.unwrap_or_else(|| StatusError::internal("all impersonation modes failed")))
+        Box::pin(self.pipeline.act_as(user, &wanted, asked)).await.map(Some)
     }
 
     /// The user whom an authenticating proxy names, if the request comes from
@@ -101,23 +77,6 @@ impl Api {
     fn named_by_proxy(&self, parts: &Parts) -> Option<Arc<User>> {
         let proxy = self.front_proxy.as_ref()?;
         parts.extensions.get::<PeerProxy>().and_then(|_| proxy.user(&parts.headers)).map(Arc::new)
-    }
-
-    async fn attempt(&self, attempt: &Attempt) -> Result<(), StatusError> {
-        for check in &attempt.checks {
-            match check {
-                Check::Allowed(asked) => self.ask(&attempt.asker, asked).await?,
-                Check::AllOrEach(all, each) => {
-                    if self.ask(&attempt.asker, all).await.is_err() {
-                        for asked in each {
-                            self.ask(&attempt.asker, asked).await?;
-                        }
-                    }
-                }
-                Check::Refused(error) => return Err(error.clone()),
-            }
-        }
-        Ok(())
     }
 
     pub(super) async fn ask(&self, user: &User, request: &Attributes) -> Result<(), StatusError> {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use super::User;
 use super::authn::{Identity, token_of};
 use super::token::jwt::Unverified;
 
@@ -29,6 +30,15 @@ pub struct Proof {
     static_token: Option<String>,
     /// A service account's token is valid while these exist.
     objects: Vec<Bound>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) impersonation: Option<Impersonation>,
+}
+
+/// The credential's own user, and whom its `Impersonate-*` headers named.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Impersonation {
+    pub asker: User,
+    pub wanted: User,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +107,12 @@ impl Proof {
         }
         let Some(parsed) = Unverified::parse(&token) else { return Self::default() };
         Self { expires: expiry(&parsed), objects: bound_objects(&parsed, snapshot), ..Self::default() }
+    }
+
+    /// For a request in which the credential's user has impersonated `wanted`, if anybody.
+    #[must_use]
+    pub fn acting_as(self, asker: &User, wanted: Option<User>) -> Self {
+        Self { impersonation: wanted.map(|wanted| Impersonation { asker: asker.clone(), wanted }), ..self }
     }
 
     /// Whether it expires before that Unix time.

@@ -21,6 +21,7 @@ mod execute;
 mod families;
 mod gate;
 pub mod history;
+mod impersonation;
 mod measured;
 mod memo;
 mod meta;

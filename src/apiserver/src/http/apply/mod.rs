@@ -116,8 +116,8 @@ impl Api {
             let mut asked = Asked::default();
             (asked.name, asked.is_default, asked.namespace, asked.context) =
                 (&name, is_default, home.as_deref(), namespace);
-            let intent = intent
-                .insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(caller.proof.clone()));
+            let proof = caller.proof.clone().acting_as(&caller.request.user, impersonate::wanted(&call.headers)?);
+            let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(proof));
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }
@@ -218,7 +218,7 @@ impl Api {
     ) -> Result<Permission, StatusError> {
         let mut user = Arc::clone(&caller.request.user);
         if let Some(wanted) = impersonated {
-            let acts_as = self.act_as(&user, wanted, &asked).await?;
+            let acts_as = self.pipeline.act_as(&user, wanted, &asked).await?;
             if let Some(trail) = &trail {
                 trail.acts_as(&acts_as.user, acts_as.constraint);
             }

@@ -6,13 +6,19 @@ use std::sync::Arc;
 use barque_api::{Reason, StatusError};
 
 use super::{Intent, Item, Outcome, Recorded, Trails};
-use crate::audit::{self, Audit, Stage};
-use crate::auth::Attributes;
+use crate::audit::{self, Audit, Stage, Trail};
+use crate::auth::{Attributes, User};
 use crate::pipeline::releases::{Applier, Release};
 use crate::pipeline::{Permission, Pipeline, RequestContext, judge};
 
 /// The `userAgent` of these requests in the audit log.
 const AGENT: &str = "barque-leader";
+
+fn note_impersonation(trail: &Trail, origin: &audit::Request, request: &RequestContext) {
+    if origin.user != request.user {
+        trail.acts_as(&request.user, "");
+    }
+}
 
 impl Pipeline {
     /// Rolls a release back for the leader, with the rights of the request's user. What that user may
@@ -27,8 +33,15 @@ impl Pipeline {
         let mut origin =
             self.leaders_request(request, format!("/barque/v1/releases/{}/{}/rollback", head.namespace, head.name));
         origin.uri.push_str(&format!("?revision={}&to={to}", head.revision));
-        let outcome = self.try_rollback(request, &origin, head, to, reason).await;
-        if let Some(trail) = self.audit_log().and_then(|log| log.trail(origin)) {
+        // The rollback is refused if the proof cannot be read.
+        let impersonation = head.user.proof().ok().flatten().and_then(|proof| proof.impersonation);
+        if let Some(impersonation) = &impersonation {
+            origin.user = Arc::new(impersonation.asker.clone());
+        }
+        let wanted = impersonation.as_ref().map(|it| &it.wanted);
+        let outcome = self.try_rollback(request, &origin, wanted, head, to, reason).await;
+        if let Some(trail) = self.audit_log().and_then(|log| log.trail(origin.clone())) {
+            note_impersonation(&trail, &origin, request);
             let response =
                 outcome.as_ref().map_or_else(|error| (error.code(), Some(error.to_value())), |_| (200, None));
             trail.stage(Stage::ResponseComplete, self.world.now(), Some(response)).await;
@@ -40,6 +53,7 @@ impl Pipeline {
         &self,
         request: &RequestContext,
         origin: &audit::Request,
+        impersonated: Option<&User>,
         head: &Release,
         to: u64,
         reason: &str,
@@ -50,8 +64,11 @@ impl Pipeline {
         let mut items = Vec::with_capacity(all.len());
         for mut item in all {
             let asked = item.address.clone()?.attributes;
-            let decision = self.decide_fully(&request.user, &asked).await;
-            match judge(&request.user, &asked, decision) {
+            let mut verdict = judge(&request.user, &asked, self.decide_fully(&request.user, &asked).await);
+            if let Some(wanted) = impersonated.filter(|_| verdict.is_ok()) {
+                verdict = self.act_as(&origin.user, wanted, &asked).await.map(drop);
+            }
+            match verdict {
                 Ok(()) => {
                     item.context.permission = Some(Permission { user: Arc::clone(&request.user), asked });
                     items.push(item);
@@ -107,6 +124,9 @@ impl Pipeline {
         intent: Option<&Intent>,
     ) -> Result<(Outcome, Recorded), StatusError> {
         let mut trails = Trails::begin(self.audit_log(), &self.world, origin, items).await;
+        for trail in (0..items.len()).filter_map(|index| trails.get(index)) {
+            note_impersonation(&trail, origin, request);
+        }
         let mut outcome = self.apply_release(request, items, intent).await;
         if matches!(outcome, Ok((Outcome::Rejected, _)))
             && let Some((item, error)) = items.iter().find_map(|item| Some((item, item.error()?)))

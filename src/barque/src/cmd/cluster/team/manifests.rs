@@ -1,10 +1,10 @@
 //! The objects of a team. Pure.
 
+use barque_teams::review::NAME;
 use barque_teams::rights::{GROUP, Right, VERB};
 use barque_teams::{hosts, review};
 use serde_json::{Value, json};
 
-pub const NAME: &str = "team";
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// A LoadBalancer Service has a node port for each of its ports.
@@ -41,8 +41,11 @@ pub struct Team<'a> {
     pub cpu: String,
     pub memory: String,
     pub storage: String,
-    pub load_balancers: u16,
+    /// `None` leaves them as they are.
+    pub load_balancers: Option<u16>,
     pub pod_security: String,
+    /// The present quota, of which an administrator may have changed any entry.
+    pub hard: Value,
 }
 
 impl<'a> Team<'a> {
@@ -57,7 +60,8 @@ impl<'a> Team<'a> {
             cpu: hard("requests.cpu", "4"),
             memory: hard("limits.memory", "8Gi"),
             storage: hard("requests.storage", "50Gi"),
-            load_balancers: hard("services.loadbalancers", "0").parse().unwrap_or_default(),
+            load_balancers: None,
+            hard: quota["spec"]["hard"].clone(),
             pod_security: if is_restricted { "restricted" } else { "baseline" }.to_owned(),
         }
     }
@@ -96,17 +100,33 @@ impl<'a> Team<'a> {
     }
 
     fn quota(&self) -> Value {
-        let balancers = u32::from(self.load_balancers);
-        let mut hard = json!({
-            "requests.cpu": self.cpu, "limits.memory": self.memory, "requests.storage": self.storage,
-            "services.loadbalancers": balancers.to_string(),
-            "services.nodeports": (balancers * NODE_PORTS_PER_BALANCER).to_string(),
-        });
+        let mut hard = json!({"services.loadbalancers": "0", "services.nodeports": "0"});
         for (resource, count) in COUNTS {
             hard[format!("count/{resource}")] = json!(count.to_string());
         }
+        for (resource, limit) in self.hard.as_object().into_iter().flatten() {
+            hard[resource] = limit.clone();
+        }
+        (hard["requests.cpu"], hard["limits.memory"]) = (json!(self.cpu), json!(self.memory));
+        hard["requests.storage"] = json!(self.storage);
+        if let Some(balancers) = self.load_balancers.map(u32::from) {
+            hard["services.loadbalancers"] = json!(balancers.to_string());
+            hard["services.nodeports"] = json!((balancers * NODE_PORTS_PER_BALANCER).to_string());
+        }
         hard
     }
+}
+
+/// The path of one of a team's objects, if no flag has a say in it.
+pub fn path_of_fixed(object: &Value) -> Option<String> {
+    let (namespace, name) = (object["metadata"]["namespace"].as_str()?, object["metadata"]["name"].as_str()?);
+    let (group, resource) = match object["kind"].as_str()? {
+        "ResourceQuota" if name != NAME => ("api/v1", "resourcequotas"),
+        "LimitRange" => ("api/v1", "limitranges"),
+        "NetworkPolicy" => ("apis/networking.k8s.io/v1", "networkpolicies"),
+        _ => return None,
+    };
+    Some(format!("/{group}/namespaces/{namespace}/{resource}/{name}"))
 }
 
 pub fn grant_name(right: Right) -> String {

@@ -178,7 +178,7 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     let path = format!("/api/v1/namespaces/{name}");
     let found = if dry_run && !existing { None } else { api::find(remote, &path).await? };
     let quota = match found {
-        Some(_) => api::find(remote, &format!("{path}/resourcequotas/{}", manifests::NAME)).await?,
+        Some(_) => api::find(remote, &format!("{path}/resourcequotas/{}", review::NAME)).await?,
         None => None,
     };
     let present = Team::read(&name, found.as_ref().unwrap_or(&Value::Null), &quota.unwrap_or_default());
@@ -188,10 +188,13 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
         cpu: cpu.unwrap_or(present.cpu),
         memory: memory.unwrap_or(present.memory),
         storage: storage.unwrap_or(present.storage),
-        load_balancers: load_balancers.unwrap_or(present.load_balancers),
+        load_balancers,
         pod_security: pod_security.unwrap_or(present.pod_security),
+        hard: present.hard,
     };
+    let is_team = found.as_ref().is_some_and(|namespace| namespace["metadata"]["labels"].get(review::LABEL).is_some());
     let (summary, objects) = (team.summary(), team.objects());
+    let objects = if is_team { without_present(remote, objects).await? } else { objects };
     if dry_run {
         let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
         output
@@ -206,7 +209,7 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
         return Err(TeamError::Exists(name));
     }
     // A team that only gets other settings has its kubeconfigs.
-    if to.is_none() && found.is_some_and(|namespace| namespace["metadata"]["labels"].get(review::LABEL).is_some()) {
+    if to.is_none() && is_team {
         apply(remote, objects).await?;
         output.print(&json!({"name": name, "namespace": name}), summary);
         return Ok(());
@@ -217,6 +220,18 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     apply(remote, objects).await?;
     output.note(summary);
     grant::run(remote, connection, grant, output).await.map_err(|source| TeamError::NoKubeconfig { name, role, source })
+}
+
+/// An administrator may have adapted a team's objects, so those without flags are written only if they are missing.
+async fn without_present(remote: &Remote, objects: Vec<Value>) -> Result<Vec<Value>, TeamError> {
+    let mut wanted = Vec::new();
+    for object in objects {
+        match manifests::path_of_fixed(&object) {
+            Some(path) if api::find(remote, &path).await?.is_some() => {}
+            _ => wanted.push(object),
+        }
+    }
+    Ok(wanted)
 }
 
 async fn change_rights(remote: &Remote, args: &RightsArgs, is_allowed: bool, output: Output) -> Result<(), TeamError> {
