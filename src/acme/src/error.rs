@@ -98,7 +98,7 @@ pub enum Error {
     Wildcard(String, #[source] DnsError),
     #[error("another order has records below {0}")]
     Shared(String),
-    #[error("cannot remove the DNS records that Secret kube-system/{0} lists")]
+    #[error("cannot remove the DNS records that Secret kube-system/{0} lists; keep it until they are gone")]
     Leftovers(String, #[source] DnsError),
     #[error(transparent)]
     Pki(#[from] PkiError),

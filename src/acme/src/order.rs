@@ -210,12 +210,11 @@ impl Issuer {
         let retry_at = format_time(state.fail(error.failure(), error.retry_after(now), now));
         let cause = chain(&error);
         warn!(namespace = wanted.namespace, hosts = ?wanted.hosts, error = cause, retry_at, "an ACME order failed");
-        let message = format!(
-            "{}: {cause}. The next attempt is at {retry_at}, or when Secret {}/{} is deleted",
-            wanted.title(),
-            secrets::SYSTEM,
-            wanted.state
-        );
+        let mut message = format!("{}: {cause}. The next attempt is at {retry_at}", wanted.title());
+        // Otherwise the Secret has the only list of what must be removed from DNS.
+        if state.dns_records.is_empty() {
+            message.push_str(&format!(", or when Secret {}/{} is deleted", secrets::SYSTEM, wanted.state));
+        }
         // The controller repeats the Event from the state, because the wait can outlast it.
         state.last_failure = Some(message.clone());
         if let Err(error) = state.save(&self.context, wanted).await {

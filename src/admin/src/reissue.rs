@@ -39,7 +39,11 @@ pub fn problem(certificate: &Inspected, now: Timestamp) -> Option<(String, Strin
         (
             "expired at",
             certificate.not_after,
-            format!("run `kubectl certificate approve {}`", request_name(certificate)),
+            format!(
+                "run `kubectl certificate approve {}`. If there is no such request, as after a revocation or a CA \
+                 rotation, let the machine join again",
+                request_name(certificate)
+            ),
         )
     } else if now < certificate.not_before {
         ("is not valid before", certificate.not_before, "it is replaced once a master responds".to_owned())
@@ -111,6 +115,16 @@ async fn replace(
 ) -> Result<(), Error> {
     let key = files::read_text(&own.key)?;
     let subject = Subject::again(old).ok_or_else(|| PkiError::Foreign(old.name.clone()))?;
+    let spare_path = own.certificate.with_added_extension("replaced");
+    let spare = files::read_text(&spare_path).ok().filter(|pem| inspect::is_pair(pem.as_bytes(), key.as_bytes()));
+    let spare = spare.and_then(|pem| Some((inspect::first(&pem)?, pem)));
+    if let Some((_, pem)) = spare.as_ref().filter(|(spare, _)| spare.is_valid(now)) {
+        return Ok(files::write(&own.certificate, pem.as_bytes())?);
+    }
+    // If the masters' clocks are behind too, the replacement expires at the correction, and this one is right again.
+    if now < old.not_before && spare.is_none_or(|(spare, _)| spare.not_after < old.not_after) {
+        files::write(&spare_path, pem.as_bytes())?;
+    }
     let new = match signer {
         Signer::Local(authority) => authority.reissue(Some(&key), &subject, now)?.0,
         Signer::Masters(urls) => {
@@ -141,4 +155,28 @@ async fn request(ca: &str, urls: &[String], body: &InvalidCertificate) -> Result
         }
     }
     Err(errors.into_iter().max_by_key(CallError::rank).map_or(Error::NoMaster, Error::Call))
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_model::k8s_openapi::jiff::ToSpan as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_certificate_that_was_replaced_under_a_clock_in_the_past_comes_back() {
+        let (directory, today) = (tempfile::tempdir().unwrap(), World::system().now());
+        let authority = || Authority::open_or_create(directory.path(), today).unwrap();
+        let own = CertificatePaths::new(directory.path(), "agent");
+        authority().ensure(&own, &Subject::node("a", &[]), today).unwrap();
+        let held = || files::read_text(&own.certificate).unwrap();
+        let good = held();
+        for years in [5, 30, 0] {
+            let (pem, now) = (held(), today - (years * 365 * 24).hours());
+            let signer = if years > 0 { Signer::Local(Box::new(authority())) } else { Signer::Masters(Vec::new()) };
+            replace(directory.path(), &own, (&pem, &inspect::first(&pem).unwrap()), signer, now).await.unwrap();
+            assert!(inspect::first(&held()).unwrap().is_valid(now), "{years} years behind");
+        }
+        assert_eq!(held(), good);
+    }
 }

@@ -31,8 +31,9 @@ struct Former {
 }
 
 impl Former {
+    /// Negative after a restore under a clock that was ahead. They are looked for until it has caught up.
     fn age(&self, now: Timestamp) -> i64 {
-        (now.as_second() - self.since).abs()
+        now.as_second() - self.since
     }
 }
 
@@ -60,7 +61,8 @@ pub async fn running(
         probes.push(async move {
             let verifier = member_verifier(ca, former.member.id.0).ok()?;
             let outcome = timeout(PROBE_TIMEOUT, handshake(former.member.address.clone(), verifier)).await.ok()??;
-            let runs = outcome.map_or_else(|error| is_foreign(&error) && former.age(now) <= FOREIGN_SECONDS, |()| true);
+            let runs =
+                outcome.map_or_else(|error| is_foreign(&error) && former.age(now).abs() <= FOREIGN_SECONDS, |()| true);
             runs.then_some(former.member)
         });
     }

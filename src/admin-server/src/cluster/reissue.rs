@@ -31,7 +31,8 @@ pub(super) fn finding(snapshot: &Snapshot) -> Option<Finding> {
     // The names go into a command.
     let names = waiting.map(|it| it.name()).filter(|name| barque_api::names::dns_subdomain(name).is_empty());
     let names = names.take(MAX_NAMED).collect::<Vec<_>>().join(" ");
-    let remedy = format!("if you have started them, run `kubectl certificate approve {names}`");
+    let remedy =
+        format!("if you have started them, run `kubectl certificate approve {names}`; deny a request that is obsolete");
     (!names.is_empty())
         .then(|| Finding::new(Area::Certificates, "machines whose certificates have expired ask for new ones", remedy))
 }

@@ -112,7 +112,7 @@ pub fn rank(goal: &Goal, service: &Service, report: &Report, leader: Option<&str
 pub fn health_problem(status: &ClusterStatus) -> Option<String> {
     let of_member = status.members.iter().find_map(|member| {
         let problems = [
-            (!member.reachable, "does not respond"),
+            (!member.reachable, "does not respond, or refuses the connection"),
             (member.diverged, "has diverged"),
             (member.disk_full, "has a full disk"),
             (member.lag.is_some_and(|lag| lag > MAX_LAG), "has not caught up"),

@@ -115,7 +115,9 @@ enum Readiness {
 fn readiness(claim: &ResourceClaim, now: i64, within: i64) -> Readiness {
     let Some(allocation) = allocation_of(claim) else { return Readiness::Ready };
     let since = allocation.allocation_timestamp.as_ref().map_or(i64::MAX, |time| time.0.as_second());
-    let is_late = since.saturating_add(within) < now;
+    // A time in the future was written under a wrong clock, and must not put off the timeout.
+    let is_future = since != i64::MAX && since - now > barque_model::clock::SKEW.as_secs().cast_signed();
+    let is_late = is_future || since.saturating_add(within) < now;
     let of = |result: &DeviceRequestAllocationResult| {
         let wanted = result.binding_conditions.iter().flatten();
         let devices = claim.status.iter().flat_map(|status| status.devices.iter().flatten());
