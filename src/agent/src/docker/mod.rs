@@ -24,6 +24,7 @@ mod read_ahead;
 mod storage;
 mod streams;
 pub mod teardown;
+mod throttle;
 mod usage;
 mod worker;
 
@@ -131,6 +132,7 @@ impl DockerRuntime {
             tokens: OnceLock::new(),
             state_key: OnceLock::new(),
             processes: outage::Processes::default(),
+            throttle: throttle::Throttle::default(),
             services: watch::Sender::default(),
             network: OnceLock::new(),
             csi: OnceLock::new(),

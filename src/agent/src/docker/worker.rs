@@ -35,6 +35,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::mounts::support::Support;
+use super::throttle::{Throttle, Ticket};
 use super::{create, images, pause, storage, usage};
 use crate::docker::outage;
 use crate::engine::{Engine, Site, labels, message};
@@ -94,6 +95,7 @@ pub struct Shared {
     pub state_key: OnceLock<Arc<StateKey>>,
     /// Which containers run, for when the engine cannot say.
     pub processes: outage::Processes,
+    pub(super) throttle: Throttle,
     /// The cluster's Services.
     pub services: watch::Sender<Arc<Services>>,
     /// The node's network; without one, Docker connects all Pods.
@@ -148,6 +150,7 @@ pub struct Worker {
     measuring: Option<AbortOnDropHandle<()>>,
     pub(super) answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
     key: u64,
+    ticket: Option<Ticket>,
     gating: gating::State,
     resources: resizing::State,
     nfs: volumes::nfs::Negotiations,
@@ -175,6 +178,7 @@ impl Worker {
             measuring: None,
             answers: mpsc::channel(ANSWERS),
             key: 0,
+            ticket: None,
             gating: gating::State::default(),
             resources: resizing::State::default(),
             nfs: volumes::nfs::Negotiations::default(),
@@ -237,6 +241,7 @@ impl Worker {
             if decision.stopped || decision.actions == [Action::CleanUp] {
                 self.release_cgroup();
             }
+            self.shared.throttle.admit(&mut decision.actions, &mut self.ticket, &self.wake);
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {
