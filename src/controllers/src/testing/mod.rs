@@ -457,7 +457,9 @@ impl Cluster {
         match result {
             Ok(()) => {
                 if let Some(pause) = again {
-                    running.delayed.entry(key).or_insert(running_for + pause);
+                    // As in the work queue, the earliest time counts.
+                    let when = running_for + pause;
+                    running.delayed.entry(key).and_modify(|it| *it = when.min(*it)).or_insert(when);
                 }
             }
             // What is refused now is refused in the next moment, too.
