@@ -27,7 +27,9 @@ pub const DATA: &str = "data";
 const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(45);
 const OPEN_TIMEOUT: Duration = Duration::from_mins(3);
+/// A backup without progress fails after so long. Between a Pod's commands, a database may be locked meanwhile.
 const STALL_MINUTES: u64 = 30;
+const STALL_MINUTES_BETWEEN_HOOKS: u64 = 5;
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 /// The exit code of a backup that lacks some files.
@@ -214,7 +216,8 @@ impl Restic {
                 unread.get_or_insert_with(|| shortened(&format!("{item}: {}", error["error"])));
             }
         };
-        let (code, summary) = tokio::try_join!(running.finish(&[0, INCOMPLETE], see), follow(stdout))?;
+        let (code, summary) =
+            tokio::try_join!(running.finish(&[0, INCOMPLETE], see), follow(stdout, label.consistency))?;
         let summary = self.note(summary, label, DATA)?;
         if code == INCOMPLETE && (unread.is_some() || !has_vanished) {
             let why = format!("a file cannot be read: {}", unread.unwrap_or_default());
@@ -232,7 +235,8 @@ impl Restic {
     ) -> Result<Summary, Error> {
         let mut command = self.backup_command(label, &["--stdin", &format!("--stdin-filename={file}")]);
         let (mut running, mut stdin, stdout) = Running::start(command.stdin(Stdio::piped()), RETRY_TIMEOUT)?;
-        let outcome = tokio::try_join!(running.finish(&[0], |_| ()), follow(stdout), feed(input, &mut stdin));
+        let outcome =
+            tokio::try_join!(running.finish(&[0], |_| ()), follow(stdout, label.consistency), feed(input, &mut stdin));
         // Before its input is closed, which it would take for the end of the file.
         running.kill().await;
         self.note(outcome?.1, label, file)
@@ -344,12 +348,13 @@ async fn feed(mut input: BoxStream<'_, Result<Bytes, String>>, stdin: &mut Optio
 }
 
 /// Reads the progress of a backup up to its summary.
-async fn follow(stdout: ChildStdout) -> Result<Option<Summary>, Error> {
+async fn follow(stdout: ChildStdout, consistency: Consistency) -> Result<Option<Summary>, Error> {
     let (mut lines, mut summary) = (BufReader::new(stdout), None);
-    let stall = || Instant::now() + Duration::from_mins(STALL_MINUTES);
+    let minutes = if consistency == Consistency::Hooks { STALL_MINUTES_BETWEEN_HOOKS } else { STALL_MINUTES };
+    let stall = || Instant::now() + Duration::from_mins(minutes);
     let (mut done, mut deadline) = (Value::Null, stall());
     while let Some(line) =
-        timeout_at(deadline, process::line(&mut lines)).await.map_err(|_| Error::Stalled(STALL_MINUTES))??
+        timeout_at(deadline, process::line(&mut lines)).await.map_err(|_| Error::Stalled(minutes))??
     {
         let Ok(message) = serde_json::from_str::<Value>(&line) else { continue };
         let progress = serde_json::json!([message["bytes_done"], message["files_done"]]);

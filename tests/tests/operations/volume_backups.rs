@@ -154,6 +154,8 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.power_off("h2");
     site.until("h1", &format!("{KUBECTL} get node h2 | grep NotReady")).await;
     site.refused("h1", "barque volume abandon --node h2", " min old").await;
+    site.sh("h1", &format!("{KUBECTL} delete node h2")).await.ok();
+    site.sh("h1", "barque cluster status | grep 'default/db is not on its node h2, which is deleted'").await.ok();
     site.sh("h1", "barque volume abandon --node h2 --restore --yes").await.ok();
     has_its_data(&site, "h1").await;
     site.until("h1", "barque cluster backup now").await;

@@ -70,12 +70,16 @@ fn all_of(requests: Vec<BoxFuture<'_, (String, Located)>>) -> BoxStream<'_, (Str
     futures::stream::iter(requests).buffer_unordered(CONCURRENT_NODES).boxed()
 }
 
-fn misplaced(volume: &Object, node: &str, found_on: Option<&str>) -> Finding {
+fn misplaced(volume: &Object, node: &str, is_deleted: bool, found_on: Option<&str>) -> Finding {
     let [namespace, claim] = ["namespace", "name"].map(|field| volume.text(&["spec", "claimRef", field]));
     let (place, remedy) = match found_on {
         Some(other) => {
             (format!(", but on {other}"), format!("run `barque volume move {claim} -n {namespace} --to {other}`"))
         }
+        None if is_deleted => (
+            ", which is deleted".to_owned(),
+            format!("let the machine join again, or see `barque volume abandon --node {node}`"),
+        ),
         None => (
             String::new(),
             "start the node that it was moved to, or mount its disk; see docs/applications/persistent-volumes.md"
@@ -89,22 +93,27 @@ fn misplaced(volume: &Object, node: &str, found_on: Option<&str>) -> Finding {
     )
 }
 
-/// The bound volumes whose ready nodes lack their data.
+/// The bound volumes whose nodes are deleted, or ready and without their data.
 pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> {
-    let mut volumes: BTreeMap<String, Vec<&Object>> = BTreeMap::new();
+    let (mut volumes, mut missing) = (BTreeMap::<String, Vec<&Object>>::new(), Vec::new());
     for volume in snapshot.list("persistentvolumes", None).map(|record| &**record.object()) {
         let is_settled =
             volume.text(&["status", "phase"]) == "Bound" && !volume.is_terminating() && Move::of(volume).is_none();
         // Its restore is a finding of its own.
         let is_settled = is_settled && !Restore::of(volume).is_some_and(|restore| restore.phase.holds_pods());
-        let is_up = |node: &&str| snapshot.find("nodes", "", node).is_some_and(|node| is_ready(node));
-        if let Some(node) = node_volumes::node(volume).filter(|node| is_settled && is_up(node)) {
-            volumes.entry(node.to_owned()).or_default().push(volume);
+        let Some(node) = node_volumes::node(volume).filter(|_| is_settled) else { continue };
+        match snapshot.find("nodes", "", node) {
+            Some(record) if is_ready(record) => volumes.entry(node.to_owned()).or_default().push(volume),
+            None if Restore::of(volume).is_none() => {
+                let absent = VolumeLocation { presence: Presence::Absent.into(), identity: String::new() };
+                missing.push((volume, node.to_owned(), absent));
+            }
+            _ => {}
         }
     }
     let names = |volumes: &[&Object]| volumes.iter().map(|it| it.name().to_owned()).collect::<Vec<_>>();
     let asked = volumes.iter().map(|(node, own)| (node.clone(), names(own))).collect();
-    let (mut missing, mut silent) = (Vec::new(), Vec::new());
+    let mut silent = Vec::new();
     for (node, located) in ask_all(nodes, asked).await {
         match located {
             Err(error) if error.reason == Reason::NotImplemented => {}
@@ -141,7 +150,8 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> 
                 location.is_some_and(|it| has_arrived(source, it.presence(), None))
             };
             let other = everywhere.iter().find(|(_, located)| has_it(located));
-            found.push(misplaced(volume, node, other.map(|(name, _)| name.as_str())));
+            let is_deleted = snapshot.find("nodes", "", node).is_none();
+            found.push(misplaced(volume, node, is_deleted, other.map(|(name, _)| name.as_str())));
         }
     }
     found
