@@ -34,6 +34,8 @@ struct Service {
     image: Option<Image>,
     /// The volumes that have a claim, for when nothing else is known.
     claimed: Vec<String>,
+    /// The volumes that its previous image declares, and the new one does not.
+    dropped: Vec<String>,
     /// Its workload lacks a [`DESCRIPTION`].
     is_of_earlier_release: bool,
     is_scaled: bool,
@@ -156,7 +158,9 @@ impl Images {
         image.volumes.dedup();
         image.volumes.truncate(MAX_VOLUMES);
         for name in &inspection.services {
-            self.services.entry(name.clone()).or_default().image = Some(image.clone());
+            let service = self.services.entry(name.clone()).or_default();
+            let previous = service.image.replace(image.clone()).into_iter().flat_map(|it| it.volumes);
+            service.dropped = previous.filter(|path| !image.volumes.contains(path)).collect();
         }
     }
 
@@ -196,6 +200,11 @@ impl Images {
                 && !SCRATCH.iter().any(|scratch| Path::new(path).starts_with(scratch))
         };
         paths.into_iter().flatten().map(String::as_str).filter(may_hold_data)
+    }
+
+    /// The paths whose claims the service's new image leaves unused.
+    pub(crate) fn dropped(&self, service: &str) -> impl Iterator<Item = &String> {
+        self.service(service).into_iter().flat_map(|it| it.dropped.iter().filter(|path| it.claimed.contains(path)))
     }
 
     /// Whether a restart of the service might lose data that nothing is known of.

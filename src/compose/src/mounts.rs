@@ -99,6 +99,13 @@ fn of_image<'a>(project: &Project<'a>, name: &str, service: &Node<'a>) -> Result
         }
         return Ok(Vec::new());
     }
+    for path in project.images.dropped(name) {
+        service.get("image").warn(format!(
+            "it has no VOLUME {path}, unlike the previous one. That data stays in the claim {:?}, \
+             which is mounted only if the service's `volumes` have {path}",
+            anonymous_name(name, path)
+        ));
+    }
     let tmpfs = service.get("tmpfs").texts()?;
     let is_tmpfs = |path: &str| tmpfs.iter().any(|it| it.split(':').next().map(Path::new) == Some(Path::new(path)));
     let mount = |target: &'a str| Mount {

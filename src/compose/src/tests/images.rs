@@ -142,6 +142,19 @@ fn a_volume_that_only_the_new_image_declares_has_no_data_to_move() {
 }
 
 #[test]
+fn a_volume_that_the_new_image_lacks_gets_a_warning_and_can_be_kept() {
+    for (keys, mounted) in [("", vec!["/new"]), ("volumes: [/data]", vec!["/data", "/new"])] {
+        let mut cluster = Cluster::running(&web(""), &database());
+        let updated = cluster.apply(&web(keys).replace("image: i", "image: j"), &json!({"volumes": ["/new"]}));
+        let mut paths = mounts(&updated);
+        paths.sort_unstable();
+        assert_eq!((paths, updated.warned()), (mounted, vec!["image"]));
+        let claim = crate::mounts::anonymous_name("web", "/data");
+        assert_eq!(updated.template().to_string().contains(&claim), !keys.is_empty());
+    }
+}
+
+#[test]
 fn the_files_healthcheck_overrides_the_images_key_by_key() {
     let declared = json!({"healthcheck": {"command": ["check", "$(x)"], "intervalSeconds": 5, "retries": 7}});
     let probe = |command: Value, period: u64| json!({"exec": {"command": command}, "periodSeconds": period, "timeoutSeconds": 30, "failureThreshold": 7});

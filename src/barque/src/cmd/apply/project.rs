@@ -100,6 +100,12 @@ impl Project {
     pub async fn convert_for(&mut self, remote: Option<&Remote>, dry_run: bool) -> Result<Conversion, ApplyError> {
         let (mut options, mut images) = (self.options.clone(), Images::default());
         if let Some(remote) = remote {
+            let (own, of_context) = (&self.draft.converted.namespace, remote.namespace());
+            if self.input.namespace.is_none() && of_context != "default" && of_context != own {
+                errln!(
+                    "Note: the project goes to the namespace {own}. For that of your kubeconfig, pass -n {of_context}."
+                );
+            }
             images = self.images(remote, dry_run).await?;
             let draft = convert_with_images(&self.input, &self.directory, &options, &images)?;
             options.existing = existing::read(remote, &draft).await?;

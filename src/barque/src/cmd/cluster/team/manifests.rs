@@ -68,8 +68,11 @@ impl<'a> Team<'a> {
 
     pub fn summary(&self) -> String {
         let Self { name, hosts, cpu, memory, storage, pod_security, .. } = self;
+        let quota = self.quota();
+        let balancers = quota["services.loadbalancers"].as_str().unwrap_or("?");
         format!(
-            "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, Pod Security {pod_security}, hosts: {}",
+            "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, {balancers} load balancers, \
+             Pod Security {pod_security}, hosts: {}",
             if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
         )
     }
