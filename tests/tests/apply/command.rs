@@ -54,8 +54,9 @@ pub async fn compose(cluster: &Cluster) {
     let stateless = "{name: blog, services: {web: {image: i, ports: ['8080:80']}}}";
     let printed = run(cluster, "-f - -o yaml", stateless).await.ok();
     assert_eq!(find(&cluster.client(), "blog").await, None);
-    assert_eq!(run(cluster, "-f -", &printed).await.ok().matches(" created").count(), 4);
-    assert_eq!(run(cluster, "-f -", stateless).await.ok().matches(" unchanged").count(), 4);
+    assert_eq!(run(cluster, "-f -", &printed).await.ok().matches(" created").count(), 5);
+    let again = run(cluster, "-f -", stateless).await.ok();
+    assert_eq!(again.matches(" unchanged").count(), 5, "{again}");
 
     // A volume changes the update strategy, and a port the Services.
     let stateful = "{name: blog, services: {web: {image: i, ports: ['8081:81'], volumes: ['v:/v']}}, volumes: {v: {}}}";

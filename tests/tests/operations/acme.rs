@@ -198,7 +198,7 @@ async fn challenges_follow_cnames_hide_no_wildcard_and_leave_nothing() {
         .await;
     };
 
-    restart(600).await;
+    restart(180).await;
     for (name, host) in [("deleted", "a.b.apps"), ("resumed", "c.mail")] {
         user.create_ingress("default", name, &format!("{host}.example.test"), "dns-01").await;
         has(&format!("_acme-challenge.{host}"), "TXT", 1).await;
