@@ -52,11 +52,13 @@ async fn failed_release(
     )
     .await;
     meanwhile.await;
-    // The rollout's own deadline ends the watch.
-    let path = format!("/apis/apps/v1/namespaces/default/deployments/{user}");
-    let patch = json!({"spec": {"progressDeadlineSeconds": 1}});
-    let _ = cluster.client().patch(&path, "application/merge-patch+json", &patch).await.unwrap().expect(200);
+    // Its status says so, because an edit of the spec would leave the revision unchecked.
+    let status = format!("/apis/apps/v1/namespaces/default/deployments/{user}/status");
+    let timed_out = json!({"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded", "lastUpdateTime": "2100-01-01T00:00:00Z"});
+    let patch = json!({"status": {"conditions": [timed_out]}});
     eventually("the revision ends, and is audited", || async {
+        // The rollback deletes the Deployment.
+        let _ = cluster.client().patch(&status, "merge", &patch).await.map_err(|error| error.to_string())?;
         let path = format!("/barque/v1/releases/default/{user}?revision=2");
         let revision = cluster.client().get(&path).await.map_err(|error| error.to_string())?.json();
         let log = std::fs::read_to_string(cluster.masters()[0].data_dir.join("audit.log")).unwrap_or_default();
@@ -81,8 +83,10 @@ async fn a_rollback_is_a_request(cluster: &Cluster) {
     let roles = format!("{RBAC}/clusterroles");
     let rule = json!({"apiGroups": [""], "resources": ["users"], "verbs": ["impersonate"]});
     send(&cluster.client(), Method::POST, &roles, &json!({"metadata": {"name": "deputy"}, "rules": [rule]})).await;
+    let binding = json!({"metadata": {"name": "boss"}, "roleRef": {"kind": "ClusterRole", "name": "edit"}, "subjects": [{"kind": "User", "name": "boss"}]});
+    send(&cluster.client(), Method::POST, &format!("{RBAC}/namespaces/default/rolebindings"), &binding).await;
     let dismiss = async { send(&cluster.client(), Method::DELETE, &format!("{roles}/deputy"), &json!({})).await };
-    let (revision, events) = failed_release(cluster, "deputy", Some("stays"), dismiss).await;
+    let (revision, events) = failed_release(cluster, "deputy", Some("boss"), dismiss).await;
     assert!(revision["message"].as_str().unwrap().contains("cannot impersonate"), "{revision}");
     assert_eq!(events, [json!([null, 403])]);
 
@@ -93,6 +97,7 @@ async fn a_rollback_is_a_request(cluster: &Cluster) {
     let _ = cluster.client().get("/api/v1/namespaces/default/configmaps/leaves").await.unwrap().expect(404);
 }
 
+#[expect(clippy::disallowed_methods, reason = "a certificate expires by the real clock")]
 async fn a_connection_ends_with_its_certificate(cluster: &Cluster) {
     let mut params = subject("brief", "system:masters", &[]);
     let end = Duration::from_secs((SystemTime::now() + LIFETIME).duration_since(UNIX_EPOCH).unwrap().as_secs());
@@ -122,7 +127,7 @@ async fn a_dry_run_shows_no_secret(cluster: &Cluster) {
         let path = format!("{secrets}/db?dryRun=All");
         let shown = [
             apply(client, "dryRun=All", std::slice::from_ref(&secret)).await.to_string(),
-            client.patch(&path, "application/merge-patch+json", &json!({})).await.unwrap().expect(200).text(),
+            client.patch(&path, "merge", &json!({})).await.unwrap().expect(200).text(),
             client.delete(&path).await.unwrap().text(),
         ];
         assert!(
@@ -131,7 +136,7 @@ async fn a_dry_run_shows_no_secret(cluster: &Cluster) {
         );
         let guess = json!([{"op": "test", "path": "/data/password", "value": "aHVudGVyMg=="}]);
         let status = if sees { 200 } else { 403 };
-        let _ = client.patch(&path, "application/json-patch+json", &guess).await.unwrap().expect(status);
+        let _ = client.patch(&path, "json", &guess).await.unwrap().expect(status);
         let _ = client.delete(&format!("{secrets}?dryRun=All")).await.unwrap().expect(status);
     }
 }

@@ -121,8 +121,9 @@ async fn a_team_has_only_its_own(cluster: &Cluster, shop: &Client) {
     let node =
         json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "InternalIP", "address": "10.9.9.9"}]}});
     send(&cluster.client(), Method::POST, "/api/v1/nodes", &node).await;
-    let api_port = cluster.client().address().rsplit(':').next().unwrap().parse().unwrap();
-    expect(&cluster.client(), services, &ports(api_port), "is reserved for the masters").await;
+    let master = cluster.client_of(&cluster.masters()[0]);
+    let api_port = master.address().rsplit(':').next().unwrap().parse().unwrap();
+    expect(&master, services, &ports(api_port), "is reserved for the masters").await;
 }
 
 /// Each of two namespaces asks another master for the same names.
@@ -148,7 +149,7 @@ async fn settings_that_are_not_named_stay(cluster: &Cluster) {
     let (admin, path) = (cluster.client(), |resource: &str| format!("/api/v1/namespaces/shop/{resource}/team"));
     let limits = json!({"limits": [{"type": "Container", "default": {"memory": "2Gi"}}]});
     for (resource, spec) in [("resourcequotas", json!({"hard": {"count/pods": "7"}})), ("limitranges", limits)] {
-        let patched = admin.patch(&path(resource), "application/merge-patch+json", &json!({"spec": spec})).await;
+        let patched = admin.patch(&path(resource), "merge", &json!({"spec": spec})).await;
         let _ = patched.unwrap().expect(200);
     }
     barque(cluster, "team create shop --existing --cpu 8").await.unwrap();

@@ -122,7 +122,11 @@ async fn ask(admin: &Client, user: &str, method: &Method, path: &str, body: &Val
 async fn walk(admin: &Client, role: &str, routes: &[(Method, String, String)], own: &Value) {
     let (in_team, everywhere) = (format!("{role}@team"), format!("{role}@all"));
     for (method, path, right) in routes {
-        let body = if path.contains("/apply") { secret_list() } else { json!({}) };
+        let body = match path {
+            _ if path.contains("/apply") => secret_list(),
+            _ if path.ends_with("/restore") => json!({"backup": "x"}),
+            _ => json!({}),
+        };
         let is_of_namespace = path.contains("other");
         if is_of_namespace {
             let response = ask(admin, &in_team, method, path, &body).await;
