@@ -227,7 +227,12 @@ impl Site {
     pub fn erase_and_boot(&self, host: &'static str, label: &str) -> Harness<()> {
         let _ = fs::rename(self.file(host, "var/log/journal"), self.dir().join(format!("journal-before-{label}")));
         fs::remove_dir_all(self.file(host, ""))?;
-        self.power_on(host)
+        self.power_on(host)?;
+        // There is no registry to pull it from.
+        if NODES.contains(&host) {
+            self.hosts.bed().host(host)?.load_images(&[barque_tests::docker::IMAGE])?;
+        }
+        Ok(())
     }
 
     pub fn set_installed(&self, host: &'static str, is_installed: bool) {
