@@ -9,6 +9,11 @@ file_bytes=107374 # 20,000 of them are 2 GiB
 export KUBECONFIG=$dir/kubeconfig PATH=$BARQUE_CLIENTS:$PATH
 export AWS_ACCESS_KEY_ID=bench AWS_SECRET_ACCESS_KEY=bench-secret RESTIC_PASSWORD=bench RESTIC_CACHE_DIR=$dir/cache
 
+# The default context is a proxy on the outer machine, which a test host does not reach.
+kubectl() {
+  command kubectl --context m1 "$@"
+}
+
 mkdir -p "$dir/s3/bench"
 "$BARQUE_CLIENTS/rclone/bin/rclone" serve s3 --config /dev/null --auth-key bench,bench-secret --addr 127.0.0.1:9000 "$dir/s3" >"$dir/s3.log" 2>&1 &
 server=$!
