@@ -47,6 +47,10 @@ export KUBERNETES ?= $(KUBERNETES_PREFIX)/bin
 # The etcd of `make bench`, 3.5.13 or newer: Debian trixie's, or a program of yours.
 ETCD_PREFIX := $(HOME)/.cache/barque/etcd-trixie
 ETCD ?= $(ETCD_PREFIX)/usr/bin/etcd
+# The Nomad of `make bench-peers`: conda-forge's, or a program of yours.
+NOMAD_VERSION := 1.11.3
+NOMAD_PREFIX := $(HOME)/.cache/barque/nomad-$(NOMAD_VERSION)
+NOMAD ?= $(NOMAD_PREFIX)/bin/nomad
 # What builds the manual: conda-forge's mdBook, or a program of yours.
 MDBOOK_VERSION := 0.5.2
 MDBOOK_PREFIX := $(HOME)/.cache/barque/mdbook-$(MDBOOK_VERSION)
@@ -66,7 +70,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -337,6 +341,13 @@ bench-network: packages ## Measure the Pod network against hand-made VXLAN and W
 	@$(call need,iperf3)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)
+
+bench-peers: packages ## Measure against Swarm and Nomad on three test hosts, as root (ARGS="--systems barque --rounds 1")
+	@command -v $(NOMAD) >/dev/null || { command -v micromamba >/dev/null || \
+	  { echo "please install micromamba, or name Nomad: NOMAD=PROGRAM"; exit 1; }; \
+	  micromamba create -q -y -p $(NOMAD_PREFIX) -c conda-forge nomad=$(NOMAD_VERSION); }
+	$(call compile,--bin barque --bin barque-bench)
+	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_FETCH=1 NOMAD=$(NOMAD) $(BENCH) peers $(ARGS)
 
 bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
 	$(call compile,--bin barque --bin barque-bench)

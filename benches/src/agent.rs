@@ -1,8 +1,9 @@
 //! One agent on a test host: a Pod's start beside the bare Docker calls, the cost of
 //! quiet Pods, and what remains after many Pods have come and gone.
 
+mod burst;
+
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
@@ -10,18 +11,17 @@ use barque_tests::wait::{DEADLINE, eventually};
 use barque_tests::{Client, docker, process};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
 use crate::measure::median;
+use crate::plain_http::Server;
 use crate::report::Report;
 
 const HOST: &str = "h1";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const COMMAND: [&str; 3] = ["sh", "-c", "trap exit TERM; sleep 86400 & wait"];
 /// All signals are measured as on a real node, but the machine's disk evicts nothing.
-const CONFIG: &str = "eviction: {hard: {nodefs.available: 1, imagefs.available: 1}}";
+pub const CONFIG: &str = "eviction: {hard: {nodefs.available: 1, imagefs.available: 1}}";
 /// Rest before a start is timed.
 const REST: Duration = Duration::from_millis(500);
 /// Time for periodic clean-ups to run, and for idle threads and connections to end.
@@ -53,21 +53,24 @@ pub struct Arguments {
     /// Pods that come and go.
     #[arg(long, default_value_t = 2_000)]
     churn: usize,
-    /// Pods that start or stop at the same time.
+    /// Pods that are created all at once, and then deleted all at once.
+    #[arg(long, default_value_t = 100)]
+    burst: usize,
+    /// Pods that start or stop at the same time, except in the burst.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
     parallel: u8,
 }
 
 pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), String> {
     let parallel = usize::from(arguments.parallel);
-    let agent_config = Some(format!("{CONFIG}\nmaxPods: {}", arguments.pods.max(parallel)));
+    let agent_config = Some(format!("{CONFIG}\nmaxPods: {}", arguments.pods.max(parallel).max(arguments.burst + 1)));
     let plan = Plan { agent_config, ..Plan::new(&[Role::MasterAndNode]) };
     let hosts = Hosts::launch(plan).await.ok_or("test hosts cannot run here")?;
     eventually("the namespace takes Pods", || hosts.get("/api/v1/namespaces/default/serviceaccounts/default")).await;
     let node = Node {
         client: hosts.client(HOST),
         pid: hosts.pid(HOST, Daemon::Agent).ok_or("the agent has exited")?,
-        socket: hosts.bed().host(HOST).map_err(|error| error.to_string())?.docker_socket(),
+        engine: Server::Unix(hosts.bed().host(HOST).map_err(|error| error.to_string())?.docker_socket()),
         parallel,
         hosts,
     };
@@ -80,6 +83,9 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     if arguments.churn > 0 {
         node.churn(arguments.churn, report).await;
     }
+    if arguments.burst > 0 {
+        node.burst(arguments.burst, report).await?;
+    }
     if arguments.pods > 0 {
         node.quiet(arguments.pods, arguments.seconds, report).await;
     }
@@ -90,7 +96,7 @@ struct Node {
     hosts: Hosts,
     client: Client,
     pid: u32,
-    socket: PathBuf,
+    engine: Server,
     parallel: usize,
 }
 
@@ -145,11 +151,9 @@ impl Node {
 
     /// Returns the time from the request until a watch shows the Pod running.
     async fn start(&self, name: &str) -> Duration {
-        let containers = json!([{"name": "main", "image": docker::IMAGE, "command": COMMAND}]);
-        let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": HOST, "containers": containers}});
         let mut watch = self.client.watch(&watch_path(name)).await.expect("a watch");
         let start = Instant::now();
-        let _ = self.client.post(PODS, &pod).await.expect("a response").expect(201);
+        let _ = self.client.post(PODS, &pod(name)).await.expect("a response").expect(201);
         watch.until(DEADLINE, |event| event.object["status"]["phase"] == "Running").await;
         start.elapsed()
     }
@@ -200,16 +204,8 @@ impl Node {
         elapsed
     }
 
-    /// One request to the engine, without the start-up time of its command-line client.
     async fn docker(&self, call: &str, body: Option<Value>) -> Value {
-        let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
-        let mut stream = UnixStream::connect(&self.socket).await.expect("the engine listens");
-        stream.write_all(format!("{call} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).await.expect("a request");
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.expect("a response");
-        assert!(response.starts_with("HTTP/1.0 2"), "{call}: {response}");
-        response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default()
+        self.engine.call(call, body).await.expect("the engine responds")
     }
 
     async fn footprint(&self) -> BTreeMap<&'static str, u64> {
@@ -243,6 +239,11 @@ impl Node {
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         fields.skip(11).take(4).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
     }
+}
+
+fn pod(name: &str) -> Value {
+    let containers = json!([{"name": "main", "image": docker::IMAGE, "command": COMMAND}]);
+    json!({"metadata": {"name": name}, "spec": {"nodeName": HOST, "containers": containers}})
 }
 
 fn watch_path(name: &str) -> String {

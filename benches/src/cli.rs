@@ -58,6 +58,10 @@ enum Command {
     Network(crate::network::Arguments),
     /// One agent: Pod start time, the cost of quiet Pods, and leaks, on a test host (needs root).
     Node(crate::agent::Arguments),
+    /// Barque, Swarm and Nomad on three test hosts: starts, a rolling update, idle cost and a power cut (needs root).
+    Peers(crate::peers::Arguments),
+    /// The time to restore a lost cluster on a new test host (needs root).
+    Restore(crate::restore::Arguments),
     /// One measurement of `make bench` on running servers, over HTTP/2; prints JSON.
     Drive(crate::drive::Arguments),
     /// Whether a watcher that missed a steady stream of writes can resume on every master of a local Barque; prints JSON.
@@ -255,6 +259,8 @@ enum Command {
         #[arg(long, default_value_t = 1024)]
         bytes: usize,
     },
+    /// Resident memory of local masters after many objects were deleted, and after a restart.
+    Retained(crate::retained::Arguments),
     /// Puts into and gets from three etcd members, started for it.
     Etcd {
         #[command(flatten)]
@@ -378,6 +384,8 @@ pub async fn run(cli: Cli) -> Result<(), String> {
             report.line(&result.to_string());
             report.add("memory", json!(result));
         }
+        Command::Retained(arguments) => crate::retained::run(&arguments, &mut report).await?,
+        Command::Restore(arguments) => crate::restore::run(&arguments, &mut report).await?,
         Command::Etcd { load } => {
             let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
             let members = etcd::Members::start(directory.path()).await?;
@@ -401,6 +409,7 @@ pub async fn run(cli: Cli) -> Result<(), String> {
         Command::Node(arguments) => crate::agent::run(&arguments, &mut report).await?,
         // What could be measured is written down all the same.
         Command::Network(arguments) => crate::network::run(&arguments, &mut report).await?,
+        Command::Peers(arguments) => outcome = crate::peers::run(&arguments, &mut report).await,
         Command::Targets(plan) => outcome = crate::targets::run(&plan, &mut report).await,
     }
     if let Some(path) = cli.json {

@@ -2,6 +2,7 @@
 //! replaced, and until their namespace is gone. It says what each Pod has cost:
 //! writes, by what they did, and processor time of all masters.
 
+mod failover;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,9 @@ pub struct Size {
     /// make up the difference.
     #[arg(long, default_value_t = 50_000)]
     objects: u32,
+    /// Kill the leader when so many percent of the new Pods exist, measure the takeover, and end there.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=90))]
+    kill_leader_at: Option<u64>,
 }
 
 impl Size {
@@ -118,6 +122,14 @@ pub async fn run(size: Size, report: &mut Report) -> Result<(), String> {
     let mut watched = stage.watch(targets.pids().iter().copied().chain(agents).collect()).await?;
     let created = stage.create(&mut watched).await?;
     report.line(&created.to_string());
+    if let Some(percent) = size.kill_leader_at {
+        tokio::try_join!(stage.change_images(), watched.until_created(size.pods() * percent / 100))?;
+        drop(watched);
+        let failover = failover::run(&cluster, &stage.core).await?;
+        report.line(&failover.to_string());
+        report.add("scale", json!({"size": size, "parts": [created], "failover": failover}));
+        return Ok(());
+    }
     let replaced = stage.roll_out(&mut watched).await?;
     report.line(&replaced.to_string());
     let there = u32::try_from(size.pods()).unwrap_or(u32::MAX).saturating_add(size.deployments.saturating_mul(3));
@@ -179,8 +191,17 @@ impl Watched {
 
     /// Reads on until so many Deployments are as they should be.
     async fn until(&mut self, deployments: u32) -> Result<(), String> {
+        self.read_while(|tally| tally.settled() < deployments as usize).await
+    }
+
+    /// Reads on until this part has created so many Pods.
+    async fn until_created(&mut self, pods: u64) -> Result<(), String> {
+        self.read_while(|tally| tally.pods_created() < pods).await
+    }
+
+    async fn read_while(&mut self, condition: impl Fn(&Tally) -> bool) -> Result<(), String> {
         let mut heard = Instant::now();
-        while self.tally.settled() < deployments as usize {
+        while condition(&self.tally) {
             if self.step().await? {
                 heard = Instant::now();
             } else if heard.elapsed() > GIVE_UP {
@@ -345,10 +366,9 @@ impl Stage<'_> {
         self.part("Pods created", self.size.pods(), &before, watched.tally.end_part()).await
     }
 
-    async fn roll_out(&self, watched: &mut Watched) -> Result<Part, String> {
+    async fn change_images(&self) -> Result<(), String> {
         let path = format!("{}/deployments", self.apps());
-        let before = self.mark().await?;
-        let patches = self.each(move |client, number| {
+        self.each(move |client, number| {
             let path = format!("{path}/d-{number}");
             async move {
                 let container = json!({"name": "main", "image": "registry.example/app:2"});
@@ -357,8 +377,13 @@ impl Stage<'_> {
                 let response = response.map_err(|error| error.to_string())?;
                 if response.status == 200 { Ok(()) } else { Err(response.text()) }
             }
-        });
-        let ((), ()) = tokio::try_join!(patches, watched.until(self.size.deployments))?;
+        })
+        .await
+    }
+
+    async fn roll_out(&self, watched: &mut Watched) -> Result<Part, String> {
+        let before = self.mark().await?;
+        let ((), ()) = tokio::try_join!(self.change_images(), watched.until(self.size.deployments))?;
         self.part("Pods replaced", self.size.pods(), &before, watched.tally.end_part()).await
     }
 

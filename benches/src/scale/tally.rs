@@ -98,6 +98,11 @@ impl Tally {
         Ok(())
     }
 
+    /// Pods that were created in this part of the measurement.
+    pub fn pods_created(&self) -> u64 {
+        sum(&self.writes, "pods: created")
+    }
+
     fn pod(&mut self, change: &Change) -> String {
         let Change { kind, object } = change;
         let before = self.pods.get(&object.metadata.uid).copied().unwrap_or_default();
