@@ -8,7 +8,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_runtime::{Event, EventKind, Revision, Snapshot, View};
+use barque_runtime::{Event, EventKind, Key, Revision, Snapshot, View};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -51,7 +51,12 @@ impl Mirror {
         // The objects of an installed snapshot are all undecoded, changed or not.
         let seen = self.seen.filter(|(known, _)| *known == generation);
         match seen.and_then(|(_, after)| last_changes(view, &snapshot, after)) {
-            Some(changes) => self.unread.extend(changes),
+            Some(changes) => {
+                // Otherwise a mirror that lags keeps every version that it has not read, without a bound.
+                let superseded: HashSet<_> = changes.iter().map(|event| identity(event)).collect();
+                self.unread.retain(|event| !superseded.contains(&identity(event)));
+                self.unread.extend(changes);
+            }
             None => {
                 *self.state = ClusterState::new(Arc::clone(self.state.profiles()));
                 let all = ClusterState::RESOURCES.into_iter().flat_map(|resource| snapshot.list(resource, None));
@@ -73,6 +78,11 @@ impl Mirror {
     }
 }
 
+/// Workloads are known by uid: the end of one counts also if another has its name now.
+fn identity(event: &Event) -> (&Key, &str) {
+    (event.record.key(), event.record.uid())
+}
+
 /// The last change of each object after a revision and up to a snapshot; `None` when
 /// the history no longer reaches back.
 fn last_changes(view: &View, snapshot: &Snapshot, after: Revision) -> Option<Vec<Arc<Event>>> {
@@ -81,8 +91,7 @@ fn last_changes(view: &View, snapshot: &Snapshot, after: Revision) -> Option<Vec
         let (events, _) = view.changes(resource, after, usize::MAX).ok()?;
         let (first, mut met) = (last.len(), HashSet::new());
         for event in events.iter().rev().filter(|event| event.revision() <= snapshot.revision()) {
-            // Workloads are known by uid: the end of one counts also if another has its name now.
-            if met.insert((&event.record.key().object, event.record.uid())) {
+            if met.insert(identity(event)) {
                 last.push(Arc::clone(event));
             }
         }
@@ -124,7 +133,7 @@ pub async fn keep_up(kept: &Mutex<Option<Mirror>>, view: &View, profiles: &Arc<P
 #[cfg(test)]
 mod tests {
     use barque_api::Object;
-    use barque_store::{Draft, Key, Limits, Op, Replica, RequestId, Term, Txn};
+    use barque_store::{Draft, Limits, Op, Replica, RequestId, Term, Txn};
     use serde_json::json;
 
     use super::*;
@@ -179,6 +188,19 @@ mod tests {
         assert_eq!(unread, [(EventKind::Modified, "c"), (EventKind::Deleted, "b"), (EventKind::Added, "b2")]);
         write(&mut replica, [put("d", "d", "n")]);
         assert_eq!(placed(mirror, &replica), ["a on n", "b2 on m", "c on m", "d on n"]);
+    }
+
+    #[test]
+    fn a_mirror_that_lags_keeps_one_change_of_each_object() {
+        let mut replica = Replica::new(Limits::default());
+        let mut mirror = mirror_of(&mut replica);
+        for change in [put("c", "c", ""), put("c", "c", "m"), put("d", "d", "m"), Op::Delete(key("d"))] {
+            write(&mut replica, [change]);
+            mirror.look(replica.view());
+        }
+        let unread: Vec<_> = mirror.unread.iter().map(|event| (event.kind, event.record.uid())).collect();
+        assert_eq!(unread, [(EventKind::Modified, "c"), (EventKind::Deleted, "d")]);
+        assert_eq!(placed(mirror, &replica), ["a on n", "b on n", "c on m"]);
     }
 
     #[test]
