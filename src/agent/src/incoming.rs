@@ -12,7 +12,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::io::AsyncBufReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -86,7 +86,11 @@ pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<TlsStr
             };
             let (ready, tls) = (ready.clone(), tls.clone());
             tokio::spawn(async move {
-                let _slot = slot;
+                let (_slot, deadline) = (slot, Instant::now() + HANDSHAKE_TIMEOUT);
+                // Most connections are the masters' probes, which send nothing and are not worth a key's parsing.
+                if !matches!(timeout_at(deadline, tcp.peek(&mut [0])).await, Ok(Ok(1..))) {
+                    return;
+                }
                 let config = match config(&tls) {
                     Ok(config) => config,
                     Err(error) => {
@@ -101,7 +105,7 @@ pub(crate) fn incoming(listener: TcpListener, tls: Tls) -> ReceiverStream<TlsStr
                     stream.fill_buf().await?;
                     io::Result::Ok(stream)
                 };
-                match timeout(HANDSHAKE_TIMEOUT, greeting).await {
+                match timeout_at(deadline, greeting).await {
                     Ok(Ok(stream)) => {
                         let _ = ready.send(stream).await;
                     }
@@ -119,7 +123,7 @@ mod tests {
     use rustls::ClientConfig;
     use rustls::pki_types::ServerName;
     use tokio::io::AsyncReadExt;
-    use tokio::time::Instant;
+    use tokio::time::timeout;
     use tokio_rustls::TlsConnector;
 
     use super::*;
