@@ -164,8 +164,8 @@ test-all: clients build ## Fetch all tools, and run what test, test-clusters and
 	cargo test $(WORKSPACE) --doc -q
 	$(call nextest)
 
-test-clusters: clients build ## Run the tests on clusters that `make test` leaves out
-	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)')
+test-clusters: clients build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
+	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
 
 test-simulation: build ## Run the scenarios, and a few seeds of the simulator
 	$(call nextest,-E 'package(barque-simulation)')

@@ -56,4 +56,4 @@ jobs:
       - name: Lint and test, as root for the test hosts
         run: >-
           sudo env "PATH=$PATH" "HOME=$HOME" "BARQUE_UPSTREAM=$RUNNER_TEMP/upstream"
-          DEBIAN_MIRROR=http://deb.debian.org/debian BARQUE_CI_MINUTES=90 .ci/run
+          DEBIAN_MIRROR=http://deb.debian.org/debian BARQUE_CI_MINUTES=110 .ci/run
