@@ -40,11 +40,6 @@ pub fn sandbox(
     let sysctls = security.and_then(|context| context.sysctls.as_ref());
     let mut options = Context::of(spec, &Container::default()).labels();
     options.push("no-new-privileges=true".to_owned());
-    // Compiling the engine's filter is a tenth of a sandbox's start. It matters only where a container sees the
-    // sandbox's process, and could escape its own filter by tracing that.
-    if spec.share_process_namespace != Some(true) && spec.host_pid != Some(true) {
-        options.push("seccomp=unconfined".to_owned());
-    }
     let host = HostConfig {
         runtime: runtime(desired),
         network_mode: Some(if desired.host_network() { "host".to_owned() } else { site.docker.network.clone() }),
@@ -156,17 +151,6 @@ mod tests {
             let host = sandbox(&site(), &pod, 0, at(0), &[]).expect("builds").host_config.expect("set");
             assert_eq!(host.runtime.as_deref(), runtime);
         }
-    }
-
-    #[test]
-    fn a_sandbox_that_containers_can_see_keeps_its_seccomp_filter() {
-        let is_filtered = |spec: Value| {
-            let host = sandbox(&site(), &desired(spec), 0, at(0), &[]).expect("builds").host_config.expect("set");
-            !host.security_opt.expect("set").iter().any(|option| option.starts_with("seccomp="))
-        };
-        assert!(is_filtered(json!({"shareProcessNamespace": true, "containers": []})));
-        assert!(is_filtered(json!({"hostPID": true, "containers": []})));
-        assert!(!is_filtered(json!({"containers": []})));
     }
 
     #[test]
