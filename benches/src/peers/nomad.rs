@@ -32,12 +32,13 @@ impl Nomad {
     fn config(&self, host: &str, data: &str) -> String {
         let address = self.hosts.ipv4(host);
         let peers = json!(HOSTS.map(|host| self.hosts.ipv4(host).to_string()));
-        let (rpc, server, driver) = match self.settings {
+        let (agent, server, driver) = match self.settings {
             Settings::Defaults => ("", "", ""),
             Settings::Tuned => (
                 // Otherwise requests wait up to 40 s on connections to a dead leader.
-                "rpc {\nkeep_alive_interval = \"1s\"\nconnection_write_timeout = \"2s\"\n}",
-                "min_heartbeat_ttl = \"2s\"\nheartbeat_grace = \"1s\"\nfailover_heartbeat_ttl = \"5s\"",
+                "rpc {\nkeep_alive_interval = \"1s\"\nconnection_write_timeout = \"2s\"\n}\n\
+                 telemetry { collection_interval = \"10s\" }",
+                "failover_heartbeat_ttl = \"5s\"",
                 // Two processes for each task collect its logs, which Docker keeps anyway.
                 "disable_log_collection = true",
             ),
@@ -47,7 +48,7 @@ impl Nomad {
             data_dir = "{data}"
             bind_addr = "{address}"
             disable_update_check = true
-            {rpc}
+            {agent}
             consul {{
               auto_advertise = false
               server_auto_join = false
@@ -162,6 +163,14 @@ impl System for Nomad {
 
     async fn deploy(&self, workload: &Workload) -> Result<(), String> {
         self.api("h1").call("POST /v1/jobs", Some(self.job(workload))).await.map(drop)
+    }
+
+    async fn await_deployed(&self, workload: &Workload) -> Result<(), String> {
+        wait_for(DEADLINE, || async {
+            let deployment = self.api("h1").call(&format!("GET /v1/job/{}/deployment", workload.name), None).await?;
+            if deployment["Status"] == "successful" { Ok(()) } else { Err(deployment.to_string()) }
+        })
+        .await
     }
 
     async fn remove(&self, workload: &Workload) -> Result<(), String> {

@@ -146,6 +146,7 @@ impl<S: System> Round<S> {
         self.prepare(&client).await?;
         let served = self.notes.until(Instant::now(), SETUP_LIMIT, |notes| notes.requests().ok >= 60).await;
         served.ok_or("the client does not reach the service")?;
+        self.system.await_deployed(&old).await?;
 
         let (before, start) = (self.notes.requests(), Instant::now());
         self.system.deploy(&new).await?;

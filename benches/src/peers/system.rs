@@ -55,7 +55,7 @@ impl Workload {
                 "while :; do {{ timeout 1 wget -qO- http://{web}/ 2>/dev/null || echo failed; }} >>/notes/{requests} & usleep 50000; done"
             ),
         };
-        ["sh".to_owned(), "-c".to_owned(), format!("trap 'rm {note}; exit' TERM; : >{note}; {program}")]
+        ["sh".to_owned(), "-c".to_owned(), format!("trap 'rm {note}' EXIT; trap exit TERM; : >{note}; {program}")]
     }
 }
 
@@ -71,6 +71,11 @@ pub trait System: Sized {
 
     /// Requests a workload, or a later version of it. Its containers mount [`notes::DIRECTORY`] at `/notes`.
     async fn deploy(&self, workload: &Workload) -> Result<(), String>;
+
+    /// Waits out a probation of running containers, which an update would cut short.
+    async fn await_deployed(&self, _: &Workload) -> Result<(), String> {
+        Ok(())
+    }
 
     async fn remove(&self, workload: &Workload) -> Result<(), String>;
 
