@@ -41,7 +41,9 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         hosts.bed().power_off("h1").map_err(|error| error.to_string())?;
 
         let (start, identity) = (Instant::now(), format!("--name h2 --address {}", hosts.ipv4("h2")));
-        hosts.sh("h2", &format!("{shared}; {barque} init --restore backup --recovery-key key {identity}")).await.ok();
+        // The harness disables the ingress add-on by this variable, but a restore takes add-ons from the backup.
+        let restore = format!("unset BARQUE_DISABLE; {barque} init --restore backup --recovery-key key {identity}");
+        hosts.sh("h2", &format!("{shared}; {restore}")).await.ok();
         hosts.start("h2", Daemon::Master);
         let last = format!("{CONFIG_MAPS}/object-{}", arguments.objects - 1);
         eventually("the last object is served", || hosts.get(&last)).await;
