@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::measure::median;
 use crate::plain_http::Server;
 use crate::report::Report;
+use crate::work::Stat;
 
 const HOST: &str = "h1";
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -235,9 +236,7 @@ impl Node {
 
     /// User and system time of the agent, and of the programs that it has run.
     fn cpu_ticks(&self) -> u64 {
-        let stat = self.proc("stat");
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        fields.skip(11).take(4).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
+        Stat::parse(&self.proc("stat")).expect("the kernel's format").ticks_with_children
     }
 }
 

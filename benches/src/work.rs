@@ -32,6 +32,27 @@ pub struct Cost {
     pub switches: f64,
 }
 
+/// The `stat` file of a process or thread in `/proc`; see proc_pid_stat(5).
+#[derive(Debug, PartialEq, Eq)]
+pub struct Stat {
+    pub name: String,
+    pub parent: u32,
+    /// User and system time, in hundredths of a second.
+    ticks: u64,
+    /// The same, with those of the children that it has waited for.
+    pub ticks_with_children: u64,
+}
+
+impl Stat {
+    pub fn parse(stat: &str) -> Option<Self> {
+        // The name is in parentheses, and may contain any character.
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+        let number = |index: usize| fields.split_whitespace().nth(index)?.parse::<u64>().ok();
+        let (parent, ticks) = (u32::try_from(number(1)?).ok()?, number(11)? + number(12)?);
+        Some(Self { name: name.to_owned(), parent, ticks, ticks_with_children: ticks + number(13)? + number(14)? })
+    }
+}
+
 impl Usage {
     /// Of these processes, as far as they live.
     pub fn of(pids: &[u32]) -> Self {
@@ -40,9 +61,10 @@ impl Usage {
             let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             for task in tasks {
                 let read = |name: &str| std::fs::read_to_string(task.path().join(name)).unwrap_or_default();
-                if let Some((name, ticks)) = ticks(&read("stat")) {
-                    let used = threads.entry(name).or_default();
-                    used.ticks += ticks;
+                if let Some(stat) = Stat::parse(&read("stat")) {
+                    let name = stat.name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == ':');
+                    let used = threads.entry(name.to_owned()).or_default();
+                    used.ticks += stat.ticks;
                     used.switches += switches(&read("status"));
                 }
             }
@@ -73,19 +95,9 @@ pub fn cpu_seconds(pids: &[u32]) -> Result<f64, String> {
     for pid in pids {
         let stat =
             std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(|error| format!("process {pid}: {error}"))?;
-        total += ticks(&stat).ok_or_else(|| format!("process {pid} reports no CPU time"))?.1;
+        total += Stat::parse(&stat).ok_or_else(|| format!("process {pid} reports no CPU time"))?.ticks;
     }
     Ok((total * MICROS_PER_TICK) as f64 / 1e6)
-}
-
-/// Name and processor time of a thread.
-fn ticks(stat: &str) -> Option<(String, u64)> {
-    // The name stands in brackets and may hold anything.
-    let (head, rest) = stat.rsplit_once(") ")?;
-    let name = head.split_once('(')?.1;
-    let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == ':');
-    let mut fields = rest.split(' ').skip(11).map(|field| field.parse::<u64>().unwrap_or_default());
-    Some((name.to_owned(), fields.next()? + fields.next()?))
 }
 
 fn switches(status: &str) -> u64 {
@@ -98,9 +110,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_of_one_name_are_one() {
-        let stat = "7 (tokio (x) 3) S 1 2 3 4 5 6 7 8 9 10 40 2 0 0 20 0";
-        assert_eq!(ticks(stat), Some(("tokio (x) ".to_owned(), 42)));
+    fn a_name_may_have_spaces_and_parentheses() {
+        let stat = "77 (a) (b) S 5 77 77 0 -1 4194560 900 800 0 0 1 20 300 4000 20 0 9 0 1234";
+        let expected = Stat { name: "a) (b".to_owned(), parent: 5, ticks: 21, ticks_with_children: 4321 };
+        assert_eq!(Stat::parse(stat), Some(expected));
+    }
+
+    #[test]
+    fn usage_is_divided_among_requests() {
         assert_eq!(switches("a: 1\nvoluntary_ctxt_switches:\t5\nnonvoluntary_ctxt_switches:\t2\n"), 7);
         let usage = |ticks| Usage { threads: BTreeMap::from([("a".to_owned(), Used { ticks, switches: ticks })]) };
         let cost = usage(30).since(&usage(10), 100);

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::system::HOSTS;
+use crate::work::Stat;
 
 /// Of all processes with one name.
 #[derive(Debug, Default, Serialize)]
@@ -16,14 +17,6 @@ pub struct Usage {
     processes: usize,
     pub cpu_percent: f64,
     pub anonymous_mib: f64,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    name: String,
-    parent: u32,
-    /// Hundredths of a second, with those of the children that it has waited for.
-    ticks: u64,
 }
 
 /// By process name; Barque's have their subcommand added.
@@ -43,7 +36,8 @@ pub async fn measure(hosts: &Hosts, time: Duration) -> Result<BTreeMap<String, U
         };
         let usage = programs.entry(name).or_default();
         usage.processes += 1;
-        usage.cpu_percent += stat.ticks.saturating_sub(before.get(&pid).map_or(0, |it| it.ticks)) as f64 / seconds;
+        let earlier = before.get(&pid).map_or(0, |it| it.ticks_with_children);
+        usage.cpu_percent += stat.ticks_with_children.saturating_sub(earlier) as f64 / seconds;
         // A process that has ended has no memory.
         usage.anonymous_mib += read("status").and_then(|status| anonymous_kib(&status)).unwrap_or(0.0) / 1024.0;
     }
@@ -58,29 +52,10 @@ fn descendants(roots: &[u32]) -> Result<BTreeMap<u32, Stat>, String> {
     let entries = std::fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
     let read = |entry: std::fs::DirEntry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
-        Some((pid, parse(&std::fs::read_to_string(entry.path().join("stat")).ok()?)?))
+        Some((pid, Stat::parse(&std::fs::read_to_string(entry.path().join("stat")).ok()?)?))
     };
     let mut all: BTreeMap<u32, Stat> = entries.flatten().filter_map(read).collect();
     let parents: BTreeMap<u32, u32> = all.iter().map(|(pid, stat)| (*pid, stat.parent)).collect();
     all.retain(|pid, _| std::iter::successors(Some(pid), |pid| parents.get(pid)).any(|pid| roots.contains(pid)));
     Ok(all)
-}
-
-/// Reads `/proc/PID/stat`; see proc_pid_stat(5).
-fn parse(stat: &str) -> Option<Stat> {
-    let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_whitespace().collect();
-    let ticks = fields.get(11..15)?.iter().map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
-    Some(Stat { name: name.to_owned(), parent: fields.get(1)?.parse().ok()?, ticks })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_may_have_spaces_and_parentheses() {
-        let stat = "77 (a) (b) S 5 77 77 0 -1 4194560 900 800 0 0 1 20 300 4000 20 0 9 0 1234";
-        assert_eq!(parse(stat), Some(Stat { name: "a) (b".to_owned(), parent: 5, ticks: 4321 }));
-    }
 }
