@@ -4,10 +4,11 @@
 mod burst;
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
-use barque_tests::wait::{DEADLINE, eventually};
+use barque_tests::wait::{DEADLINE, eventually, wait_for};
 use barque_tests::{Client, docker, process};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
@@ -27,6 +28,8 @@ pub const CONFIG: &str = "eviction: {hard: {nodefs.available: 1, imagefs.availab
 const REST: Duration = Duration::from_millis(500);
 /// Time for periodic clean-ups to run, and for idle threads and connections to end.
 const SETTLE: Duration = Duration::from_secs(15);
+/// Time for many Pods to start or stop.
+const PODS_TIMEOUT: Duration = Duration::from_mins(10);
 /// What Pods may leave behind, and commands on the host that count it.
 const COUNTS: [(&str, &str); 8] = [
     ("mounts", "wc -l < /proc/self/mountinfo"),
@@ -238,6 +241,22 @@ impl Node {
     fn cpu_ticks(&self) -> u64 {
         Stat::parse(&self.proc("stat")).expect("the kernel's format").ticks_with_children
     }
+}
+
+/// Waits until the number of Pods that match a field selector is in `wanted`, with a `pause` before each list.
+pub async fn await_pods(
+    hosts: &Hosts,
+    selector: &str,
+    wanted: impl RangeBounds<usize>,
+    pause: Duration,
+) -> Result<(), String> {
+    wait_for(PODS_TIMEOUT, || async {
+        sleep(pause).await;
+        let list = hosts.get(&format!("{PODS}?fieldSelector={selector}")).await?;
+        let count = list["items"].as_array().ok_or("no list of Pods")?.len();
+        if wanted.contains(&count) { Ok(()) } else { Err(format!("{count} Pods match {selector:?}")) }
+    })
+    .await
 }
 
 fn pod(name: &str) -> Value {

@@ -1,11 +1,14 @@
 //! The loss of all machines: how long a new one takes to serve the backup's objects, and to run its Pods.
 
+use std::time::Duration;
+
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
 use barque_tests::{Client, docker, eventually};
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::agent::await_pods;
 use crate::report::Report;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -29,8 +32,12 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     for _ in 0..arguments.rounds {
         let hosts = Hosts::launch(Plan::new(&[Role::MasterAndNode, Role::Spare])).await;
         let hosts = hosts.ok_or("test hosts cannot run here")?;
+        let running_on = async |node: &str| {
+            let selector = format!("spec.nodeName={node},status.phase=Running");
+            await_pods(&hosts, &selector, usize::from(arguments.pods).., Duration::ZERO).await.expect("the Pods run");
+        };
         fill(&hosts.client("h1"), arguments).await?;
-        await_pods(&hosts, "h1", arguments.pods).await;
+        running_on("h1").await;
         let shared = format!("cd '{}'", hosts.bed().shared_dir().display());
         let program = barque_tests::process::barque();
         let barque = format!("'{}'", program.display());
@@ -52,7 +59,7 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         let token = format!("$({barque} cluster token create --role node {server})");
         hosts.sh("h2", &format!("{barque} join-node {token} {server} {identity}")).await.ok();
         hosts.start("h2", Daemon::Agent);
-        await_pods(&hosts, "h2", arguments.pods).await;
+        running_on("h2").await;
         let pods_seconds = start.elapsed().as_secs_f64();
 
         let Arguments { objects, pods, .. } = arguments;
@@ -80,13 +87,4 @@ async fn fill(client: &Client, arguments: &Arguments) -> Result<(), String> {
         .await?;
     let objects = (0..arguments.objects).map(|number| crate::kube::configmap(&format!("object-{number}"), 1024));
     futures::stream::iter(objects).map(Ok).try_for_each_concurrent(WRITERS, |object| create(CONFIG_MAPS, object)).await
-}
-
-async fn await_pods(hosts: &Hosts, node: &str, count: u8) {
-    let path = format!("/api/v1/namespaces/default/pods?fieldSelector=spec.nodeName={node},status.phase=Running");
-    eventually("the Pods run", || async {
-        let running = hosts.get(&path).await?["items"].as_array().map_or(0, Vec::len);
-        if running >= count.into() { Ok(()) } else { Err(format!("{running} run")) }
-    })
-    .await;
 }

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use barque_tests::wait::wait_for;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{HOST, Node, PODS, pod};
+use super::{HOST, Node, PODS, await_pods, pod};
 use crate::report::Report;
 
-const LIMIT: Duration = Duration::from_mins(10);
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
 /// What must be as before. The agent's memory and Docker's database may have grown.
 const COUNTED: [&str; 6] = ["mounts", "links", "containers", "volumes", "logFiles", "agentFiles"];
@@ -27,17 +25,17 @@ impl Node {
             for response in join_all((0..count).map(create)).await {
                 let _ = response.map_err(|error| error.to_string())?.expect(201);
             }
-            self.await_pods("status.phase=Running", (count / 4).max(1), usize::MAX).await?;
+            await_pods(&self.hosts, "status.phase=Running", (count / 4).max(1).., SAMPLE_PERIOD).await?;
             let deleted = Instant::now();
             self.delete("bystander").await;
             let stop = deleted.elapsed();
-            self.await_pods("status.phase=Running", count, count).await.map(|()| stop)
+            await_pods(&self.hosts, "status.phase=Running", count..=count, SAMPLE_PERIOD).await.map(|()| stop)
         };
         let (stop, start_seconds, start_runtimes) = self.observed(start).await;
         let stop_seconds = stop?.as_secs_f64();
         let remove = async {
             let _ = self.client.delete(PODS).await.map_err(|error| error.to_string())?.expect(200);
-            self.await_pods("", 0, 0).await
+            await_pods(&self.hosts, "", 0..=0, SAMPLE_PERIOD).await
         };
         let (removed, removal_seconds, removal_runtimes) = self.observed(remove).await;
         removed?;
@@ -62,16 +60,6 @@ impl Node {
         } else {
             Err(format!("the burst left {left:?} behind: {before:?}, then {after:?}"))
         }
-    }
-
-    async fn await_pods(&self, selector: &str, least: usize, most: usize) -> Result<(), String> {
-        wait_for(LIMIT, || async {
-            sleep(SAMPLE_PERIOD).await;
-            let list = self.hosts.get(&format!("{PODS}?fieldSelector={selector}")).await?;
-            let count = list["items"].as_array().ok_or("no list of Pods")?.len();
-            if (least..=most).contains(&count) { Ok(()) } else { Err(format!("{count} Pods match {selector:?}")) }
-        })
-        .await
     }
 
     /// The work's result, its seconds, and the most `runc` processes that were seen together.
