@@ -63,6 +63,13 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         let pods_seconds = start.elapsed().as_secs_f64();
 
         let Arguments { objects, pods, .. } = arguments;
+        let list = hosts.get(CONFIG_MAPS).await?;
+        let items = list["items"].as_array().ok_or("no list of ConfigMaps")?;
+        let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str());
+        let restored = names.filter(|name| name.starts_with("object-")).count();
+        if restored != *objects as usize {
+            return Err(format!("{restored} of {objects} objects were restored"));
+        }
         report.line(&format!(
             "restore        {objects} objects are served after {api_seconds:.1} s, {pods} Pods run after {pods_seconds:.1} s"
         ));
