@@ -182,6 +182,19 @@ pub async fn namespace(targets: &Targets) -> Result<String, String> {
     Ok(format!("/api/v1/namespaces/{name}/configmaps"))
 }
 
+/// Deletes the namespace at `path`, and waits until it is gone.
+pub async fn delete_namespace(client: &Client, path: &str, timeout: Duration) -> Result<(), String> {
+    let response = client.delete(path).await.map_err(|error| error.to_string())?;
+    if response.status != 200 {
+        return Err(response.text());
+    }
+    barque_tests::wait_for(timeout, || async {
+        let response = client.get(path).await.map_err(|error| error.to_string())?;
+        if response.status == 404 { Ok(()) } else { Err(response.text()) }
+    })
+    .await
+}
+
 /// Creates that many ConfigMaps `c-0`... as fast as it goes.
 pub async fn prepare(targets: &Targets, path: &str, count: usize, bytes: usize) -> Result<(), String> {
     create(targets, path, count, PREPARERS, move |name| configmap(name, bytes)).await

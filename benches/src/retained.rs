@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options, wait_for};
+use barque_tests::{Cluster, Options};
 use serde_json::json;
 
-use crate::kube::{Targets, namespace, prepare};
+use crate::kube::{Targets, delete_namespace, namespace, prepare};
 use crate::memory::{list, settled};
 use crate::report::Report;
 
@@ -38,13 +38,7 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     prepare(&Targets::of(&cluster), &path, arguments.objects, arguments.bytes).await?;
     read("stored").await;
 
-    let (client, namespace) = (cluster.client(), path.trim_end_matches("/configmaps"));
-    let _ = client.delete(namespace).await.map_err(|error| error.to_string())?.expect(200);
-    wait_for(DELETION_LIMIT, || async {
-        let response = client.get(namespace).await.map_err(|error| error.to_string())?;
-        if response.status == 404 { Ok(()) } else { Err(response.text()) }
-    })
-    .await?;
+    delete_namespace(&cluster.client(), path.trim_end_matches("/configmaps"), DELETION_LIMIT).await?;
     read("deleted").await;
 
     for master in cluster.masters() {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use crate::kube::{Targets, namespace, prepare};
+use crate::kube::{Targets, delete_namespace, namespace, prepare};
 use crate::report::Report;
 use crate::work::Usage;
 
@@ -392,14 +392,7 @@ impl Stage<'_> {
         watched.rest().await?;
         watched.tally.end_part();
         let before = self.mark().await?;
-        let response = self.client.delete(&self.core).await.map_err(|error| error.to_string())?;
-        if response.status != 200 {
-            return Err(response.text());
-        }
-        let gone = wait_for(GIVE_UP + Duration::from_millis(DELETION_MS * objects), || async {
-            let response = self.client.get(&self.core).await.map_err(|error| error.to_string())?;
-            if response.status == 404 { Ok(()) } else { Err(response.text()) }
-        });
+        let gone = delete_namespace(&self.client, &self.core, GIVE_UP + Duration::from_millis(DELETION_MS * objects));
         tokio::select! {
             result = gone => result?,
             reason = watched.failure() => return Err(reason),
