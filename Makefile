@@ -78,6 +78,13 @@ help: ## Show this list
 # Installs the Debian packages that are missing.
 need = sh tests/tools/packages.sh $(1)
 
+# Unless a program (1) exists, installs a package of conda-forge (2) into a prefix (3). (4) says how to name one's own.
+define conda
+@command -v $(1) >/dev/null || { command -v micromamba >/dev/null || \
+  { echo "please install micromamba, or name $(4)"; exit 1; }; \
+  micromamba create -q -y -p $(3) -c conda-forge $(2); }
+endef
+
 # All members of the workspace choose the features of what they share, so that
 # nothing is compiled twice for the binary and for tests.
 WORKSPACE = --locked --workspace --profile $(PROFILE)
@@ -118,9 +125,7 @@ cli-docs: build ## Regenerate docs/reference/cli.md from the help texts
 
 book: ## Build the manual as a website with search, and check its links (BOOK=dir)
 	@$(call need,python3)
-	@command -v $(MDBOOK) >/dev/null || { command -v micromamba >/dev/null || \
-	  { echo "please install micromamba, or name mdBook $(MDBOOK_VERSION): MDBOOK=PROGRAM"; exit 1; }; \
-	  micromamba create -q -y -p $(MDBOOK_PREFIX) -c conda-forge mdbook=$(MDBOOK_VERSION); }
+	$(call conda,$(MDBOOK),mdbook=$(MDBOOK_VERSION),$(MDBOOK_PREFIX),mdBook $(MDBOOK_VERSION): MDBOOK=PROGRAM)
 	@python3 -B tests/tools/book.py $(MDBOOK) "$(BOOK)"
 
 dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
@@ -232,9 +237,7 @@ commands: build ## Run Kubernetes' own tests of kubectl against a cluster withou
 	  --run 'python3 -B tests/tools/commands.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)"'
 
 kubernetes:
-	@[ -x $(KUBERNETES)/kube-apiserver ] || { command -v micromamba >/dev/null || \
-	  { echo "please install micromamba, or name a directory with Kubernetes' server programs: KUBERNETES=DIR"; exit 1; }; \
-	  micromamba create -q -y -p $(KUBERNETES_PREFIX) -c conda-forge kubernetes-server=$(KUBERNETES_VERSION); }
+	$(call conda,$(KUBERNETES)/kube-apiserver,kubernetes-server=$(KUBERNETES_VERSION),$(KUBERNETES_PREFIX),a directory with Kubernetes' server programs: KUBERNETES=DIR)
 	@$(call need,etcd-server openssl)
 
 etcd:
@@ -343,9 +346,7 @@ bench-network: packages ## Measure the Pod network against hand-made VXLAN and W
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)
 
 bench-peers: packages ## Measure against Swarm and Nomad on three test hosts, as root (ARGS="--systems barque --rounds 1")
-	@command -v $(NOMAD) >/dev/null || { command -v micromamba >/dev/null || \
-	  { echo "please install micromamba, or name Nomad: NOMAD=PROGRAM"; exit 1; }; \
-	  micromamba create -q -y -p $(NOMAD_PREFIX) -c conda-forge nomad=$(NOMAD_VERSION); }
+	$(call conda,$(NOMAD),nomad=$(NOMAD_VERSION),$(NOMAD_PREFIX),Nomad: NOMAD=PROGRAM)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_FETCH=1 NOMAD=$(NOMAD) $(BENCH) peers $(ARGS)
 
