@@ -348,7 +348,8 @@ bench-network: packages ## Measure the Pod network against hand-made VXLAN and W
 bench-peers: packages ## Measure against Swarm and Nomad on three test hosts, as root (ARGS="--systems barque --rounds 1")
 	$(call conda,$(NOMAD),nomad=$(NOMAD_VERSION),$(NOMAD_PREFIX),Nomad: NOMAD=PROGRAM)
 	$(call compile,--bin barque --bin barque-bench)
-	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_FETCH=1 NOMAD=$(NOMAD) $(BENCH) peers $(ARGS)
+	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_FETCH=1 NOMAD=$(NOMAD) \
+	  DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 $(BENCH) peers $(ARGS)
 
 bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
 	$(call compile,--bin barque --bin barque-bench)

@@ -1,8 +1,6 @@
 //! Swarm: a workload is a service. `web` and its client share an overlay network, and find each other by DNS: a
 //! virtual IP would need IPVS, which not every kernel has.
 
-use std::process::Command;
-
 use barque_tests::docker::IMAGE;
 use barque_tests::hosts::Hosts;
 use barque_tests::wait::{DEADLINE, wait_for};
@@ -13,6 +11,8 @@ use super::system::{HOSTS, PORT, Program, Settings, System, Workload};
 use super::{Arguments, notes};
 
 const NETWORK: &str = "web";
+/// The engines inherit this variable, and only Swarm reads it. Without it, each task first waits for a registry.
+const PREFER_OFFLINE: &str = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE";
 /// Durations are in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 
@@ -24,19 +24,6 @@ pub struct Swarm {
 impl Swarm {
     async fn call(&self, request: &str, body: Option<Value>) -> Result<Value, String> {
         engine(&self.hosts, "h1")?.call(request, body).await
-    }
-
-    /// Without this variable, each task first waits for a registry.
-    async fn restart_engine(&self, name: &str) -> Result<(), String> {
-        let stop = "pid=$(cat /run/docker.pid); kill $pid; while kill -0 $pid 2>/dev/null; do sleep 0.1; done";
-        self.hosts.sh(name, stop).await.ok();
-        let bed = self.hosts.bed();
-        let (host, disk) = bed.host(name).and_then(|host| Ok((host, bed.disk(name)?))).map_err(|it| it.to_string())?;
-        let mut dockerd = Command::new("dockerd");
-        dockerd.arg("--config-file").arg(disk.join("daemon.json")).env("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE", "1");
-        host.spawn(&dockerd, &disk.join("dockerd.log")).map_err(|error| error.to_string())?;
-        let engine = engine(&self.hosts, name)?;
-        wait_for(DEADLINE, || engine.call("GET /_ping", None)).await.map(drop)
     }
 
     async fn nodes(&self) -> Result<Vec<Value>, String> {
@@ -70,8 +57,10 @@ impl Swarm {
 
 impl System for Swarm {
     async fn launch(settings: Settings, _: &Arguments) -> Result<Self, String> {
+        if !std::env::var(PREFER_OFFLINE).is_ok_and(|value| value == "1") {
+            return Err(format!("set {PREFER_OFFLINE}=1, as `make bench-peers` does"));
+        }
         let swarm = Self { hosts: boot().await?, settings };
-        futures::future::try_join_all(HOSTS.map(|host| swarm.restart_engine(host))).await?;
         let (hosts, first) = (&swarm.hosts, swarm.hosts.ipv4("h1"));
         let tuning = if settings == Settings::Tuned { "--dispatcher-heartbeat 1s" } else { "" };
         hosts.sh("h1", &format!("docker swarm init --advertise-addr {first} {tuning}")).await.ok();
