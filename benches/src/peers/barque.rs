@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::system::{HOSTS, PORT, Program, Settings, System, Workload};
-use super::{Arguments, notes};
+use super::{Arguments, markers};
 
 const CORE: &str = "/api/v1/namespaces/default";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -52,7 +52,7 @@ impl System for Barque {
         let (name, labels) = (&workload.name, json!({"app": workload.name}));
         let mut container = json!({
             "name": "main", "image": IMAGE, "command": workload.command(&format!("web:{PORT}")),
-            "volumeMounts": [{"name": "notes", "mountPath": "/notes"}],
+            "volumeMounts": [{"name": "markers", "mountPath": "/markers"}],
         });
         if workload.program == Program::Web {
             container["readinessProbe"] = json!({"httpGet": {"port": PORT}, "periodSeconds": 1});
@@ -60,8 +60,7 @@ impl System for Barque {
             let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
             self.apply(&format!("{CORE}/services/{name}"), service).await?;
         }
-        let pod =
-            json!({"containers": [container], "volumes": [{"name": "notes", "hostPath": {"path": notes::DIRECTORY}}]});
+        let pod = json!({"containers": [container], "volumes": [{"name": "markers", "hostPath": {"path": markers::DIRECTORY}}]});
         let mut spec = json!({
             "replicas": workload.replicas, "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod},

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 
 use super::system::{HOSTS, Settings, System, Workload};
-use super::{Arguments, notes};
+use super::{Arguments, markers};
 use crate::plain_http::Server;
 
 pub struct Docker {
@@ -40,7 +40,7 @@ impl System for Docker {
 
     async fn deploy(&self, workload: &Workload) -> Result<(), String> {
         let run = |(host, name): (&'static str, String)| async move {
-            let config = json!({"Binds": [format!("{}:/notes", notes::DIRECTORY)], "AutoRemove": true});
+            let config = json!({"Binds": [format!("{}:/markers", markers::DIRECTORY)], "AutoRemove": true});
             let container = json!({"Image": IMAGE, "Cmd": workload.command(""), "HostConfig": config});
             let engine = engine(&self.hosts, host)?;
             engine.call(&format!("POST /containers/create?name={name}"), Some(container)).await?;

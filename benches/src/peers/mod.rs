@@ -2,8 +2,8 @@
 
 mod barque;
 mod docker;
+mod markers;
 mod nomad;
-mod notes;
 mod round;
 mod swarm;
 mod system;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::docker::boot;
 use super::system::{HOSTS, PORT, Program, Settings, System, Workload};
-use super::{Arguments, notes};
+use super::{Arguments, markers};
 use crate::plain_http::Server;
 
 const HTTP_PORT: u16 = 4646;
@@ -84,7 +84,7 @@ impl Nomad {
 
     fn job(&self, workload: &Workload) -> Value {
         let [command, arguments @ ..] = workload.command("$(shuf -n 1 /local/web)");
-        let volume = format!("{}:/notes", notes::DIRECTORY);
+        let volume = format!("{}:/markers", markers::DIRECTORY);
         let mut task = json!({
             "Name": "main", "Driver": "docker", "Resources": {"CPU": 10, "MemoryMB": 64},
             "Config": {"image": IMAGE, "command": command, "args": arguments, "volumes": [volume]},

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::Arguments;
-use super::notes::Notes;
+use super::markers::Markers;
 use super::system::{HOSTS, Program, Settings, System, Workload};
 use super::usage::{self, Usage};
 use crate::measure::median;
@@ -63,15 +63,15 @@ pub struct Sample {
 
 struct Round<S> {
     system: S,
-    notes: Notes,
+    markers: Markers,
     limit: Duration,
     sample: Sample,
 }
 
 pub async fn run<S: System>(settings: Settings, arguments: &Arguments) -> Result<Sample, String> {
     let system = S::launch(settings, arguments).await?;
-    let (notes, limit) = (Notes::create(system.hosts())?, Duration::from_secs(arguments.limit_seconds));
-    let mut round = Round { system, notes, limit, sample: Sample::default() };
+    let (markers, limit) = (Markers::create(system.hosts())?, Duration::from_secs(arguments.limit_seconds));
+    let mut round = Round { system, markers, limit, sample: Sample::default() };
     let wanted = |part| arguments.parts.contains(&part);
     // A host's first container pays for caches, and under Barque for the sandbox image.
     let warm_up = Workload::new("warm-up", HOSTS.len(), Program::Sleep);
@@ -108,7 +108,8 @@ impl<S: System> Round<S> {
 
     /// The time from the request until all containers run.
     async fn start(&self, workload: &Workload, limit: Duration) -> Result<Option<Duration>, String> {
-        let running = self.notes.until(Instant::now(), limit, |notes| notes.running(workload) >= workload.replicas);
+        let running =
+            self.markers.until(Instant::now(), limit, |markers| markers.running(workload) >= workload.replicas);
         Ok(tokio::try_join!(self.system.deploy(workload), async { Ok(running.await) })?.1)
     }
 
@@ -120,8 +121,8 @@ impl<S: System> Round<S> {
         for workload in workloads {
             self.system.remove(workload).await?;
         }
-        let stopped = |notes: &Notes| workloads.iter().all(|workload| notes.running(workload) == 0);
-        self.notes.until(Instant::now(), SETUP_LIMIT, stopped).await.ok_or("removed containers did not stop")?;
+        let stopped = |markers: &Markers| workloads.iter().all(|workload| markers.running(workload) == 0);
+        self.markers.until(Instant::now(), SETUP_LIMIT, stopped).await.ok_or("removed containers did not stop")?;
         sleep(5 * REST).await;
         Ok(())
     }
@@ -144,18 +145,18 @@ impl<S: System> Round<S> {
         let new = Workload { version: 2, ..old.clone() };
         self.prepare(&old).await?;
         self.prepare(&client).await?;
-        let served = self.notes.until(Instant::now(), SETUP_LIMIT, |notes| notes.requests().ok >= 60).await;
+        let served = self.markers.until(Instant::now(), SETUP_LIMIT, |markers| markers.requests().ok >= 60).await;
         served.ok_or("the client does not reach the service")?;
         self.system.await_deployed(&old).await?;
 
-        let (before, start) = (self.notes.requests(), Instant::now());
+        let (before, start) = (self.markers.requests(), Instant::now());
         self.system.deploy(&new).await?;
-        let replaced = |notes: &Notes| notes.running(&new) >= new.replicas && notes.running(&old) == 0;
-        let time = self.notes.until(start, self.limit, replaced).await;
+        let replaced = |markers: &Markers| markers.running(&new) >= new.replicas && markers.running(&old) == 0;
+        let time = self.markers.until(start, self.limit, replaced).await;
         self.record(Figure::UpdateSeconds, time);
         // Requests to the last old container time out later.
         sleep(2 * REST).await;
-        let after = self.notes.requests();
+        let after = self.markers.requests();
         let (ok, failed) = (after.ok - before.ok, after.failed - before.failed);
         self.sample.figures.insert(Figure::UpdateRequests, (ok + failed) as f64);
         self.sample.figures.insert(Figure::UpdateFailedRequests, failed as f64);
@@ -174,8 +175,8 @@ impl<S: System> Round<S> {
     /// the kernel's clean-up of the host does not compete with their election.
     async fn cut_power(&mut self, workload: &Workload) -> Result<(), String> {
         let leader = self.system.leader().await?;
-        self.notes.forget(&leader);
-        let lost = workload.replicas.saturating_sub(self.notes.running(workload));
+        self.markers.forget(&leader);
+        let lost = workload.replicas.saturating_sub(self.markers.running(workload));
         if lost == 0 {
             return Err("the leader's host runs no container".to_owned());
         }
@@ -185,7 +186,8 @@ impl<S: System> Round<S> {
         let start = Instant::now();
         let gap = timeout(self.limit, self.first_write(&leader)).await.ok().map(|()| start.elapsed());
         bed.power_off(&leader).map_err(|error| error.to_string())?;
-        let recovery = self.notes.until(start, self.limit, |notes| notes.running(workload) >= workload.replicas).await;
+        let recovery =
+            self.markers.until(start, self.limit, |markers| markers.running(workload) >= workload.replicas).await;
         self.record(Figure::WriteGapSeconds, gap);
         self.record(Figure::RecoverySeconds, recovery);
         Ok(())

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::docker::{boot, engine};
 use super::system::{HOSTS, PORT, Program, Settings, System, Workload};
-use super::{Arguments, notes};
+use super::{Arguments, markers};
 
 const NETWORK: &str = "web";
 /// The engines inherit this variable, and only Swarm reads it. Without it, each task first waits for a registry.
@@ -33,7 +33,7 @@ impl Swarm {
     fn service(&self, workload: &Workload) -> Value {
         let container = json!({
             "Image": IMAGE, "Command": workload.command(&format!("web:{PORT}")),
-            "Mounts": [{"Type": "bind", "Source": notes::DIRECTORY, "Target": "/notes"}],
+            "Mounts": [{"Type": "bind", "Source": markers::DIRECTORY, "Target": "/markers"}],
         });
         let mut service = json!({
             "Name": workload.name, "Mode": {"Replicated": {"Replicas": workload.replicas}},

@@ -2,7 +2,7 @@
 
 use barque_tests::hosts::Hosts;
 
-use super::{Arguments, notes};
+use super::{Arguments, markers};
 
 pub const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 /// Where the workload `web` listens.
@@ -16,7 +16,7 @@ pub enum Settings {
     Tuned,
 }
 
-/// What a workload's containers do, besides [noting](notes) that they run.
+/// What a workload's containers do, besides keeping a [marker file](markers) while they run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
     Sleep,
@@ -40,22 +40,22 @@ impl Workload {
         Self { name: name.to_owned(), version: 1, replicas, program }
     }
 
-    /// What the notes of its containers begin with.
+    /// What the names of the marker files of its containers begin with.
     pub fn prefix(&self) -> String {
         format!("{}-v{}.", self.name, self.version)
     }
 
     /// The containers' command. `web` is a shell word that gives a client the `host:port` of its next request.
     pub fn command(&self, web: &str) -> [String; 3] {
-        let (note, requests) = (format!("/notes/{}$(hostname)", self.prefix()), notes::REQUESTS);
+        let (marker, requests) = (format!("/markers/{}$(hostname)", self.prefix()), markers::REQUESTS);
         let program = match self.program {
             Program::Sleep => "sleep 86400 & wait".to_owned(),
             Program::Web => format!("echo ok >/tmp/index.html; httpd -f -p {PORT} -h /tmp & wait"),
             Program::Client => format!(
-                "while :; do {{ timeout 1 wget -qO- http://{web}/ 2>/dev/null || echo failed; }} >>/notes/{requests} & usleep 50000; done"
+                "while :; do {{ timeout 1 wget -qO- http://{web}/ 2>/dev/null || echo failed; }} >>/markers/{requests} & usleep 50000; done"
             ),
         };
-        ["sh".to_owned(), "-c".to_owned(), format!("trap 'rm {note}' EXIT; trap exit TERM; : >{note}; {program}")]
+        ["sh".to_owned(), "-c".to_owned(), format!("trap 'rm {marker}' EXIT; trap exit TERM; : >{marker}; {program}")]
     }
 }
 
@@ -69,7 +69,7 @@ pub trait System: Sized {
 
     fn hosts(&self) -> &Hosts;
 
-    /// Requests a workload, or a later version of it. Its containers mount [`notes::DIRECTORY`] at `/notes`.
+    /// Requests a workload, or a later version of it. Its containers mount [`markers::DIRECTORY`] at `/markers`.
     async fn deploy(&self, workload: &Workload) -> Result<(), String>;
 
     /// Waits out a probation of running containers, which an update would cut short.

@@ -1,5 +1,5 @@
-//! What really runs, by the containers' own word: each keeps a file on its host from its first instruction to its stop
-//! signal. No system's API is polled, which would load it and measure its reporting.
+//! Which containers really run: each keeps a marker file on its host from its first instruction to its stop signal.
+//! No system's API is polled, which would load it and measure its reporting.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep};
 use super::system::{HOSTS, Workload};
 
 /// On each host's own disk.
-pub const DIRECTORY: &str = "/var/log/notes";
+pub const DIRECTORY: &str = "/var/log/markers";
 /// The file in which a client writes a line for each request: `ok` or `failed`.
 pub const REQUESTS: &str = "requests";
 const POLL: Duration = Duration::from_millis(10);
 
-/// The notes of the hosts that have power.
-pub struct Notes {
+/// The marker files of the hosts that have power.
+pub struct Markers {
     directories: Vec<(&'static str, PathBuf)>,
 }
 
@@ -27,7 +27,7 @@ pub struct Requests {
     pub failed: usize,
 }
 
-impl Notes {
+impl Markers {
     pub fn create(hosts: &Hosts) -> Result<Self, String> {
         let create = |host| {
             let path = hosts.bed().disk(host).map_err(|error| error.to_string())?.join(&DIRECTORY[1..]);
