@@ -60,7 +60,8 @@ impl System for Barque {
             let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
             self.apply(&format!("{CORE}/services/{name}"), service).await?;
         }
-        let pod = json!({"containers": [container], "volumes": [{"name": "markers", "hostPath": {"path": markers::DIRECTORY}}]});
+        let volume = json!({"name": "markers", "hostPath": {"path": markers::DIRECTORY}});
+        let pod = json!({"containers": [container], "volumes": [volume]});
         let mut spec = json!({
             "replicas": workload.replicas, "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod},
