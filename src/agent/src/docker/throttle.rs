@@ -1,6 +1,6 @@
-//! Bounds how many Pods the engine starts or removes at once. Unbounded, a burst makes all of its calls time out.
+//! Bounds how many Pods the engine starts, stops or removes at once. Unbounded, a burst makes all of its calls time out.
 //!
-//! Signals, probes and fencing never wait here, and neither does a worker: it only leaves out what has to wait.
+//! Probes and fencing never wait here, and neither does a worker: it only leaves out what has to wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,35 +11,57 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::pods::decide::Action;
+use crate::pods::model::{Desired, Memory};
 
 const SLOTS_PER_CPU: usize = 2;
 const SLOTS: (usize, usize) = (4, 16);
-/// A slot is then given to the next Pod, so that starts which hang on a dead share stop no others.
-const MAX_HOLD: Duration = Duration::from_secs(20);
 
 /// Each has its own slots, so a crashed container does not wait behind a hundred new Pods.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Queue {
+    /// The signals of evictions, forced deletions and failed probes.
+    Stop,
+    /// The signals of Pods that are deleted gracefully.
+    Deletion,
     Sandbox,
     Container,
     Removal,
 }
 
 impl Queue {
-    fn of(action: &Action) -> Option<Self> {
+    fn of(action: &Action, is_graceful: bool) -> Option<Self> {
         match action {
+            Action::Kill { .. } | Action::ForceKill { .. } | Action::StopSandbox { .. } => {
+                Some(if is_graceful { Self::Deletion } else { Self::Stop })
+            }
             Action::CreateSandbox { .. } => Some(Self::Sandbox),
             Action::Start { .. } => Some(Self::Container),
             Action::CleanUp => Some(Self::Removal),
-            _ => None,
+            Action::WriteVolumes
+            | Action::Remove { .. }
+            | Action::TellBackOff { .. }
+            | Action::TellPullBackOff { .. } => None,
+        }
+    }
+
+    /// A slot is then given to the next Pod, so that Pods which hang on a dead share hold up no others.
+    fn max_hold(self) -> Duration {
+        match self {
+            Self::Stop | Self::Deletion => Duration::from_secs(2),
+            Self::Sandbox | Self::Container | Self::Removal => Duration::from_secs(20),
         }
     }
 }
 
+/// Whether a Pod is being deleted, and neither its replacement nor the node is at risk while it runs.
+pub(super) fn is_graceful_deletion(desired: &Desired, memory: &Memory) -> bool {
+    desired.deleting() && !desired.removed && !desired.fenced && memory.grace_override.is_none()
+}
+
 /// A node's slots.
 pub(super) struct Throttle {
-    slots: [Arc<Semaphore>; 3],
-    max_hold: Duration,
+    slots: [Arc<Semaphore>; 5],
+    max_hold: fn(Queue) -> Duration,
 }
 
 /// A Pod's place in a queue, or its slot. Dropping it frees either.
@@ -52,31 +74,32 @@ pub(super) struct Ticket {
 impl Default for Throttle {
     fn default() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::new((cpus * SLOTS_PER_CPU).clamp(SLOTS.0, SLOTS.1), MAX_HOLD)
+        Self::new((cpus * SLOTS_PER_CPU).clamp(SLOTS.0, SLOTS.1), Queue::max_hold)
     }
 }
 
 impl Throttle {
-    fn new(slots: usize, max_hold: Duration) -> Self {
-        Self { slots: [(); 3].map(|()| Arc::new(Semaphore::new(slots))), max_hold }
+    fn new(slots: usize, max_hold: fn(Queue) -> Duration) -> Self {
+        Self { slots: std::array::from_fn(|_| Arc::new(Semaphore::new(slots))), max_hold }
     }
 
     /// Takes the actions that must wait out of a Pod's list. `wake` is notified when they no longer must.
-    pub fn admit(&self, actions: &mut Vec<Action>, ticket: &mut Option<Ticket>, wake: &Arc<Notify>) {
-        let wanted = actions.iter().find_map(Queue::of);
+    /// A Pod is in one queue at a time, and its signals go first.
+    pub fn admit(&self, actions: &mut Vec<Action>, is_graceful: bool, ticket: &mut Option<Ticket>, wake: &Arc<Notify>) {
+        let wanted = actions.iter().filter_map(|action| Queue::of(action, is_graceful)).min();
         // A new Pod keeps its slot for its containers, so the first Pods of a burst run before the last have begun.
         ticket.take_if(|it| match (it.queue, wanted) {
             (Queue::Sandbox, Some(Queue::Container)) => false,
             (held, wanted) => wanted != Some(held),
         });
         let Some(queue) = wanted else { return };
-        if !ticket.get_or_insert_with(|| self.join(queue, Arc::clone(wake))).is_granted.load(Ordering::Acquire) {
-            actions.retain(|action| Queue::of(action).is_none());
-        }
+        let ticket = ticket.get_or_insert_with(|| self.join(queue, Arc::clone(wake)));
+        let is_granted = ticket.is_granted.load(Ordering::Acquire);
+        actions.retain(|action| Queue::of(action, is_graceful).is_none_or(|its| is_granted && its == queue));
     }
 
     fn join(&self, queue: Queue, wake: Arc<Notify>) -> Ticket {
-        let (slots, max_hold) = (Arc::clone(&self.slots[queue as usize]), self.max_hold);
+        let (slots, max_hold) = (Arc::clone(&self.slots[queue as usize]), (self.max_hold)(queue));
         let free = Arc::clone(&slots).try_acquire_owned().ok();
         let is_granted = Arc::new(AtomicBool::new(free.is_some()));
         let granted = Arc::clone(&is_granted);
@@ -93,27 +116,39 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::timeout;
+    use serde_json::json;
 
     use super::*;
+    use crate::pods::testing::{desired, ready};
 
     #[derive(Default)]
     struct Pod {
+        is_graceful: bool,
         ticket: Option<Ticket>,
         wake: Arc<Notify>,
     }
 
     impl Pod {
-        fn admitted(&mut self, throttle: &Throttle, actions: &[Action]) -> usize {
-            let mut actions = actions.to_vec();
-            throttle.admit(&mut actions, &mut self.ticket, &self.wake);
-            actions.len()
+        fn deleted() -> Self {
+            Self { is_graceful: true, ..Self::default() }
         }
 
-        async fn gets_its_turn(&mut self, throttle: &Throttle) {
-            timeout(Duration::from_mins(1), self.wake.notified()).await.unwrap();
-            assert_eq!(self.admitted(throttle, &[SANDBOX]), 1);
+        fn admitted(&mut self, throttle: &Throttle, actions: &[Action]) -> Vec<Action> {
+            let mut actions = actions.to_vec();
+            throttle.admit(&mut actions, self.is_graceful, &mut self.ticket, &self.wake);
+            actions
         }
+
+        async fn waits_for_its_turn(&mut self, throttle: &Throttle, action: Action) {
+            let actions = [action];
+            assert_eq!(self.admitted(throttle, &actions), []);
+            tokio::time::timeout(Duration::from_mins(1), self.wake.notified()).await.unwrap();
+            assert_eq!(self.admitted(throttle, &actions), actions);
+        }
+    }
+
+    fn one_slot() -> Throttle {
+        Throttle::new(1, |_| Duration::from_hours(1))
     }
 
     const SANDBOX: Action = Action::CreateSandbox { attempt: 0, changed: false };
@@ -122,24 +157,58 @@ mod tests {
 
     #[tokio::test]
     async fn only_new_pods_wait_for_a_new_pod() {
-        let throttle = Throttle::new(1, Duration::from_hours(1));
-        let [mut first, mut second, mut crashed, mut deleted] = [(); 4].map(|()| Pod::default());
-        assert_eq!(first.admitted(&throttle, &[SANDBOX]), 1);
-        assert_eq!(second.admitted(&throttle, &[KILL, SANDBOX]), 1, "the kill goes ahead");
-        assert_eq!(crashed.admitted(&throttle, &[START]), 1);
-        assert_eq!(deleted.admitted(&throttle, &[Action::CleanUp]), 1);
-        assert_eq!(first.admitted(&throttle, &[START]), 1);
-        assert_eq!(second.admitted(&throttle, &[SANDBOX]), 0);
+        let throttle = one_slot();
+        let [mut first, mut second, mut crashed, mut stopped, mut gone] = [(); 5].map(|()| Pod::default());
+        assert_eq!(first.admitted(&throttle, &[SANDBOX]), [SANDBOX]);
+        assert_eq!(second.admitted(&throttle, &[Action::WriteVolumes, SANDBOX]), [Action::WriteVolumes]);
+        assert_eq!(crashed.admitted(&throttle, &[START]), [START]);
+        assert_eq!(stopped.admitted(&throttle, &[KILL]), [KILL]);
+        assert_eq!(gone.admitted(&throttle, &[Action::CleanUp]), [Action::CleanUp]);
+        assert_eq!(first.admitted(&throttle, &[START]), [START]);
 
         first.admitted(&throttle, &[]);
-        second.gets_its_turn(&throttle).await;
+        second.waits_for_its_turn(&throttle, SANDBOX).await;
     }
 
     #[tokio::test]
-    async fn a_start_that_hangs_gives_up_its_slot() {
-        let (throttle, mut hung, mut next) =
-            (Throttle::new(1, Duration::from_millis(1)), Pod::default(), Pod::default());
-        assert_eq!([&mut hung, &mut next].map(|pod| pod.admitted(&throttle, &[SANDBOX])), [1, 0]);
-        next.gets_its_turn(&throttle).await;
+    async fn an_eviction_does_not_wait_behind_deletions() {
+        let (throttle, mut first, mut second) = (one_slot(), Pod::deleted(), Pod::deleted());
+        assert_eq!(first.admitted(&throttle, &[KILL]), [KILL]);
+        assert_eq!(second.admitted(&throttle, &[KILL]), []);
+        second.is_graceful = false;
+        assert_eq!(second.admitted(&throttle, &[KILL]), [KILL]);
+    }
+
+    #[tokio::test]
+    async fn a_signal_does_not_wait_for_the_start_of_another_container() {
+        let (throttle, mut crashed, mut both) = (one_slot(), Pod::default(), Pod::default());
+        assert_eq!(crashed.admitted(&throttle, &[START]), [START]);
+        assert_eq!(both.admitted(&throttle, &[START, KILL]), [KILL]);
+        assert_eq!(both.admitted(&throttle, &[START]), []);
+    }
+
+    #[tokio::test]
+    async fn a_call_that_hangs_gives_up_its_slot() {
+        for action in [SANDBOX, KILL] {
+            let throttle = Throttle::new(1, |_| Duration::from_millis(1));
+            let (mut hung, mut next) = (Pod::default(), Pod::default());
+            assert_eq!(hung.admitted(&throttle, std::slice::from_ref(&action)).len(), 1);
+            next.waits_for_its_turn(&throttle, action).await;
+        }
+    }
+
+    #[test]
+    fn a_deletion_is_urgent_once_it_is_forced_fenced_or_evicted() {
+        let is_graceful = |change: fn(&mut Desired, &mut Memory)| {
+            let (mut pod, mut memory) = (desired(json!({"containers": [{"name": "a"}]})), ready());
+            Arc::make_mut(&mut pod.pod).metadata.deletion_timestamp =
+                serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+            change(&mut pod, &mut memory);
+            is_graceful_deletion(&pod, &memory)
+        };
+        assert!(is_graceful(|_, _| {}));
+        assert!(!is_graceful(|pod, _| pod.removed = true));
+        assert!(!is_graceful(|pod, _| pod.fenced = true));
+        assert!(!is_graceful(|_, memory| memory.grace_override = Some(0)));
     }
 }

@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::mounts::support::Support;
-use super::throttle::{Throttle, Ticket};
+use super::throttle::{Throttle, Ticket, is_graceful_deletion};
 use super::{create, images, pause, storage, usage};
 use crate::docker::outage;
 use crate::engine::{Engine, Site, labels, message};
@@ -241,7 +241,8 @@ impl Worker {
             if decision.stopped || decision.actions == [Action::CleanUp] {
                 self.release_cgroup();
             }
-            self.shared.throttle.admit(&mut decision.actions, &mut self.ticket, &self.wake);
+            let is_graceful = is_graceful_deletion(&desired, &self.memory);
+            self.shared.throttle.admit(&mut decision.actions, is_graceful, &mut self.ticket, &self.wake);
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {
