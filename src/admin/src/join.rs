@@ -151,7 +151,4 @@ pub struct NodeAdmitted {
     /// The cluster's default for `upgrades.enabled`; older masters send none.
     #[serde(default)]
     pub upgrades_enabled: bool,
-    /// The cluster's generation of defaults, as a number because the node may not know it; older masters send none.
-    #[serde(default)]
-    pub defaults: u8,
 }

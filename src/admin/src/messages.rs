@@ -50,8 +50,16 @@ impl<T: Serialize + DeserializeOwned> Body for Joining<T> {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 pub enum NodeAdmission {
-    Pending { waits_for: String },
-    Admitted(NodeAdmitted),
+    Pending {
+        waits_for: String,
+    },
+    Admitted {
+        #[serde(flatten)]
+        node: NodeAdmitted,
+        /// The cluster's generation of defaults, as a number because the node may not know it; older masters send none.
+        #[serde(default)]
+        defaults: u8,
+    },
 }
 
 /// A certificate, and a request that is signed with its key. Both are PEM.

@@ -91,7 +91,8 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     files::create_dir(&spec.dir)?;
     let dir = std::path::absolute(&spec.dir).map_err(Error::file("find", &spec.dir))?;
     let names: Vec<String> = std::iter::once(identity.address.clone()).chain(identity.also.iter().cloned()).collect();
-    let (key, admitted) = request_certificate(&identity.name, &names, invitation, spec.approval_timeout).await?;
+    let (key, admitted, defaults) =
+        request_certificate(&identity.name, &names, invitation, spec.approval_timeout).await?;
     let paths = CertificatePaths::new(&dir, "agent");
     let ca = dir.join("ca.crt");
     files::write_secret(&paths.key, key.as_bytes())?;
@@ -112,7 +113,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         upgrades: UpgradesConfig { enabled: admitted.upgrades_enabled },
         ..Options::default()
     };
-    let known = admitted.defaults.min(Defaults::LATEST.into());
+    let known = defaults.min(Defaults::LATEST.into());
     let options = options.with_defaults(Defaults::try_from(known).unwrap_or_default());
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
     config_file::write(&path, &config.to_document(), detail, |document| AgentConfig::from_document(document).ok())?;
@@ -121,13 +122,13 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })
 }
 
-/// Has a new key certified for a node. Returns the key (PEM) and the response.
+/// Has a new key certified for a node. Returns the key (PEM), the response, and the cluster's generation of defaults.
 pub(crate) async fn request_certificate(
     name: &str,
     names: &[String],
     invitation: &Invitation,
     approval_timeout: Duration,
-) -> Result<(String, NodeAdmitted), Error> {
+) -> Result<(String, NodeAdmitted, u8), Error> {
     let Invitation { token, server, .. } = invitation;
     let (key, request) = barque_pki::request_for(&Subject::node(name, names))?;
     let asked = NodeAsked {
@@ -140,10 +141,10 @@ pub(crate) async fn request_certificate(
     let remote = bootstrap::connect(server, token).await?;
     let start = Instant::now();
     let mut told = false;
-    let admitted: NodeAdmitted = loop {
+    loop {
         let body = Joining { asked: asked.clone(), replace: invitation.replaces.clone() };
         let waits_for = match invitation.post(&remote, JoinNode { body }).await? {
-            NodeAdmission::Admitted(admitted) => break admitted,
+            NodeAdmission::Admitted { node, defaults } => return Ok((key, node, defaults)),
             NodeAdmission::Pending { waits_for } => waits_for,
         };
         if !told {
@@ -154,6 +155,5 @@ pub(crate) async fn request_certificate(
             return Err(RequestError::Refused(format!("timed out waiting for approval of {waits_for}")).into());
         }
         sleep(PAUSE).await;
-    };
-    Ok((key, admitted))
+    }
 }

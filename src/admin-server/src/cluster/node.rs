@@ -168,8 +168,8 @@ impl ClusterPaths {
         let masters = sessions::serving(&self.store);
         let upgrades_enabled = self.config.defaults >= Defaults::V3;
         let defaults = u8::from(self.config.defaults);
-        let admitted = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled, defaults };
-        Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted(admitted))))
+        let node = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
+        Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted { node, defaults })))
     }
 
     /// Otherwise a token's holder could fetch a certificate for a name in advance,
@@ -260,6 +260,15 @@ mod tests {
     fn an_older_master_does_not_opt_a_node_in_to_upgrades() {
         let response = json!({"certificate": "", "authority": "", "masters": []});
         assert!(!serde_json::from_value::<NodeAdmitted>(response).unwrap().upgrades_enabled);
+    }
+
+    #[test]
+    fn an_admission_is_one_flat_object_whose_defaults_are_optional() {
+        let again = |response: &Value| json!(serde_json::from_value::<NodeAdmission>(response.clone()).unwrap());
+        let mut response = json!({"certificate": "c", "authority": "a", "masters": ["m"], "upgradesEnabled": true});
+        assert_eq!(again(&response)["defaults"], 0);
+        response["defaults"] = json!(4);
+        assert_eq!(again(&response), response);
     }
 
     #[test]

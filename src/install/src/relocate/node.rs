@@ -55,7 +55,7 @@ impl<'a> Update<'a> {
             (Err(error), Some(invitation)) if invitation.replaces.is_none() && may_be_the_certificate(&error) => {
                 let (name, names) = (&self.old.node_name, std::slice::from_ref(&identity.address));
                 match crate::node::request_certificate(name, names, invitation, approval_timeout).await {
-                    Ok(issued) => self.credentials.insert(issued).1.masters.clone(),
+                    Ok((key, admitted, _)) => self.credentials.insert((key, admitted)).1.masters.clone(),
                     Err(
                         error @ (Error::Request(RequestError::Http { .. }) | Error::Remote(RemoteError::Http { .. })),
                     ) => return keep_masters(&error),
