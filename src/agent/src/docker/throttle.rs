@@ -1,13 +1,14 @@
-//! Bounds how many Pods the engine starts, stops or removes at once. Unbounded, a burst makes all of its calls time out.
+//! Bounds how many Pods the engine starts, deletes or removes at once. Unbounded, a burst makes all of its calls time out.
 //!
-//! Probes and fencing never wait here, and neither does a worker: it only leaves out what has to wait.
+//! A stop waits only in a graceful deletion: fencing, evictions and a node's shutdown have deadlines that others rely on.
+//! A worker never waits here, and only leaves out what has to.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::pods::decide::Action;
@@ -17,10 +18,8 @@ const SLOTS_PER_CPU: usize = 2;
 const SLOTS: (usize, usize) = (4, 16);
 
 /// Each has its own slots, so a crashed container does not wait behind a hundred new Pods.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Queue {
-    /// The signals of evictions, forced deletions and failed probes.
-    Stop,
     /// The signals of Pods that are deleted gracefully.
     Deletion,
     Sandbox,
@@ -32,7 +31,7 @@ impl Queue {
     fn of(action: &Action, is_graceful: bool) -> Option<Self> {
         match action {
             Action::Kill { .. } | Action::ForceKill { .. } | Action::StopSandbox { .. } => {
-                Some(if is_graceful { Self::Deletion } else { Self::Stop })
+                is_graceful.then_some(Self::Deletion)
             }
             Action::CreateSandbox { .. } => Some(Self::Sandbox),
             Action::Start { .. } => Some(Self::Container),
@@ -47,7 +46,7 @@ impl Queue {
     /// A slot is then given to the next Pod, so that Pods which hang on a dead share hold up no others.
     fn max_hold(self) -> Duration {
         match self {
-            Self::Stop | Self::Deletion => Duration::from_secs(2),
+            Self::Deletion => Duration::from_secs(2),
             Self::Sandbox | Self::Container | Self::Removal => Duration::from_secs(20),
         }
     }
@@ -58,9 +57,16 @@ pub(super) fn is_graceful_deletion(desired: &Desired, memory: &Memory) -> bool {
     desired.deleting() && !desired.removed && !desired.fenced && memory.grace_override.is_none()
 }
 
+/// The time in a queue is not taken from a container's grace period.
+pub(super) fn extend_grace(memory: &mut Memory, waited: Duration) {
+    for kill in memory.kills.values_mut().filter(|kill| kill.signalled.is_none()) {
+        kill.since += waited;
+    }
+}
+
 /// A node's slots.
 pub(super) struct Throttle {
-    slots: [Arc<Semaphore>; 5],
+    slots: [Arc<Semaphore>; 4],
     max_hold: fn(Queue) -> Duration,
 }
 
@@ -68,6 +74,8 @@ pub(super) struct Throttle {
 pub(super) struct Ticket {
     queue: Queue,
     is_granted: Arc<AtomicBool>,
+    /// Until the slot is first used.
+    joined: Option<Instant>,
     _holder: AbortOnDropHandle<()>,
 }
 
@@ -84,18 +92,27 @@ impl Throttle {
     }
 
     /// Takes the actions that must wait out of a Pod's list. `wake` is notified when they no longer must.
-    /// A Pod is in one queue at a time, and its signals go first.
-    pub fn admit(&self, actions: &mut Vec<Action>, is_graceful: bool, ticket: &mut Option<Ticket>, wake: &Arc<Notify>) {
-        let wanted = actions.iter().filter_map(|action| Queue::of(action, is_graceful)).min();
+    /// Returns how long the Pod has waited, once, when its turn has come.
+    pub fn admit(
+        &self,
+        actions: &mut Vec<Action>,
+        is_graceful: bool,
+        ticket: &mut Option<Ticket>,
+        wake: &Arc<Notify>,
+    ) -> Option<Duration> {
+        let wanted = actions.iter().find_map(|action| Queue::of(action, is_graceful));
         // A new Pod keeps its slot for its containers, so the first Pods of a burst run before the last have begun.
         ticket.take_if(|it| match (it.queue, wanted) {
             (Queue::Sandbox, Some(Queue::Container)) => false,
             (held, wanted) => wanted != Some(held),
         });
-        let Some(queue) = wanted else { return };
+        let queue = wanted?;
         let ticket = ticket.get_or_insert_with(|| self.join(queue, Arc::clone(wake)));
-        let is_granted = ticket.is_granted.load(Ordering::Acquire);
-        actions.retain(|action| Queue::of(action, is_graceful).is_none_or(|its| is_granted && its == queue));
+        if ticket.is_granted.load(Ordering::Acquire) {
+            return ticket.joined.take().map(|joined| joined.elapsed());
+        }
+        actions.retain(|action| Queue::of(action, is_graceful).is_none());
+        None
     }
 
     fn join(&self, queue: Queue, wake: Arc<Notify>) -> Ticket {
@@ -110,7 +127,7 @@ impl Throttle {
             }
             sleep(max_hold).await;
         });
-        Ticket { queue, is_granted, _holder: AbortOnDropHandle::new(holder) }
+        Ticket { queue, is_granted, joined: Some(Instant::now()), _holder: AbortOnDropHandle::new(holder) }
     }
 }
 
@@ -119,13 +136,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pods::testing::{desired, ready};
+    use crate::pods::model::Kill;
+    use crate::pods::testing::{at, desired, ready};
 
     #[derive(Default)]
     struct Pod {
         is_graceful: bool,
         ticket: Option<Ticket>,
         wake: Arc<Notify>,
+        waits: Vec<Duration>,
     }
 
     impl Pod {
@@ -135,7 +154,7 @@ mod tests {
 
         fn admitted(&mut self, throttle: &Throttle, actions: &[Action]) -> Vec<Action> {
             let mut actions = actions.to_vec();
-            throttle.admit(&mut actions, self.is_graceful, &mut self.ticket, &self.wake);
+            self.waits.extend(throttle.admit(&mut actions, self.is_graceful, &mut self.ticket, &self.wake));
             actions
         }
 
@@ -158,11 +177,11 @@ mod tests {
     #[tokio::test]
     async fn only_new_pods_wait_for_a_new_pod() {
         let throttle = one_slot();
-        let [mut first, mut second, mut crashed, mut stopped, mut gone] = [(); 5].map(|()| Pod::default());
+        let [mut first, mut second, mut crashed, mut gone] = [(); 4].map(|()| Pod::default());
         assert_eq!(first.admitted(&throttle, &[SANDBOX]), [SANDBOX]);
-        assert_eq!(second.admitted(&throttle, &[Action::WriteVolumes, SANDBOX]), [Action::WriteVolumes]);
+        assert_eq!(second.admitted(&throttle, &[KILL, SANDBOX]), [KILL]);
         assert_eq!(crashed.admitted(&throttle, &[START]), [START]);
-        assert_eq!(stopped.admitted(&throttle, &[KILL]), [KILL]);
+        assert_eq!(Pod::deleted().admitted(&throttle, &[KILL]), [KILL]);
         assert_eq!(gone.admitted(&throttle, &[Action::CleanUp]), [Action::CleanUp]);
         assert_eq!(first.admitted(&throttle, &[START]), [START]);
 
@@ -180,21 +199,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_signal_does_not_wait_for_the_start_of_another_container() {
-        let (throttle, mut crashed, mut both) = (one_slot(), Pod::default(), Pod::default());
-        assert_eq!(crashed.admitted(&throttle, &[START]), [START]);
-        assert_eq!(both.admitted(&throttle, &[START, KILL]), [KILL]);
-        assert_eq!(both.admitted(&throttle, &[START]), []);
+    async fn a_call_that_hangs_gives_up_its_slot_and_the_wait_is_told_once() {
+        const HOLD: Duration = Duration::from_millis(1);
+        for action in [SANDBOX, KILL] {
+            let (throttle, mut hung, mut next) = (Throttle::new(1, |_| HOLD), Pod::deleted(), Pod::deleted());
+            assert_eq!(hung.admitted(&throttle, std::slice::from_ref(&action)).len(), 1);
+            next.waits_for_its_turn(&throttle, action.clone()).await;
+            next.admitted(&throttle, &[action]);
+            assert!(matches!(next.waits[..], [waited] if waited >= HOLD), "{:?}", next.waits);
+        }
     }
 
-    #[tokio::test]
-    async fn a_call_that_hangs_gives_up_its_slot() {
-        for action in [SANDBOX, KILL] {
-            let throttle = Throttle::new(1, |_| Duration::from_millis(1));
-            let (mut hung, mut next) = (Pod::default(), Pod::default());
-            assert_eq!(hung.admitted(&throttle, std::slice::from_ref(&action)).len(), 1);
-            next.waits_for_its_turn(&throttle, action).await;
+    #[test]
+    fn a_wait_extends_the_grace_of_containers_that_have_no_signal_yet() {
+        let mut memory = ready();
+        for (id, signalled) in [("draining", None), ("signalled", Some(at(1)))] {
+            memory.kills.insert(id.to_owned(), Kill { since: at(0), grace_seconds: 10, signalled, forced: false });
         }
+        extend_grace(&mut memory, Duration::from_secs(6));
+        assert_eq!(["draining", "signalled"].map(|id| memory.kills[id].since), [at(6), at(0)]);
     }
 
     #[test]

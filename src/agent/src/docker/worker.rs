@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::mounts::support::Support;
-use super::throttle::{Throttle, Ticket, is_graceful_deletion};
+use super::throttle::{Throttle, Ticket, extend_grace, is_graceful_deletion};
 use super::{create, images, pause, storage, usage};
 use crate::docker::outage;
 use crate::engine::{Engine, Site, labels, message};
@@ -242,7 +242,8 @@ impl Worker {
                 self.release_cgroup();
             }
             let is_graceful = is_graceful_deletion(&desired, &self.memory);
-            self.shared.throttle.admit(&mut decision.actions, is_graceful, &mut self.ticket, &self.wake);
+            let waited = self.shared.throttle.admit(&mut decision.actions, is_graceful, &mut self.ticket, &self.wake);
+            extend_grace(&mut self.memory, waited.unwrap_or_default());
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
                     Ok(()) if may_end(&self.desired) => {
