@@ -21,6 +21,7 @@ async fn pods_start_and_end_as_under_a_kubelet() {
         an_unhealthy_container_restarts_after_a_clean_exit(node).boxed_local(),
         a_pod_succeeds_after_its_sidecar_with_the_end_of_its_message(node).boxed_local(),
         unsupported_fields_are_named(node).boxed_local(),
+        a_sandbox_is_created_by_image_id(node).boxed_local(),
     ])
     .await;
 }
@@ -77,6 +78,14 @@ async fn a_forced_deletion_does_not_wait(node: &Node) {
     let pod = node.run(&pod("forced", IDLE, json!({"terminationGracePeriodSeconds": 900}), json!({}))).await;
     node.kubectl().ok("delete pod forced --force").await;
     node.until(&format!("docker inspect {} 2>&1 | grep -i 'no such'", main_id(&pod))).await;
+}
+
+/// Keeps out lists of containers that look up an image for each Pod.
+async fn a_sandbox_is_created_by_image_id(node: &Node) {
+    node.run(&pod("by-id", IDLE, json!({}), json!({}))).await;
+    let sandbox = "$(docker ps -q -f label=barque.io/pod=by-id -f label=barque.io/container=POD)";
+    let format = r#"{{eq .Image .Config.Image}} {{index .Config.Labels "barque.io/image"}}"#;
+    assert_eq!(node.sh(&format!("docker inspect -f '{format}' {sandbox}")).await.ok(), "true barque/pause:1\n");
 }
 
 async fn a_failed_post_start_hook_keeps_a_container_unready(node: &Node) {

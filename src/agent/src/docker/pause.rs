@@ -83,14 +83,21 @@ fn tar(name: &str, data: &[u8]) -> Vec<u8> {
 
 /// Makes sure that the engine has the image.
 pub async fn ensure(docker: &Docker, architecture: &str) -> Result<(), PauseError> {
+    id(docker, architecture).await.map(drop)
+}
+
+/// The image's ID, after [`ensure`]. Sandboxes are created by it: each list of containers resolves the
+/// image of those that were created by name, which takes milliseconds in the containerd image store.
+pub(super) async fn id(docker: &Docker, architecture: &str) -> Result<String, PauseError> {
+    let inspect = || async { docker.inspect_image(IMAGE).await.map(|it| it.id.unwrap_or_else(|| IMAGE.to_owned())) };
     // Concurrent imports fail in the containerd image store, and leave untagged copies in both stores.
     static IMPORT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    if docker.inspect_image(IMAGE).await.is_ok() {
-        return Ok(());
+    if let Ok(id) = inspect().await {
+        return Ok(id);
     }
     let _alone = IMPORT.lock().await;
-    match docker.inspect_image(IMAGE).await {
-        Ok(_) => return Ok(()),
+    match inspect().await {
+        Ok(id) => return Ok(id),
         Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => {}
         Err(error) => return Err(error.into()),
     }
@@ -112,7 +119,7 @@ pub async fn ensure(docker: &Docker, architecture: &str) -> Result<(), PauseErro
             return Err(error.into());
         }
     }
-    Ok(())
+    Ok(inspect().await?)
 }
 
 #[cfg(test)]

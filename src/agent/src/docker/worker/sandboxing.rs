@@ -34,7 +34,7 @@ impl Worker {
         if let Some(class) = desired.spec().runtime_class_name.as_ref().filter(|_| desired.runtime_handler.is_none()) {
             return Err(format!("RuntimeClass {class:?} not found"));
         }
-        pause::ensure(&engine.docker, &self.shared.architecture).await.map_err(|error| match &error {
+        let image = pause::id(&engine.docker, &self.shared.architecture).await.map_err(|error| match &error {
             pause::PauseError::Engine(source) => format!("{error}: {}", message(source)),
             pause::PauseError::Architecture(_) => error.to_string(),
         })?;
@@ -53,6 +53,9 @@ impl Worker {
         }
         let site = self.shared.site.read().clone();
         let mut body = create::sandbox(&site, desired, attempt, start_time, &mounted).map_err(|error| error.0)?;
+        // Metrics name the image by this label.
+        body.labels.get_or_insert_default().insert(labels::IMAGE.to_owned(), pause::IMAGE.to_owned());
+        body.image = Some(image);
         if network.is_some() {
             Network::claim(&mut body);
         }
