@@ -294,6 +294,11 @@ enum Command {
 
 /// Does what the command line says.
 pub async fn run(cli: Cli) -> Result<(), String> {
+    let unwritable = |path: &PathBuf, error: std::io::Error| format!("{}: {error}", path.display());
+    if let Some(path) = &cli.json {
+        // Fails now, and not after the measurements. Earlier results stay until there are new ones.
+        std::fs::File::options().append(true).create(true).open(path).map_err(|error| unwritable(path, error))?;
+    }
     let mut report = Report::new(environment::describe());
     let mut outcome = Ok(());
     match cli.command {
@@ -413,7 +418,7 @@ pub async fn run(cli: Cli) -> Result<(), String> {
         Command::Targets(plan) => outcome = crate::targets::run(&plan, &mut report).await,
     }
     if let Some(path) = cli.json {
-        std::fs::write(&path, report.json()).map_err(|error| format!("{}: {error}", path.display()))?;
+        std::fs::write(&path, report.json()).map_err(|error| unwritable(&path, error))?;
     }
     outcome
 }

@@ -11,6 +11,7 @@ pub fn describe() -> Value {
             .and_then(|line| line.split_once(':'))
             .map(|(_, value)| value.trim().to_owned())
     };
+    let dockerd = std::env::var("BARQUE_DOCKERD").ok().filter(|path| !path.is_empty());
     json!({
         "cpus": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "cpu": field(&read("/proc/cpuinfo"), "model name"),
@@ -18,8 +19,14 @@ pub fn describe() -> Value {
         "kernel": read("/proc/sys/kernel/osrelease").trim(),
         "binary": barque_tests::process::barque(),
         "commit": output("git", &["rev-parse", "--short", "HEAD"]),
-        "etcd": output("etcd", &["--version"]).map(|text| text.lines().next().unwrap_or_default().to_owned()),
+        "etcd": version("etcd"),
+        "docker": version(dockerd.as_deref().unwrap_or("dockerd")),
     })
+}
+
+/// The first line of a program's `--version`.
+pub fn version(program: &str) -> Option<String> {
+    output(program, &["--version"])?.lines().next().map(str::to_owned)
 }
 
 fn output(program: &str, arguments: &[&str]) -> Option<String> {

@@ -61,17 +61,21 @@ pub struct Arguments {
 /// Systems take turns, so that a drift of the machine's speed reaches all. A round that fails does not stop the others.
 pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), String> {
     let (mut table, mut failures) = (Table::new(arguments), Vec::new());
+    if arguments.systems.contains(&Name::Nomad) {
+        report.add("nomad", json!(crate::environment::version(&arguments.nomad.to_string_lossy())));
+    }
     for round in 1..=arguments.rounds {
         for &name in &arguments.systems {
             let all = if name == Name::Docker { &[Settings::Defaults] } else { &arguments.settings[..] };
             for &settings in all {
+                let column = format!("{name:?}, {settings:?}").to_lowercase();
+                eprintln!("measuring {column}, round {round} of {}", arguments.rounds);
                 let result = match name {
                     Name::Barque => round::run::<barque::Barque>(settings, arguments).await,
                     Name::Swarm => round::run::<swarm::Swarm>(settings, arguments).await,
                     Name::Nomad => round::run::<nomad::Nomad>(settings, arguments).await,
                     Name::Docker => round::run::<docker::Docker>(settings, arguments).await,
                 };
-                let column = format!("{name:?}, {settings:?}").to_lowercase();
                 match result {
                     Ok(sample) => {
                         let record = json!({"system": column, "round": round, "sample": sample});
