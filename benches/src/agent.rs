@@ -8,7 +8,7 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
-use barque_tests::wait::{DEADLINE, eventually, wait_for};
+use barque_tests::wait::{DEADLINE, eventually, poll};
 use barque_tests::{Client, docker, process};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
@@ -243,15 +243,14 @@ impl Node {
     }
 }
 
-/// Waits until the number of Pods that match a field selector is in `wanted`, with a `pause` before each list.
+/// Waits until the number of Pods that match a field selector is in `wanted`, with a `pause` between lists.
 pub async fn await_pods(
     hosts: &Hosts,
     selector: &str,
     wanted: impl RangeBounds<usize>,
     pause: Duration,
 ) -> Result<(), String> {
-    wait_for(PODS_TIMEOUT, || async {
-        sleep(pause).await;
+    poll(PODS_TIMEOUT, pause, || async {
         let list = hosts.get(&format!("{PODS}?fieldSelector={selector}")).await?;
         let count = list["items"].as_array().ok_or("no list of Pods")?.len();
         if wanted.contains(&count) { Ok(()) } else { Err(format!("{count} Pods match {selector:?}")) }

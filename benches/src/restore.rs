@@ -1,8 +1,7 @@
 //! The loss of all machines: how long a new one takes to serve the backup's objects, and to run its Pods.
 
-use std::time::Duration;
-
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
+use barque_tests::wait::POLL;
 use barque_tests::{Client, docker, eventually};
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
@@ -34,7 +33,7 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         let hosts = hosts.ok_or("test hosts cannot run here")?;
         let running_on = async |node: &str| {
             let selector = format!("spec.nodeName={node},status.phase=Running");
-            await_pods(&hosts, &selector, usize::from(arguments.pods).., Duration::ZERO).await.expect("the Pods run");
+            await_pods(&hosts, &selector, usize::from(arguments.pods).., POLL).await.expect("the Pods run");
         };
         fill(&hosts.client("h1"), arguments).await?;
         running_on("h1").await;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub const DEADLINE: Duration = Duration::from_mins(2);
 
 /// Pause between two looks at a condition.
-const POLL: Duration = Duration::from_millis(50);
+pub const POLL: Duration = Duration::from_millis(50);
 
 /// Pause between two runs of a command. At [`POLL`], `kubectl` would keep a core from other tests.
 const COMMAND_POLL: Duration = Duration::from_millis(400);
@@ -28,7 +28,12 @@ where
     poll(deadline, POLL, condition).await
 }
 
-async fn poll<T, E, F, Fut>(deadline: Duration, pause: Duration, mut condition: F) -> Result<T, E>
+/// As [`wait_for`], with another `pause` between attempts.
+///
+/// # Errors
+///
+/// The last reason, once the deadline has passed.
+pub async fn poll<T, E, F, Fut>(deadline: Duration, pause: Duration, mut condition: F) -> Result<T, E>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
