@@ -244,6 +244,17 @@ pub struct Group {
     _root: TempDir,
 }
 
+/// A rare failure may not come again, so its output has the state of every running master.
+impl Drop for Group {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for store in self.running().into_iter().map(|id| self.store(id)) {
+                eprintln!("master {}: {:?}, {:?}, {:?}", store.id(), store.stage(), store.diagnosis(), store.status());
+            }
+        }
+    }
+}
+
 impl Group {
     pub async fn start(size: u64) -> Self {
         Self::start_with(size, |_| {}).await
