@@ -378,15 +378,28 @@ impl Group {
 
     /// Waits until somebody leads, the members are on record and the feature
     /// level is what it will be, so that nothing but a test writes from then on.
+    ///
+    /// Every member then has log entries, and its vote if its role has one. Knowing the leader
+    /// is not enough: one that is killed before its first entry restarts empty, and may not vote.
     pub async fn settled(&self, members: usize) -> u64 {
         let leader = self.leader().await;
         let level = self.running().into_iter().map(|id| self.options(id).reads).min().unwrap_or(FEATURE_LEVEL);
+        let mut with_records = self.running();
+        with_records.retain(|id| !self.options(*id).witness);
         eventually("the members are on record", || {
             let recorded = |id: &u64| {
                 let snapshot = self.store(*id).view().snapshot();
                 snapshot.count(barque_raft::MEMBERS) == members && barque_raft::feature_level(&snapshot) == level
             };
-            self.running().iter().all(recorded).then_some(())
+            with_records.iter().all(recorded).then_some(())
+        })
+        .await;
+        eventually("all members have log entries and their votes", || {
+            let has_joined = |id: &u64| {
+                let status = self.store(*id).status();
+                status.applied_index.is_some() && status.members.iter().all(|m| m.voter == m.member.role.votes())
+            };
+            self.running().iter().all(has_joined).then_some(())
         })
         .await;
         leader

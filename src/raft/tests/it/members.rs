@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use barque_raft::{Description, Member, MemberRole, MembershipError, Options, Placement, is_removed};
+use barque_raft::{Description, Member, MemberRole, MembershipError, Options, Placement, Stage, is_removed};
 use barque_store::{MasterId, Store, StoreError};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ async fn start(size: u64, founders: u64, tune: fn(&mut Options), role: fn(u64) -
     for id in 1..=founders {
         group.store(id).initialize(&members).await.unwrap();
     }
-    group.leader().await;
+    group.settled(founders as usize).await;
     group
 }
 
@@ -31,7 +31,7 @@ fn voters(group: &Group, at: u64) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_through_any_master_and_never_twice() {
     let mut group = start(5, 3, |_| {}, |_| MemberRole::Voter).await;
-    let leader = group.settled(3).await;
+    let leader = group.leader().await;
     let follower = group.other(leader);
     let store = group.store(follower).clone();
     // Ids are beyond those of the founders, and grow.
@@ -125,7 +125,6 @@ async fn the_next_leader_completes_a_removal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_is_tried_again_while_the_members_cannot_be_recorded() {
     let group = start(2, 1, patient, |_| MemberRole::Voter).await;
-    group.settled(1).await;
     let (store, disk) = (group.store(1), &group.masters[&1].disk);
     // Deep in the reserve: the membership can be changed, and no record written.
     disk.set_free(12 << 20);
@@ -178,6 +177,29 @@ async fn two_masters_and_a_witness_survive_the_loss_of_either() {
     // The first one returns, and catches up.
     group.run(leader).await;
     eventually("the returned one has everything", || value_of(group.store(leader), "after")).await;
+}
+
+/// An empty log may have held acknowledged writes that the witness lacks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_master_and_a_witness_wait_for_the_other_master() {
+    let mut group = start(3, 3, third_is_witness, third_role).await;
+    let leader = group.leader_among(&[1, 2]).await;
+    let empty = 3 - leader;
+    group.kill(3).await;
+    revision_of(group.write(leader, put("late", "x")).await.unwrap());
+    group.kill(leader).await;
+    group.kill(empty).await;
+    std::fs::remove_dir_all(group.dir(empty)).unwrap();
+    group.run(3).await;
+    group.run(empty).await;
+    // Long enough for the witness to campaign.
+    let refused = group.store(empty).propose(put("after", "y"), Duration::from_secs(5)).await;
+    assert!(refused.is_err(), "a quorum without an acknowledged write: {refused:?}");
+    assert_eq!(group.store(empty).stage(), Stage::Blank);
+
+    group.run(leader).await;
+    group.settled(3).await;
+    eventually("the write is back", || value_of(group.store(empty), "late")).await;
 }
 
 /// Keeps out a witness whose disk fills with a few large entries.
