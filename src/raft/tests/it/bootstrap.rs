@@ -29,13 +29,6 @@ async fn start(group: &mut Group, ids: &[u64]) {
     }
 }
 
-async fn wipe(group: &mut Group, ids: &[u64]) {
-    for id in ids {
-        group.kill(*id).await;
-        fs::remove_dir_all(group.dir(*id)).unwrap();
-    }
-}
-
 async fn says(group: &Group, id: u64, text: &str) {
     let reason = eventually(text, || group.store(id).diagnosis().filter(|reason| reason.contains(text))).await;
     assert!(reason.contains("barque recover"), "{reason}");
@@ -77,7 +70,7 @@ async fn recover(group: &mut Group) {
 async fn a_majority_with_empty_disks_waits_for_recovery() {
     let mut group = with_precious_object().await;
     group.isolate(3, true);
-    wipe(&mut group, &[1, 2]).await;
+    group.wipe(&[1, 2]).await;
     start(&mut group, &[1, 2]).await;
     says(&group, 1, "master 3 does not respond").await;
     assert!(group.store(1).propose(put("later", "x"), REFUSAL).await.is_err());
@@ -94,7 +87,7 @@ async fn a_majority_with_empty_disks_waits_for_recovery() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_set_its_data_aside_does_not_count_as_new() {
     let mut group = with_precious_object().await;
-    wipe(&mut group, &[1, 2]).await;
+    group.wipe(&[1, 2]).await;
     group.kill(3).await;
     recovery::set_damaged_aside(group.dir(3)).unwrap();
     start(&mut group, &[1, 2, 3]).await;
@@ -119,7 +112,7 @@ async fn a_second_cluster_does_not_touch_the_only_true_copy() {
     let volume = group.dir(3).with_extension("volume");
     group.kill(3).await;
     fs::rename(group.dir(3), &volume).unwrap();
-    wipe(&mut group, &[1, 2]).await;
+    group.wipe(&[1, 2]).await;
     start(&mut group, &[1, 2, 3]).await;
     assert_ne!(bootstrap_id(&group).await, first);
     // A longer log, which master 3 is known to have acknowledged, and a later term.
@@ -128,7 +121,7 @@ async fn a_second_cluster_does_not_touch_the_only_true_copy() {
     }
     group.hand_over(None).await;
     group.store(1).describe_all().await;
-    wipe(&mut group, &[3]).await;
+    group.wipe(&[3]).await;
     fs::rename(&volume, group.dir(3)).unwrap();
     start(&mut group, &[3]).await;
 
@@ -146,7 +139,7 @@ async fn a_second_cluster_does_not_touch_the_only_true_copy() {
 async fn a_master_that_bootstrapped_alone_stops_serving_when_its_cluster_returns() {
     let mut group = with_precious_object().await;
     group.isolate(1, true);
-    wipe(&mut group, &[1]).await;
+    group.wipe(&[1]).await;
     group.run(1).await;
     group.store(1).initialize(&[group.member(1)]).await.unwrap();
     eventually("it has an id of its own", || identity(&group, 1).get("bootstrap").cloned()).await;

@@ -362,6 +362,14 @@ impl Group {
         tokio::task::spawn_blocking(move || drop(running)).await.unwrap();
     }
 
+    /// Kills masters and deletes their data.
+    pub async fn wipe(&mut self, ids: &[u64]) {
+        for id in ids {
+            self.kill(*id).await;
+            std::fs::remove_dir_all(self.dir(*id)).unwrap();
+        }
+    }
+
     /// Leaves a master as it is for a moment when it ends: it has stopped its work,
     /// and still answers its peers, until the result is dropped.
     pub fn abandon(&mut self, id: u64) -> Threads {

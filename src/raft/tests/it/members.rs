@@ -188,8 +188,7 @@ async fn an_empty_master_and_a_witness_wait_for_the_other_master() {
     group.kill(3).await;
     revision_of(group.write(leader, put("late", "x")).await.unwrap());
     group.kill(leader).await;
-    group.kill(empty).await;
-    std::fs::remove_dir_all(group.dir(empty)).unwrap();
+    group.wipe(&[empty]).await;
     group.run(3).await;
     group.run(empty).await;
     // Long enough for the witness to campaign.

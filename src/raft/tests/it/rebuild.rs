@@ -78,8 +78,7 @@ async fn a_master_without_data_is_built_anew_while_the_others_go_on() {
     for round in 0..3 {
         for id in 1..=3 {
             group.write_many(id, &format!("{round}-{id}-"), 30).await;
-            group.kill(id).await;
-            fs::remove_dir_all(group.dir(id)).unwrap();
+            group.wipe(&[id]).await;
             let other = group.running()[0];
             revision_of(group.write(other, put("meanwhile", "x")).await.unwrap());
             restart(&mut group, id).await;
@@ -106,8 +105,7 @@ async fn who_was_the_only_voter_once_does_not_lead_by_that_when_it_is_built_anew
     }
     whole(&group).await;
     for round in 0..3 {
-        group.kill(1).await;
-        fs::remove_dir_all(group.dir(1)).unwrap();
+        group.wipe(&[1]).await;
         group.write_many(2, &format!("{round}-"), 20).await;
         restart(&mut group, 1).await;
         group.write_many(1, &format!("{round}+"), 20).await;
@@ -143,8 +141,7 @@ async fn an_older_copy_of_the_data_is_told_from_the_newest() {
         };
         tokio::time::timeout(PATIENCE, asking).await.expect("the victim tells what it has acknowledged");
     }
-    group.kill(victim).await;
-    fs::remove_dir_all(group.dir(victim)).unwrap();
+    group.wipe(&[victim]).await;
     copy_data(old.path(), group.dir(victim));
     // One that starts asks its peers only for a moment.
     let opening = async {
