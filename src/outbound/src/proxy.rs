@@ -1,6 +1,6 @@
 //! Forward proxies named by `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. The rules
 //! are those of Go's `httpproxy` package, which kube-apiserver uses; reqwest's own
-//! differ on loopback addresses, ports and leading dots.
+//! differ on loopback addresses, ports and leading dots. Go ignores `ALL_PROXY`, so a client must ask for it.
 
 use std::net::IpAddr;
 
@@ -13,6 +13,8 @@ use reqwest::Url;
 pub struct Proxies {
     https: Option<Url>,
     http: Option<Url>,
+    /// `ALL_PROXY`, unparsed: it often names a SOCKS proxy, which only a client that uses it should warn about.
+    all: Option<String>,
     /// `NO_PROXY`, in lower case.
     exclusions: String,
     /// `BARQUE_PROXY_ALL`
@@ -31,18 +33,11 @@ impl Proxies {
             let set = |name: &str| lookup(name).filter(|value| !value.is_empty());
             set(name).or_else(|| set(&name.to_ascii_lowercase()))
         };
-        let proxy = |name: &str| {
-            let value = read(name)?;
-            let value = if value.contains("://") { value } else { format!("http://{value}") };
-            let url = Url::parse(&value).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-            if url.is_none() {
-                tracing::warn!(variable = name, "ignoring an invalid proxy URL; it must be HTTP or HTTPS");
-            }
-            url
-        };
+        let proxy = |name: &str| parse(name, &read(name)?);
         Self {
             https: proxy("HTTPS_PROXY"),
             http: proxy("HTTP_PROXY"),
+            all: read("ALL_PROXY"),
             exclusions: read("NO_PROXY").unwrap_or_default().to_ascii_lowercase(),
             is_for_all: lookup("BARQUE_PROXY_ALL").is_some_and(|value| match value.as_str() {
                 "true" => true,
@@ -58,7 +53,15 @@ impl Proxies {
     /// The settings for S3, ACME and webhooks: no proxy, unless `BARQUE_PROXY_ALL` is `true`. These servers are
     /// often inside the site, and an upgrade must not send a running cluster's calls to a proxy that was set for OIDC.
     pub fn if_for_all(&self) -> Self {
-        if self.is_for_all { self.clone() } else { Self { https: None, http: None, ..self.clone() } }
+        if self.is_for_all { self.clone() } else { Self { https: None, http: None, all: None, ..self.clone() } }
+    }
+
+    /// These settings, with `ALL_PROXY` for each scheme that has no proxy of its own.
+    /// `None` unless that variable names an HTTP or HTTPS proxy.
+    pub fn with_all_proxy(&self) -> Option<Self> {
+        let all = parse("ALL_PROXY", self.all.as_deref()?)?;
+        let [https, http] = [&self.https, &self.http].map(|own| own.as_ref().or(Some(&all)).cloned());
+        Some(Self { https, http, ..self.clone() })
     }
 
     /// The proxy for a URL; `None` to connect directly.
@@ -70,6 +73,15 @@ impl Proxies {
             || self.exclusions.split(',').any(|entry| excludes(entry.trim(), host, port));
         (!direct).then_some(proxy)
     }
+}
+
+fn parse(variable: &str, value: &str) -> Option<Url> {
+    let url = if value.contains("://") { Url::parse(value) } else { Url::parse(&format!("http://{value}")) };
+    let url = url.ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    if url.is_none() {
+        tracing::warn!(variable, "ignoring an invalid proxy URL; it must be HTTP or HTTPS");
+    }
+    url
 }
 
 fn address(host: &str) -> Option<IpAddr> {
@@ -104,11 +116,32 @@ fn excludes(entry: &str, host: &str, port: u16) -> bool {
 mod tests {
     use super::*;
 
-    fn chosen(variables: &[(&str, &str)], url: &str) -> Option<String> {
-        let proxies = Proxies::from_variables(|name| {
+    fn proxies_of(variables: &[(&str, &str)]) -> Proxies {
+        Proxies::from_variables(|name| {
             variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
-        });
-        proxies.for_url(&Url::parse(url).expect("a URL")).map(|proxy| proxy.as_str().to_owned())
+        })
+    }
+
+    fn chosen(variables: &[(&str, &str)], url: &str) -> Option<String> {
+        proxies_of(variables).for_url(&Url::parse(url).expect("a URL")).map(|proxy| proxy.as_str().to_owned())
+    }
+
+    #[test]
+    fn all_proxy_comes_last_and_only_on_request() {
+        let variables = [("all_proxy", "all.test:1"), ("HTTPS_PROXY", "own.test:2"), ("NO_PROXY", "inside.test")];
+        assert_eq!(chosen(&variables, "http://traces.test"), None);
+        let proxies = proxies_of(&variables).with_all_proxy().unwrap();
+        for (url, proxy) in [
+            ("http://traces.test", Some("all.test")),
+            ("https://traces.test", Some("own.test")),
+            ("http://inside.test", None),
+            ("http://localhost", None),
+        ] {
+            assert_eq!(proxies.for_url(&Url::parse(url).unwrap()).and_then(Url::host_str), proxy, "{url}");
+        }
+        for unusable in ["", "socks5://all.test:1", "http://"] {
+            assert!(proxies_of(&[("ALL_PROXY", unusable)]).with_all_proxy().is_none(), "{unusable}");
+        }
     }
 
     #[test]
