@@ -11,6 +11,7 @@
 //! 3. Nothing is removed recursively.
 
 mod api;
+mod contention;
 mod driver;
 mod error;
 mod expand;

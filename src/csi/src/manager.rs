@@ -141,6 +141,18 @@ impl Manager {
         mount.record.ready.is_some() && matches!(mount.goal, Goal::Mounted(_))
     }
 
+    /// Fails if the volume is `ReadWriteOncePod`, and another Pod than that of `own` has it.
+    pub(crate) fn check_exclusive(&self, volume: &Volume, own: &Record) -> Result<(), Error> {
+        let holds = |other: &Record| {
+            other.published && other.pod_uid != own.pod_uid && other.unique_name() == own.unique_name()
+        };
+        let exclusive = volume.access_modes.iter().any(|mode| mode == "ReadWriteOncePod");
+        if exclusive && self.mounts.lock().values().any(|mount| holds(&mount.record)) {
+            return Err(Error::InUse);
+        }
+        Ok(())
+    }
+
     /// Has a Pod's volumes unmounted. Its containers must have stopped.
     pub fn unmount(&self, pod_uid: &str) {
         for mount in self.mounts.lock().values_mut() {

@@ -20,8 +20,7 @@ impl Task {
     pub async fn set_up(&mut self, volume: &Volume, spec: &Value, first: bool) -> Result<(), Error> {
         let socket = self.manager.registry.endpoint(&volume.source.driver)?;
         volume.check_lifecycle(spec)?;
-        let attachable = volume.claim.is_some() && spec["attachRequired"] != false;
-        let publish_context = if attachable { self.attachment(volume).await? } else { Strings::new() };
+        let publish_context = if volume.is_attachable(spec) { self.attachment(volume).await? } else { Strings::new() };
         let host = &self.host;
         let mut secrets = api::secret(host, &volume.source.node_publish_secret_ref).await?;
         let mut volume_context = volume.context(spec);
@@ -65,15 +64,7 @@ impl Task {
 
     /// The scheduler cannot see a force-deleted Pod that still runs, nor one created with `nodeName`.
     pub fn check_exclusive(&self, volume: &Volume) -> Result<(), Error> {
-        let own = self.record();
-        let holds = |other: &Record| {
-            other.published && other.pod_uid != own.pod_uid && other.unique_name() == own.unique_name()
-        };
-        let exclusive = volume.access_modes.iter().any(|mode| mode == "ReadWriteOncePod");
-        if exclusive && self.manager.mounts.lock().values().any(|mount| holds(&mount.record)) {
-            return Err(Error::InUse);
-        }
-        Ok(())
+        self.manager.check_exclusive(volume, &self.record())
     }
 
     /// Marks the volume as in use and, once it is attached, returns the attacher's publish context.
@@ -81,7 +72,7 @@ impl Task {
         self.mount().record.in_use = true;
         let node = self.host.run(node::report_volumes_in_use(&self.manager)).await?;
         let (name, unique_name) = (volume.attachment(&self.manager.settings.node), self.record().unique_name());
-        if !node["status"].list("volumesAttached").iter().any(|entry| entry.text("name") == unique_name) {
+        if !node::is_attached(&node, &unique_name) {
             return Err(Error::NotAttached(name));
         }
         let attachment = api::find(&self.host, &format!("{STORAGE}/volumeattachments/{name}")).await?;

@@ -31,8 +31,13 @@ pub fn retry_after(error: &Error) -> Duration {
     RESYNC_PERIOD
 }
 
-fn node_path(manager: &Manager) -> String {
+pub fn node_path(manager: &Manager) -> String {
     format!("/api/v1/nodes/{}", manager.settings.node)
+}
+
+/// Whether a Node lists a volume in `volumesAttached`.
+pub fn is_attached(node: &Value, unique_name: &str) -> bool {
+    node["status"].list("volumesAttached").iter().any(|entry| entry.text("name") == unique_name)
 }
 
 /// Returns a version of the Node whose `volumesInUse` is up to date.

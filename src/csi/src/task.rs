@@ -20,11 +20,21 @@ pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::
 /// The longest pause while waiting for an attachment, a driver or a master.
 const MAX_POLL: Duration = Duration::from_secs(4);
 /// Polls before the first event about a wait (about 4 s), and between later ones.
-const QUIET_POLLS: u32 = 4;
-const POLLS_PER_EVENT: u32 = 30;
+pub const QUIET_POLLS: u32 = 4;
+pub const POLLS_PER_EVENT: u32 = 30;
 /// Attaching a cloud disk often takes half a minute.
-const QUIET_ATTACH_POLLS: u32 = 19;
+pub const QUIET_ATTACH_POLLS: u32 = 19;
 const REPUBLISH_PERIOD: Duration = Duration::from_mins(1);
+
+/// The pause after so many polls.
+pub fn poll_delay(polls: u32) -> Duration {
+    BACKOFF.delay(polls).min(MAX_POLL)
+}
+
+/// The message of the event about a failed operation.
+pub fn failure_message(operation: &str, volume: &Volume, error: &Error) -> String {
+    format!("{operation} failed for volume {:?} : {}", volume.name, error.text())
+}
 
 pub struct Task {
     pub manager: Arc<Manager>,
@@ -142,15 +152,14 @@ impl Task {
             let polls = self.polls;
             self.polls = polls.wrapping_add(1);
             let quiet = if matches!(error, Error::NotAttached(_)) { QUIET_ATTACH_POLLS } else { QUIET_POLLS };
-            (BACKOFF.delay(polls).min(MAX_POLL), polls % POLLS_PER_EVENT == quiet && self.record().ready.is_none())
+            (poll_delay(polls), polls % POLLS_PER_EVENT == quiet && self.record().ready.is_none())
         } else {
             (self.retry(), true)
         };
         if report {
             tracing::warn!(path = %self.target.display(), operation, error = error.text(), "CSI operation failed");
             if let Some(volume) = &self.volume {
-                let message = format!("{operation} failed for volume {:?} : {}", volume.name, error.text());
-                self.manager.host.event(&volume.pod, "Warning", reason, &message);
+                self.manager.host.event(&volume.pod, "Warning", reason, &failure_message(operation, volume, error));
             }
         }
         pause

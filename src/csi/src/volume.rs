@@ -165,6 +165,11 @@ impl Volume {
         format!("csi-{}", digest(&[&self.source.volume_handle, &self.source.driver, node]))
     }
 
+    /// Whether it must be attached to the node before it is mounted.
+    pub(crate) fn is_attachable(&self, driver_spec: &Value) -> bool {
+        self.claim.is_some() && driver_spec["attachRequired"] != false
+    }
+
     pub(crate) fn lifecycle(&self) -> &'static str {
         if self.claim.is_some() { "Persistent" } else { "Ephemeral" }
     }

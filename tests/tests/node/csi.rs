@@ -216,6 +216,7 @@ async fn lost_mount(storage: &Storage) {
 
     node.create(&user("second", "h1", "lost", json!({}))).await;
     assert!(node.event("second", "WaitingForTwin").await.contains("ReadWriteOncePod"));
+    assert!(node.event("second", "FailedMount").await.contains("ReadWriteOncePod, and already in use"));
     tokio::join!(node.delete("second"), node.delete("lost"));
 }
 

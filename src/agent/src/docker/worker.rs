@@ -148,6 +148,8 @@ pub struct Worker {
     hooks: BTreeMap<String, AbortOnDropHandle<()>>,
     /// Looks at what the Pod keeps on the disk, if that is limited.
     measuring: Option<AbortOnDropHandle<()>>,
+    /// Reports the contended volumes of a Pod that waits for its twin, as of this [`Desired::key`].
+    contention: Option<(u64, AbortOnDropHandle<()>)>,
     pub(super) answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
     key: u64,
     ticket: Option<Ticket>,
@@ -176,6 +178,7 @@ impl Worker {
             pulls: BTreeMap::new(),
             hooks: BTreeMap::new(),
             measuring: None,
+            contention: None,
             answers: mpsc::channel(ANSWERS),
             key: 0,
             ticket: None,
@@ -222,6 +225,7 @@ impl Worker {
                 continue;
             }
             decision.actions.retain(|action| !suspended || *action != Action::CleanUp);
+            self.report_contention(&desired, &decision);
             self.mount_under_lease(&desired, &mut decision);
             self.hold_first_use(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);

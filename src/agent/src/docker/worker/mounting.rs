@@ -48,6 +48,22 @@ impl Worker {
         }
     }
 
+    /// A Pod that waits for its twin mounts nothing, but still gets `FailedMount` for a volume that is taken.
+    pub(super) fn report_contention(&mut self, desired: &Desired, decision: &Decision) {
+        let waits = decision.waiting.values().any(|it| it.reason == barque_api::uniqueness::WAITING);
+        let Some(csi) = self.shared.csi.get().filter(|_| waits) else {
+            self.contention = None;
+            return;
+        };
+        if self.contention.as_ref().is_none_or(|(key, _)| *key != desired.key) {
+            let volumes = barque_csi::Volume::of(&desired.pod, &desired.volumes);
+            self.contention = (!volumes.is_empty()).then(|| {
+                let task = tokio::spawn(Arc::clone(csi).report_contention(volumes));
+                (desired.key, AbortOnDropHandle::new(task))
+            });
+        }
+    }
+
     pub(super) async fn refresh_tokens(&mut self, desired: &Desired) -> Result<(), String> {
         if !self.tokens.is_due(desired, Instant::now()) {
             return Ok(());
