@@ -1,5 +1,8 @@
-//! When an expiry is announced, and the warnings about the kubeconfig in use.
+//! When an expiry is announced, and the warnings about the cluster's certificates and the kubeconfig in use.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use barque_api::validation::Fields as _;
 use barque_kubeconfig::Selected;
 use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_model::world::format_time;
@@ -13,6 +16,9 @@ const DAY_SECONDS: i64 = 86_400;
 pub const NOTICE_DAYS: i64 = 30;
 /// A credential with no longer a lifetime is short-lived on purpose.
 const SHORT_LIFETIME_DAYS: i64 = 45;
+/// Agents and witnesses check in every five minutes; an older report may be of a replaced certificate.
+const MAX_AGE_SECONDS: u64 = 900;
+const MAX_LINES: usize = 8;
 
 /// `expires in …` or `expired …`, if that is worth a warning. `start` is when it became valid.
 pub fn notice(start: Option<Timestamp>, end: Timestamp, now: Timestamp) -> Option<String> {
@@ -27,6 +33,40 @@ pub fn notice(start: Option<Timestamp>, end: Timestamp, now: Timestamp) -> Optio
         0 | 1 => Some(format!("expires at {at}")),
         days => Some(format!("expires in {days} days, at {at}")),
     }
+}
+
+fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
+    let time = |field: &str| certificate.text(field).parse::<Timestamp>().ok();
+    let when = notice(time("notBefore"), time("notAfter")?, now)?;
+    let (subject, path) = (certificate.text("subject"), certificate.text("path"));
+    let what = match certificate.text("role") {
+        "authority" => return Some(format!("the CA {subject} {when}: run `barque cluster rotate-ca`")),
+        "front-proxy-authority" => return Some(format!("the CA of the front proxy {when}: replace it")),
+        "agent" | "witness" => format!("the certificate of {subject}"),
+        _ => format!("{path} on {master}"),
+    };
+    Some(format!("{what} {when}: it was not renewed; see docs/operate/certificates.md"))
+}
+
+/// A line for each certificate that expires soon, from the masters' responses to `/certificates`.
+pub fn overdue(reports: &[Value], now: Timestamp) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for report in reports {
+        found.extend(report.list("certificates").iter().filter_map(|it| line(report.text("answeredBy"), it, now)));
+    }
+    // Of the masters' reports about one agent, the latest counts.
+    let age = |shown: &Value| shown["secondsAgo"].as_u64().unwrap_or_default();
+    let mut latest: BTreeMap<&str, &Value> = BTreeMap::new();
+    for shown in reports.iter().flat_map(|report| report.list("agents").iter().chain(report.list("witnesses"))) {
+        let known = latest.entry(shown.text("subject")).or_insert(shown);
+        if age(shown) < age(known) {
+            *known = shown;
+        }
+    }
+    found.extend(latest.into_values().filter(|it| age(it) <= MAX_AGE_SECONDS).filter_map(|it| line("", it, now)));
+    let more = found.len().saturating_sub(MAX_LINES);
+    let more = (more > 0).then(|| format!("{more} more certificates expire soon: see `barque cluster certs`"));
+    found.into_iter().take(MAX_LINES).chain(more).collect()
 }
 
 /// As [`notice`], for a token that is a JWT.
@@ -54,6 +94,8 @@ pub(crate) fn warnings(selected: &Selected, now: Timestamp) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn day(number: i64) -> Timestamp {
@@ -72,9 +114,26 @@ mod tests {
 
     #[test]
     fn a_jwt_tells_its_expiry() {
-        let claims = serde_json::json!({"iat": 0, "exp": 90 * DAY_SECONDS});
+        let claims = json!({"iat": 0, "exp": 90 * DAY_SECONDS});
         let token = format!("e30.{}.x", URL_SAFE_NO_PAD.encode(claims.to_string()));
         assert!(token_notice(&token, day(80)).unwrap().starts_with("expires in 10 days"));
         assert_eq!((token_notice(&token, day(10)), token_notice("abcdef.0123", day(80))), (None, None));
+    }
+
+    #[test]
+    fn what_was_not_renewed_is_named_once() {
+        let (soon, late) = ("2030-01-11T00:00:00Z", "2031-01-01T00:00:00Z");
+        let own = |role: &str, start: &str| json!({"role": role, "subject": "s", "path": "/p", "notBefore": start, "notAfter": soon});
+        let agent = |name: &str, end: &str, age: u64| json!({"role": "agent", "subject": name, "notAfter": end, "secondsAgo": age});
+        let (long, short) = ("2029-01-01T00:00:00Z", "2029-12-31T00:00:00Z");
+        let reports = [
+            json!({"answeredBy": "m1", "certificates": [own("authority", long), own("master", short)],
+                   "agents": [agent("renewed", soon, 200), agent("gone", soon, 9_000), agent("late", soon, 5)]}),
+            json!({"answeredBy": "m2", "certificates": [own("authority", long), own("kubeconfig", long)],
+                   "agents": [agent("renewed", late, 10)]}),
+        ];
+        let found = overdue(&reports, "2030-01-01T00:00:00Z".parse().unwrap());
+        let named: Vec<&str> = found.iter().map(|line| line.split_once(" expires in 10 days").unwrap().0).collect();
+        assert_eq!(named, ["/p on m2", "the CA s", "the certificate of late"]);
     }
 }

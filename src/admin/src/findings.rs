@@ -1,6 +1,8 @@
 //! What is wrong with a cluster. `cluster status`, `doctor`, the production checklist, the console and
 //! the alerts all show these findings, which the masters make.
 
+mod backups;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -93,6 +95,15 @@ impl Health {
     /// The findings of one area.
     pub fn of(&self, area: Area) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| finding.area == area)
+    }
+
+    /// Adds a summary for each place to which these masters schedule backups, and a finding if the newest one
+    /// there is missing, old or outdated.
+    pub fn add_backups(&mut self, masters: &[BackupHealth]) {
+        for (area, line, finding) in backups::of_backups(masters) {
+            self.summary.insert(area, line);
+            self.findings.extend(finding);
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Collects everything that is wrong with the cluster, each problem with its remedy. Nothing here needs a quorum,
 //! and what cannot be checked is a finding too.
 
-mod backups;
 mod certificates;
 mod handshakes;
 mod members;
@@ -9,6 +8,7 @@ mod metric;
 
 use std::time::Duration;
 
+use barque_admin::expiry;
 use barque_admin::findings::{Area, Finding, Health, NewestBackup};
 use barque_admin::messages::OwnHealth;
 use barque_admin::operations::Kind;
@@ -157,16 +157,13 @@ impl ClusterPaths {
                 master.off_site.clone_from(&fresh);
             }
         }
-        add(health, Area::Certificates, "see `barque cluster certs`", certificates::lines(&reports, self.world.now()));
+        add(health, Area::Certificates, "see `barque cluster certs`", expiry::overdue(&reports, self.world.now()));
         if health.operations.iter().all(|it| it.kind != Kind::CaRotation) {
             let remedy = "run `barque cluster rotate-ca --all`, or with your own PKI give all masters the same CA file";
             add(health, Area::Certificates, remedy, certificates::disagreement(&reports));
         }
         health.summary.extend(certificates::summary(&reports).map(|line| (Area::Certificates, line)));
-        for (area, line, finding) in backups::of_backups(&backups) {
-            health.summary.insert(area, line);
-            health.findings.extend(finding);
-        }
+        health.add_backups(&backups);
     }
 
     async fn health_of(&self, master: &Member) -> Result<OwnHealth, String> {

@@ -1,6 +1,6 @@
 //! Whether the newest backups can restore today's cluster, from what the masters report. No I/O.
 
-use barque_admin::findings::{Area, BackupHealth, Finding, NewestBackup};
+use super::{Area, BackupHealth, Finding, NewestBackup};
 
 /// A backup is old after so many periods, as in the alert `BarqueBackupOld`.
 const LOCAL_PERIODS: u64 = 2;
@@ -29,7 +29,7 @@ fn judge<'a>(place: &str, known: impl Iterator<Item = &'a NewestBackup>, max_min
 }
 
 /// A summary for each place to which backups are scheduled, and its finding.
-pub fn of_backups(masters: &[BackupHealth]) -> Vec<(Area, String, Option<Finding>)> {
+pub(super) fn of_backups(masters: &[BackupHealth]) -> Vec<(Area, String, Option<Finding>)> {
     let Some(period) = masters.iter().map(|it| it.every_minutes).min() else { return Vec::new() };
     let result = |area: Area, line: String, is_well: bool| {
         (area, line.clone(), (!is_well).then(|| Finding::new(area, line, REMEDY)))
