@@ -2,14 +2,21 @@
 //!
 //! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
 
+use barque_admin::backups::BackupList;
+use barque_admin::call::Reply;
 use barque_admin::findings::{Area, Health};
 use barque_admin::messages::{Status, Survival, Teams};
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListBackups;
 use barque_admin::status::ClusterStatus;
 use barque_admin::survival::Safeguards;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::World;
 use barque_install::doctor::{Finding, Report};
 use barque_process::errors::chain;
+
+use super::network;
+use super::old_masters::{self, Certificates};
 
 const ASK_AS_ADMIN: &str = "run this as a cluster administrator, against an upgraded master";
 
@@ -21,22 +28,37 @@ struct Facts {
     health: Option<Health>,
     survives: bool,
     is_single_endpoint: bool,
-    recovery_key_id: Result<Option<String>, String>,
+    /// Only from masters that send no `health`.
+    certificates: Option<Certificates>,
+    backups: Result<BackupList, String>,
     safeguards: Option<Safeguards>,
     teams: Option<Teams>,
+    now: Timestamp,
 }
 
 /// Checks a cluster, given its full status and its response to `/cluster/survive`.
-pub async fn check(remote: &Remote, status: Status, survival: &Survival, is_single_endpoint: bool) -> Report {
-    let backups = remote.call(ListBackups { bucket: false }).await;
+pub async fn check(remote: &Remote, status: Reply<Status>, survival: &Survival, is_single_endpoint: bool) -> Report {
+    let Reply { body: Status { mut cluster, health, .. }, json, .. } = status;
+    let (now, mut certificates) = (World::system().now(), None);
+    if health.is_none() {
+        match network::fetch(&json, remote).await {
+            Ok(network) => cluster.problems.extend(network.problems),
+            Err(error) => cluster.problems.push(format!("the Pod network was not checked: {}", chain(&error))),
+        }
+        certificates = old_masters::certificates(remote, &cluster, now).await;
+    }
+    // A master that sends findings has read the bucket for them.
+    let backups = remote.call(ListBackups { bucket: health.is_none() }).await;
     judge(&Facts {
-        status: status.cluster,
-        health: status.health,
+        status: cluster,
+        health,
         survives: survival.report.survives,
         is_single_endpoint,
-        recovery_key_id: backups.map(|reply| reply.body.recovery_key_id).map_err(|error| chain(&error)),
+        certificates,
+        backups: backups.map(|reply| reply.body).map_err(|error| chain(&error)),
         safeguards: survival.safeguards,
         teams: survival.teams.clone(),
+        now,
     })
 }
 
@@ -45,13 +67,16 @@ fn judge(facts: &Facts) -> Report {
     let mut findings = vec![quorum(status), health(status, facts.health.as_ref()), versions(status)];
     findings.extend([zones(facts.survives), endpoint(facts.is_single_endpoint)]);
     for (check, area, absent, remedy) in OWN_CHECKS {
-        findings.push(match &facts.health {
-            Some(health) => of_area(check, area, health).unwrap_or_else(|| Finding::fail(check, absent, remedy)),
-            None => unchecked(check, TOO_OLD),
-        });
+        let found = match (&facts.health, &facts.backups) {
+            (Some(health), _) => of_area(check, area, health),
+            (None, _) if area == Area::Certificates => facts.certificates.as_ref().map(certs),
+            (None, Ok(list)) => of_area(check, area, &old_masters::backups(list, facts.now)),
+            (None, Err(why)) => Some(unchecked(check, why)),
+        };
+        findings.push(found.unwrap_or_else(|| Finding::fail(check, absent, remedy)));
     }
     findings.extend(facts.health.as_ref().map(volumes));
-    findings.push(match &facts.recovery_key_id {
+    findings.push(match facts.backups.as_ref().map(|list| list.recovery_key_id.as_deref()) {
         Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
         Ok(None) => {
             Finding::fail("recovery", "there is no recovery key", "`barque cluster recovery-key`, and store it")
@@ -79,6 +104,18 @@ fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> 
         Some(first) => Some(Finding::fail(check, problems.join("; "), &first.remedy)),
         None => Some(Finding::ok(check, health.summary.get(&area)?)),
     }
+}
+
+/// Of masters that send no findings. A client behind a load balancer cannot ask each of them, so that only warns.
+fn certs(Certificates { overdue, unchecked }: &Certificates) -> Finding {
+    if !overdue.is_empty() {
+        return Finding::fail("certs", overdue.join("; "), "see `barque cluster certs`");
+    }
+    if !unchecked.is_empty() {
+        let problem = format!("the certificates of {} were not checked", unchecked.join(", "));
+        return Finding::warn("certs", problem, "run this without --server where all masters are in reach, or upgrade");
+    }
+    Finding::ok("certs", "no certificate is overdue for renewal")
 }
 
 /// A cluster may have other backups of its volumes, so having none of Barque's is only a warning.
@@ -205,11 +242,25 @@ fn teams(teams: Option<&Teams>) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use barque_admin::network::NetworkStatus;
+    use barque_admin::routes::{GetFullStatus, GetSurvival};
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cmd::cluster::mock::{master, way_to};
 
-    /// A cluster that passes every check.
+    /// Hourly backups that are just recent enough at noon.
+    fn backup_list() -> Value {
+        let file = |time: &str| json!({"name": "b", "master": "m1", "takenAt": time, "revision": 1, "bytes": 1});
+        let local = [file("2031-01-01T00:00:00Z"), file("2030-01-01T10:00:00Z"), file("2029-01-01T00:00:00Z")];
+        json!({
+            "recoveryKeyId": "k", "problems": [],
+            "masters": [{"name": "m1", "everyMinutes": 60, "directory": "/b", "backups": local}],
+            "bucket": {"location": "s3://b", "backups": [file("2030-01-01T09:30:00Z")]},
+        })
+    }
+
+    /// A cluster that passes every check, at noon.
     fn ready() -> Facts {
         let member = |version: &str, reachable: bool| barque_admin::status::MemberView {
             version: version.to_owned(),
@@ -232,7 +283,9 @@ mod tests {
             health: Some(health),
             survives: true,
             is_single_endpoint: false,
-            recovery_key_id: Ok(Some("k".to_owned())),
+            certificates: None,
+            backups: Ok(serde_json::from_value(backup_list()).unwrap()),
+            now: "2030-01-01T12:00:00Z".parse().unwrap(),
             safeguards: Some(Safeguards {
                 encryption_at_rest: true,
                 audit: true,
@@ -255,6 +308,61 @@ mod tests {
         assert_eq!(found.collect::<Vec<_>>().join(", "), problems, "{report:#}");
     }
 
+    /// As `expect`, with masters that send no findings.
+    #[track_caller]
+    fn expect_of_old(problems: &str, change: impl FnOnce(&mut Facts)) {
+        expect(problems, |facts| {
+            facts.health = None;
+            facts.certificates = Some(Certificates { overdue: Vec::new(), unchecked: Vec::new() });
+            change(facts);
+        });
+    }
+
+    #[test]
+    fn the_backups_of_old_masters_must_be_scheduled_recent_and_in_a_bucket() {
+        fn list(facts: &mut Facts) -> &mut BackupList {
+            facts.backups.as_mut().unwrap()
+        }
+        expect_of_old("", |_| {});
+        expect_of_old("fail backups", |it| it.now = "2030-01-01T12:01:00Z".parse().unwrap());
+        expect_of_old("fail backups, fail off-site", |it| it.now = "2030-01-01T12:31:00Z".parse().unwrap());
+        expect_of_old("fail backups, fail off-site", |it| list(it).masters[0].every_minutes = None);
+        expect_of_old("fail backups", |it| list(it).masters[0].backups.clear());
+        expect_of_old("fail off-site", |it| list(it).bucket = None);
+        expect_of_old("fail off-site", |it| list(it).bucket.as_mut().unwrap().error = Some("403".to_owned()));
+    }
+
+    /// Keeps out a checklist that looks at neither certificates nor backups until the masters are upgraded.
+    #[tokio::test]
+    async fn old_masters_are_asked_for_their_certificates_and_backups() {
+        // The mock has one response, so it holds the fields of all routes.
+        let mut response = json!({
+            "certificates": [{"role": "authority", "subject": "ca", "notAfter": "2001-01-01T00:00:00Z"}],
+            "agents": [], "witnesses": [], "keys": [], "signs": true,
+            "survives": true, "zones": [], "membersWithoutZone": [], "nodesWithoutZone": 0,
+        });
+        for part in [json!(ready().status), json!(NetworkStatus::default()), backup_list()] {
+            response.as_object_mut().unwrap().extend(part.as_object().unwrap().clone());
+        }
+        response["masters"][0]["backups"] = json!([]);
+        response["bucket"]["error"] = json!("403");
+        let remote = way_to(&master(200, &response).await);
+        let status = remote.call(GetFullStatus { full: true, bucket: true }).await.unwrap();
+        // Only the Pod network's response can now have a problem.
+        response["problems"] = json!(["n1 has no route"]);
+        let remote = way_to(&master(200, &response).await);
+        let survival = remote.call(GetSurvival {}).await.unwrap().body;
+        let report = check(&remote, status, &survival, false).await.to_string();
+        for line in [
+            "FAIL  health    n1 has no route",
+            "FAIL  certs     the CA ca expired at 2001-01-01",
+            "FAIL  backups   there is no backup on the masters",
+            "FAIL  off-site  cannot list s3://b: 403",
+        ] {
+            assert_eq!(report.matches(line).count(), 1, "{line} in\n{report}");
+        }
+    }
+
     #[test]
     fn each_shortcoming_of_the_masters_is_named_alone() {
         expect("", |_| {});
@@ -274,7 +382,7 @@ mod tests {
             });
             expect(&format!("fail {check}"), |it| drop(it.health.as_mut().unwrap().summary.remove(&area)));
         }
-        expect("fail recovery", |it| it.recovery_key_id = Ok(None));
+        expect("fail recovery", |it| it.backups.as_mut().unwrap().recovery_key_id = None);
         expect("warn volumes", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::VolumeBackups)));
         let stale = barque_admin::findings::Finding::new(Area::VolumeBackups, "old", "take one");
         expect("fail volumes", |it| it.health.as_mut().unwrap().findings.push(stale.clone()));
@@ -308,8 +416,10 @@ mod tests {
 
     #[test]
     fn what_cannot_be_checked_does_not_pass() {
-        expect("fail certs, fail backups, fail off-site", |it| it.health = None);
-        expect("fail recovery", |it| it.recovery_key_id = Err("forbidden".to_owned()));
+        expect("fail certs", |it| it.health = None);
+        expect("fail recovery", |it| it.backups = Err("forbidden".to_owned()));
+        expect_of_old("fail backups, fail off-site, fail recovery", |it| it.backups = Err("forbidden".to_owned()));
+        expect_of_old("warn certs", |it| it.certificates.as_mut().unwrap().unchecked.push("m2".to_owned()));
         expect("fail security", |it| it.safeguards = None);
     }
 }

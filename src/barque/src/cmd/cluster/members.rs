@@ -16,15 +16,16 @@ use barque_admin::routes::{
 };
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
+use barque_api::world::World;
 use barque_process::errln;
 use clap::Subcommand;
 use futures::future::join_all;
 use serde::Deserialize as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
-use super::{checklist, operations, rotate};
+use super::{checklist, old_masters, operations, rotate};
 use crate::cmd::cluster::network;
 use crate::cmd::output::{Output, bytes};
 
@@ -186,8 +187,9 @@ async fn show_status(remote: &Remote, output: Output, check: bool) -> Result<(),
     let network = match &health {
         Some(health) => Some(health.network.clone()),
         None => {
-            errln!("warning: {} is too old to check backups and certificates", cluster.answered_by);
-            network::add_to(&mut json, remote).await
+            let network = network::add_to(&mut json, remote).await;
+            add_certificates(&mut json, remote, &cluster).await;
+            network
         }
     };
     cluster.problems = Vec::deserialize(&json["problems"])?;
@@ -200,6 +202,17 @@ async fn show_status(remote: &Remote, output: Output, check: bool) -> Result<(),
         (true, false, _) => Err("the cluster needs attention".into()),
         (true, true, None) => Err("the cluster could not be checked completely".into()),
         _ => Ok(()),
+    }
+}
+
+/// Adds the certificates that expire soon to the status of a master of 0.2.0, and warns of what is not checked.
+async fn add_certificates(status: &mut Value, remote: &Remote, cluster: &ClusterStatus) {
+    let found = old_masters::certificates(remote, cluster, World::system().now()).await;
+    let is_complete = found.as_ref().is_some_and(|it| it.unchecked.is_empty());
+    let unchecked = if is_complete { "backups" } else { "backups and certificates" };
+    errln!("warning: {} is too old to check {unchecked}", cluster.answered_by);
+    if let Some(problems) = status.get_mut("problems").and_then(Value::as_array_mut) {
+        problems.extend(found.into_iter().flat_map(|it| it.overdue).map(Value::from));
     }
 }
 
@@ -228,7 +241,7 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
     let single = single_endpoint(remote.server(), &cluster.json).await;
     let (mut below, mut failures) = (String::new(), None);
     if production {
-        let report = checklist::check(remote, cluster.body, &survival, single.is_some()).await;
+        let report = checklist::check(remote, cluster, &survival, single.is_some()).await;
         below = format!("\nProduction checklist:\n{report}");
         failures = report.failures();
         json["checklist"] = json!(report);
@@ -474,8 +487,6 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
 mod tests {
     use std::collections::BTreeMap;
 
-    use serde_json::Value;
-
     use super::*;
     use crate::cmd::cluster::mock::{master, way_to};
 
@@ -574,6 +585,23 @@ mod tests {
         // Who names a master wants to hear that one.
         let named = way_to(&whole).at(&cut_off).unwrap();
         assert_eq!(status(&named, false).await.unwrap().json["answeredBy"], "m1");
+    }
+
+    /// Keeps out a status that is silent about an expired CA until the masters are upgraded.
+    #[tokio::test]
+    async fn the_status_of_an_old_master_has_its_overdue_certificates() {
+        let report = json!({
+            "answeredBy": "m1", "agents": [], "witnesses": [], "keys": [], "signs": true,
+            "certificates": [{"role": "authority", "subject": "ca", "notAfter": "2001-01-01T00:00:00Z"}],
+        });
+        let url = master(200, &report).await;
+        let member = MemberView { name: "m1".to_owned(), url, reachable: true, ..MemberView::default() };
+        let mut told = json!({"clusterId": "c", "answeredBy": "m1", "term": 1, "featureLevel": 4, "voters": 1,
+            "needed": 1, "reachable": 1, "tolerates": 0, "members": [member], "problems": ["first"]});
+        let cluster: ClusterStatus = serde_json::from_value(told.clone()).unwrap();
+        let remote = way_to(&master(200, &told).await);
+        add_certificates(&mut told, &remote, &cluster).await;
+        assert!(told["problems"][1].as_str().unwrap().starts_with("the CA ca expired at 2001-01-01"), "{told}");
     }
 
     #[test]

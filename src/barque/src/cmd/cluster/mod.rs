@@ -10,6 +10,7 @@ pub mod members;
 #[cfg(test)]
 mod mock;
 mod network;
+mod old_masters;
 mod operations;
 mod revoke;
 mod rotate;

@@ -23,7 +23,8 @@ pub async fn add_to(status: &mut Value, remote: &Remote) -> Option<NetworkStatus
     Some(network)
 }
 
-async fn fetch(status: &Value, remote: &Remote) -> Result<NetworkStatus, CallError> {
+/// The Pod network, from a master of 0.2.0 that has sent this status.
+pub async fn fetch(status: &Value, remote: &Remote) -> Result<NetworkStatus, CallError> {
     let mut attempt = remote.call_with(GetNetwork {}, ONCE).await;
     if attempt.is_err() {
         // The kubeconfig's master may be down, and another one may have sent the status.
