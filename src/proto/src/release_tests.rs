@@ -62,10 +62,10 @@ fn declarations(file: &Path) -> BTreeSet<String> {
 #[test]
 fn fields_and_methods_keep_their_numbers_and_types() {
     for release in releases() {
-        // The first release has none of these.
-        let later = ["access.proto", "links.proto", "volumes.proto"];
-        let later = later.into_iter().filter(|name| release.join(name).exists());
-        for name in ["peer.proto", "session.proto"].into_iter().chain(later) {
+        let names = fs::read_dir(&release).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let names: Vec<String> = names.filter(|name| name.ends_with(".proto")).collect();
+        assert!(names.len() >= 2, "{} has only {names:?}", release.display());
+        for name in &names {
             let now = declarations(&root().join("proto/barque/v1").join(name));
             assert_eq!(&declarations(&release.join(name)) - &now, BTreeSet::new(), "gone from {name}");
         }

@@ -9,7 +9,7 @@ use barque_tests::ports::PortRange;
 use barque_tests::{Client, eventually};
 use http::Method;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -28,6 +28,32 @@ struct Expected {
     /// What routes show of internal records, such as releases and settings. They may have gained fields.
     #[serde(default)]
     records: BTreeMap<String, Value>,
+    /// Lists of records that a restore onto new machines drops, such as unfinished operations, by path and field.
+    #[serde(default, rename = "machineRecords")]
+    machine_records: BTreeMap<String, BTreeMap<String, Vec<Value>>>,
+}
+
+impl Expected {
+    /// A restore of the cluster annotates each Node as awaited, and cancels a volume's restore that was copying.
+    fn allow_for_restore(&mut self) {
+        for path in ["/api/v1/nodes", "/api/v1/persistentvolumes"] {
+            let mut items = self.lists.remove(path).unwrap();
+            for item in &mut items {
+                let metadata = &mut item["metadata"];
+                metadata["annotations"]["barque.dev/restore"] = Value::Null;
+                metadata
+                    .as_object_mut()
+                    .unwrap()
+                    .retain(|name, _| name != "resourceVersion" && name != "managedFields");
+            }
+            self.records.insert(path.to_owned(), json!({"items": items}));
+        }
+        if let Some(backups) = self.records.get_mut("/barque/v1/volume-backups") {
+            for claim in backups["items"].as_array_mut().unwrap() {
+                claim["restore"] = Value::Null;
+            }
+        }
+    }
 }
 
 /// A write with an idempotency key.
@@ -117,6 +143,19 @@ impl Fixture {
         self.client.get(path).await.unwrap().expect(200).json()
     }
 
+    /// The lists may have more items: the second CA of [`Fixture::unpack`] counts as an unfinished rotation.
+    async fn check_machine_records(&self) {
+        for (path, lists) in &self.expected.machine_records {
+            let served = self.get(path).await;
+            for (field, items) in lists {
+                let now = served[field].as_array().unwrap();
+                for then in items {
+                    assert!(now.iter().any(|item| includes(item, then)), "{path}: {served} lacks {then}");
+                }
+            }
+        }
+    }
+
     async fn check_objects(&self) {
         for (path, items) in &self.expected.lists {
             let served = self.get(path).await;
@@ -165,6 +204,7 @@ async fn data_directories_open_with_all_objects_and_history() {
             .await;
             supported = fixture.get("/barque/v1/cluster").await["featureLevel"].as_u64().unwrap().max(supported);
             fixture.check_objects().await;
+            fixture.check_machine_records().await;
             fixture.check_history().await;
             master.kill().await.unwrap();
         }
@@ -175,11 +215,15 @@ async fn data_directories_open_with_all_objects_and_history() {
 #[tokio::test]
 async fn backups_restore_with_all_objects() {
     for archive in archives() {
-        let fixture = Fixture::unpack(&archive).await;
+        let mut fixture = Fixture::unpack(&archive).await;
+        fixture.expected.allow_for_restore();
         let home = fixture.dir.path();
-        barque(home, "cluster backup verify backup --encryption-keys pki/encryption.keys").await.unwrap();
         let recovery_key = home.join("recovery.key").exists().then_some("--recovery-key recovery.key");
-        for key in std::iter::once("").chain(recovery_key) {
+        // If the cluster has no encryption keys, nothing but its recovery key opens the backup.
+        let only_key = recovery_key.filter(|_| !read(home, "server.yaml").contains("encryptionKeys"));
+        let keys = only_key.unwrap_or("--encryption-keys pki/encryption.keys");
+        barque(home, &format!("cluster backup verify backup {keys}")).await.unwrap();
+        for key in only_key.is_none().then_some("").into_iter().chain(recovery_key) {
             fs::remove_dir_all(home.join("data")).unwrap();
             barque(home, &format!("restore --from backup {key} {}", fixture.arguments())).await.unwrap();
             let mut master = fixture.start("").await;

@@ -114,7 +114,8 @@ async fn check_route(client: &Client, route: &Route) -> Result<(), String> {
     }
     let response = request.send().await.map_err(|error| error.to_string())?;
     // A handler names what it has not found; a route that is gone does not.
-    if response.status != route.status || (route.status == 404 && !response.text().contains("absent")) {
+    let is_from_handler = || ["absent", "recovery key"].into_iter().any(|name| response.text().contains(name));
+    if response.status != route.status || (route.status == 404 && !is_from_handler()) {
         return Err(format!("{}: {}", response.status, response.text()));
     }
     let is_gone = |field: &&String| !has_field(&response.json(), &field.split('.').skip(1).collect::<Vec<_>>());
