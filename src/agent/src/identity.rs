@@ -123,4 +123,29 @@ mod tests {
         std::fs::write(&path, stored.encode()).unwrap();
         assert_eq!(seen(machine("2", "a")), (false, true));
     }
+
+    /// See `docs/internals/packaging.md`.
+    #[test]
+    fn a_released_agent_and_its_node_name_the_same_machine() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("node"));
+        let dirs: Vec<PathBuf> = all.filter(|dir| dir.exists()).collect();
+        assert!(!dirs.is_empty(), "no release has a node");
+        for dir in dirs {
+            let read = |name: &str| -> serde_json::Value {
+                serde_json::from_slice(&std::fs::read(dir.join(name)).unwrap()).unwrap()
+            };
+            let machine = stored(&dir.join("machine.json")).unwrap();
+            assert_eq!((machine.address.as_str(), machine.instance.len(), machine.is_copy), ("198.18.1.1", 16, false));
+            assert_eq!(machine.macs, BTreeSet::from(["02:00:00:00:00:03".to_owned()]));
+            let (then, again) = (read("machine.json"), serde_json::to_value(&machine).unwrap());
+            for (field, value) in then.as_object().unwrap() {
+                assert_eq!(&again[field], value, "{field}");
+            }
+
+            let node = barque_api::Object::from_value(read("node.json")).unwrap();
+            assert_eq!(MachineIdentity::of(&node).unwrap().as_ref(), Some(&machine));
+            assert!(!Identity::remembering(dir.join("machine.json"), machine).has_foreign_disk);
+        }
+    }
 }

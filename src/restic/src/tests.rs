@@ -63,3 +63,36 @@ async fn files_and_streams_come_back_and_a_broken_stream_leaves_no_backup() {
     assert!(of_copy("sparse").len() > 1 << 24 && of_copy("sparse").blocks() < 4_096, "{:?}", of_copy("sparse"));
     assert_eq!(of_copy("sparse").mtime(), data.join("sparse").metadata().unwrap().mtime());
 }
+
+/// See `docs/internals/packaging.md`. Nothing here writes to the repository.
+#[tokio::test]
+async fn the_repositories_of_releases_list_and_restore() {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+    let dirs: Vec<_> =
+        releases.map(|release| release.unwrap().path().join("node")).filter(|dir| dir.exists()).collect();
+    assert!(!dirs.is_empty(), "no release has a node");
+    for dir in dirs {
+        let scratch = tempfile::tempdir().unwrap();
+        let passwords = vec![fs::read_to_string(dir.join("repository.password")).unwrap().trim().to_owned()];
+        let url = dir.join("repository").display().to_string();
+        let repository = Repository { url, passwords, ..Repository::default() };
+        let opened = Restic::open(repository, scratch.path(), None, false).await;
+        if !barque_prerequisites::check(!matches!(opened, Err(Error::NotInstalled)), "restic") {
+            return;
+        }
+        let restic = opened.unwrap();
+        let [backup] = &restic.backups[..] else { panic!("{:?}", restic.backups) };
+        assert_eq!((backup.consistency, backup.sequence, backup.entry.as_str()), (Consistency::Stopped, 1, DATA));
+
+        let tables: serde_json::Value = serde_json::from_slice(&fs::read(dir.join("records.json")).unwrap()).unwrap();
+        let listed = &tables["volumebackups.barque"][0]["value"]["backups"][0];
+        assert!(backup.id.starts_with(listed["id"].as_str().unwrap()), "{backup:?}, was {listed}");
+        assert_eq!(listed["time"].as_i64(), Some(backup.time));
+        assert_eq!(listed["claimUid"].as_str(), Some(backup.claim_uid.as_str()));
+
+        let copy = scratch.path().join("copy");
+        restic.restore(backup, &copy).await.unwrap();
+        assert_eq!(fs::read_to_string(copy.join(DATA).join("rows")).unwrap(), "grüße\n");
+        assert_eq!(fs::read_link(copy.join(DATA).join("link")).unwrap(), Path::new("rows"));
+    }
+}

@@ -6,6 +6,8 @@ mod controller;
 mod findings;
 mod policy;
 mod record;
+#[cfg(test)]
+mod release_tests;
 mod repositories;
 mod restores;
 mod routes;

@@ -142,8 +142,9 @@ pub(super) fn unfinished(
 
 #[cfg(test)]
 mod tests {
+    use barque_api::Object;
     use barque_raft::Member;
-    use barque_store::MasterId;
+    use barque_store::{Draft, MasterId, Op};
     use serde_json::{Value, json};
 
     use super::*;
@@ -184,5 +185,31 @@ mod tests {
             assert_eq!(listed(&snapshot, &members, 1), [(Kind::Settings, is_up)]);
         }
         assert_eq!(listed(&snapshot, &[member(1, true, true)], 1), []);
+    }
+
+    /// See `docs/internals/packaging.md`.
+    #[test]
+    fn an_upgrade_that_a_release_began_is_listed_whole() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("node/records.json"));
+        let files: Vec<_> = all.filter(|file| file.exists()).collect();
+        assert!(!files.is_empty(), "no release has records");
+        for file in files {
+            let tables: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+            let stored = &tables[ENTRIES.resource()][0];
+            let object = Object::from_value(stored.clone()).unwrap();
+            let mut snapshot = Snapshot::default();
+            snapshot.stage(&Op::Put(ENTRIES.key(object.name()), Draft::encode(&object)));
+
+            let entry = ENTRIES.get(&snapshot, &Entry::name(Kind::Upgrade, "")).unwrap().unwrap();
+            let again = json!(entry);
+            for (field, value) in stored["value"].as_object().unwrap() {
+                assert_eq!(&again[field], value, "{field}");
+            }
+            assert_eq!((entry.user.as_str(), entry.progress.as_str()), ("barque-admin", "staging"));
+            assert_eq!(listed(&snapshot, &[], 1), [(Kind::Upgrade, true)]);
+            let resume = unfinished(&snapshot, &[], 1).unwrap().remove(0).operation.resume;
+            assert_eq!(resume.as_deref(), Some("barque cluster upgrade --binary barque"));
+        }
     }
 }
