@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{machine, names};
+use barque_settings::extensions::AgentExtensions;
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;
 use nix::sys::statvfs::statvfs;
@@ -61,7 +62,17 @@ impl Agent {
     /// When the agent cannot work at all: wrong options, no container engine,
     /// unreadable certificates, an address that is taken.
     pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), AgentError> {
+        Self::run_extended(options, AgentExtensions::default(), shutdown).await
+    }
+
+    /// As [`Agent::run`], with the options that [`Options`] lacks.
+    pub async fn run_extended(
+        options: Options,
+        extensions: AgentExtensions,
+        shutdown: CancellationToken,
+    ) -> Result<(), AgentError> {
         options.check()?;
+        extensions.check()?;
         std::fs::create_dir_all(&options.data_dir).map_err(AgentError::file("make", &options.data_dir))?;
         // Docker wants absolute paths.
         let data_dir = options.data_dir.canonicalize().map_err(AgentError::file("find", &options.data_dir))?;

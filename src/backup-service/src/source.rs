@@ -5,7 +5,7 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_backup::{RecoveryKey, Sealer, stored_keys};
-use barque_config::{Defaults, ServerConfig};
+use barque_config::{Defaults, Extensions, ServerConfig};
 use barque_raft::backup::{Header, Pieces};
 use barque_raft::{RaftStore, Vault};
 use barque_store::{Snapshot, Store, StoreError};
@@ -26,6 +26,7 @@ pub struct Prepared {
 pub struct Source {
     pub store: RaftStore,
     pub config: Arc<ServerConfig>,
+    pub extensions: Extensions,
     pub world: World,
 }
 
@@ -48,7 +49,8 @@ impl Source {
         let Some(key) = self.key().await? else { return Ok(self.prepare_format_1(now).await?) };
         let header = self.pieces(now).await?.header().clone();
         let config = Arc::clone(&self.config);
-        let bundle = tokio::task::spawn_blocking(move || bundle::collect(&config)).await??;
+        let extensions = self.extensions.clone();
+        let bundle = tokio::task::spawn_blocking(move || bundle::collect(&config, &extensions)).await??;
         let sealer = Sealer::new(&bundle, &key)?;
         let pieces = self.pieces_of(&self.store.view().snapshot(), header, sealer.vault());
         Ok(Prepared { header: pieces.header().clone(), key: Some(key), pieces: Box::new(sealer.wrap(pieces)) })

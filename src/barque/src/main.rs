@@ -49,7 +49,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Dev(args) => Ok(runtime()?.block_on(dev::run(args))?),
         Command::Server(args) => server::run(&args),
         Command::Agent(args) => {
-            let config = agent::configuration(&args)?;
+            let (config, extensions) = agent::configuration(&args)?;
             if args.check {
                 outln!("ok");
                 return Ok(());
@@ -58,7 +58,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             inherited::unblock_signals()?;
             barque_upgrade::launch(&config.options.data_dir);
             logging::install(&config.log)?;
-            Ok(agent::run(runtime()?, config)?)
+            Ok(agent::run(runtime()?, config, extensions)?)
         }
         Command::DnsServer(args) => dns_server::run(&args),
         Command::Watchdog(args) => Ok(watchdog::run(args)?),

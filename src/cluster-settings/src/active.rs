@@ -3,16 +3,18 @@
 //! New settings are a trial until the master has started with them. If it cannot, it starts
 //! with the last good ones and reports why. The start after that tries again.
 
+use std::collections::BTreeMap;
+
 use barque_admin::settings::Failure;
-use barque_config::ServerConfig;
-use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial, same_sections};
+use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial, digests_extended, same_sections};
+use barque_config::{Extensions, ServerConfig};
 use barque_master::error::ServerError;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
-use super::validation::{self, Loaded, Loader};
+use super::validation::{self, ExtendedLoader, Loaded, Loader};
 
 /// Starts that may end in a crash or a power cut before a trial counts as failed.
 const MAX_STARTS: u32 = 3;
@@ -21,20 +23,28 @@ const MAX_STARTS: u32 = 3;
 pub struct Active {
     /// The effective configuration.
     pub config: ServerConfig,
+    /// Its later options.
+    pub extensions: Extensions,
     /// The trial that failed before this start.
     pub failure: Option<Failure>,
     /// Whether the master started without ever having had the cluster's settings.
     pub is_new: bool,
     running: ClusterSettings,
-    loader: Loader,
+    loader: ExtendedLoader,
     /// Also guards the files beside the copy.
     local: Mutex<LocalCopy>,
 }
 
 impl Active {
+    /// As [`Active::begin_extended`], without later options.
+    pub fn begin(config: ServerConfig, loader: Loader) -> Self {
+        let extended = move |settings: &ClusterSettings| Ok((loader(settings)?, Extensions::default()));
+        Self::begin_extended(config, Extensions::default(), Box::new(extended))
+    }
+
     /// Chooses between a trial and `config`, which has the last good settings.
     /// The caller must hold the data directory.
-    pub fn begin(mut config: ServerConfig, loader: Loader) -> Self {
+    pub fn begin_extended(mut config: ServerConfig, mut extensions: Extensions, loader: ExtendedLoader) -> Self {
         let found = LocalCopy::read(&config.data_dir);
         let mut local = found.clone();
         let (mut running, mut failure) = (local.good.clone().unwrap_or_default(), None);
@@ -47,8 +57,8 @@ impl Active {
                 None => loader(&trial.settings).map_err(|error| chain(&error)),
             };
             match loaded {
-                Ok(loaded) => {
-                    (config, running) = (loaded.config, trial.settings.clone());
+                Ok((loaded, extended)) => {
+                    (config, extensions, running) = (loaded.config, extended, trial.settings.clone());
                     local.trial = Some(Trial { starts: trial.starts + 1, ..trial });
                 }
                 Err(error) => {
@@ -67,7 +77,7 @@ impl Active {
             warn!(error = chain(&error), "cannot update the copy of the cluster's settings");
         }
         let is_new = found.good.is_none() && found.trial.is_none();
-        Self { config, failure, is_new, running, loader, local: Mutex::new(local) }
+        Self { config, extensions, failure, is_new, running, loader, local: Mutex::new(local) }
     }
 
     /// Turns the failure of a trial into a restart with the last good settings.
@@ -113,6 +123,11 @@ impl Active {
         (local.good.clone(), local.proposal.clone())
     }
 
+    /// What other masters compare their settings with.
+    pub(crate) fn digests(&self) -> BTreeMap<String, String> {
+        digests_extended(&self.config, &self.extensions)
+    }
+
     /// Whether the master last stopped because of its address ranges.
     pub fn had_range_conflict(&self) -> bool {
         self.local.lock().has_range_conflict
@@ -125,6 +140,14 @@ impl Active {
 
     /// As [`Active::validate`]. The files that the configuration names exist while `then` runs.
     pub fn validate_then<T>(&self, settings: &ClusterSettings, then: impl FnOnce(Loaded) -> T) -> Result<T, String> {
+        self.with_validated(settings, |(loaded, _)| then(loaded))
+    }
+
+    fn with_validated<T>(
+        &self,
+        settings: &ClusterSettings,
+        then: impl FnOnce((Loaded, Extensions)) -> T,
+    ) -> Result<T, String> {
         let local = self.local.lock();
         let loaded =
             validation::validate(&self.config, &self.loader, settings).map(then).map_err(|error| chain(&*error));
@@ -135,8 +158,9 @@ impl Active {
     /// Makes a version the local copy. Returns the options that the file overrides if it is
     /// in effect already, and `None` if that takes a restart.
     pub fn adopt(&self, version: u64, settings: &ClusterSettings) -> Result<Option<Vec<String>>, String> {
-        let Loaded { config, overridden } = self.validate(settings)?;
-        let (is_in_effect, settings) = (same_sections(&config, &self.config), settings.clone());
+        let (Loaded { config, overridden }, extensions) = self.with_validated(settings, |both| both)?;
+        let is_in_effect = same_sections(&config, &self.config) && extensions == self.extensions;
+        let settings = settings.clone();
         let written = self.update(|local| {
             if is_in_effect {
                 (local.good, local.trial) = (Some(settings), None);

@@ -19,7 +19,7 @@ pub mod versions;
 pub use self::active::Active;
 pub use self::gate::Gate;
 pub use self::reconciler::Reconciler;
-pub use self::validation::{Loaded, Loader};
+pub use self::validation::{ExtendedLoader, Loaded, Loader};
 pub use self::versions::{VERSIONS, read_settings};
 #[expect(deprecated, reason = "kept for callers of 0.2.0")]
 pub use self::versions::{settings_in, settings_of};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use barque_config::cluster_settings::COMPARED;
+use barque_config::cluster_settings::compared_sections;
 use barque_raft::RaftStore;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
@@ -33,7 +33,7 @@ impl Collector for Differences {
             let differing = report.map(|report| reports::differences(&report, &all)).unwrap_or_default();
             // Label values are not escaped, and a file may give a master any name.
             let master = status.member.name.replace(['"', '\\', '\n'], "_");
-            for section in COMPARED {
+            for section in compared_sections() {
                 let gauge = family.get_or_create_owned(&Labels { master: master.clone(), section });
                 gauge.set(i64::from(differing.contains(&section)));
             }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use barque_admin::settings::{Failure, Progress};
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
-use barque_config::cluster_settings::digests;
 use barque_master::error::ServerError;
 use barque_master::records;
 use barque_master::restart_lock::{self, Blocked};
@@ -56,7 +55,7 @@ impl Reconciler {
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };
         let report = Report {
             progress,
-            digests: digests(config),
+            digests: active.digests(),
             ranges: Ranges::of(config),
             conflict: None,
             not_backed_up: reports::not_backed_up(config),
@@ -177,7 +176,7 @@ impl Reconciler {
     fn refresh_digest(&mut self) {
         if self.digested.elapsed() >= DIGEST_PERIOD {
             self.digested = Instant::now();
-            self.report.digests.extend(digests(&self.active.config).remove_entry("auth"));
+            self.report.digests.extend(self.active.digests().remove_entry("auth"));
         }
     }
 

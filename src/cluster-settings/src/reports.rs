@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use barque_admin::settings::Progress;
 use barque_api::world::World;
 use barque_config::ServerConfig;
-use barque_config::cluster_settings::COMPARED;
+use barque_config::cluster_settings::compared_sections;
 use barque_master::records;
 use barque_raft::{MemberRole, MemberStatus, RaftStore};
 use barque_store::tables::{Table, registry};
@@ -103,7 +103,7 @@ pub fn differences(own: &Report, all: &[Report]) -> Vec<&'static str> {
         let usual = digests.iter().min_by_key(|digest| Reverse(digests.iter().filter(|it| it == digest).count()));
         usual.is_some_and(|usual| *usual != own.digests.get(*section))
     };
-    COMPARED.into_iter().filter(differs).collect()
+    compared_sections().into_iter().filter(differs).collect()
 }
 
 fn describe(name: &str, report: Option<&Report>, all: &[Report], latest: u64) -> Vec<String> {

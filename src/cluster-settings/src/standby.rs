@@ -6,7 +6,6 @@ use std::time::Duration;
 use barque_admin::settings::Progress;
 use barque_api::world::World;
 use barque_config::ServerConfig;
-use barque_config::cluster_settings::digests;
 use barque_master::error::ServerError;
 use barque_raft::RaftStore;
 use barque_store::Store;
@@ -38,7 +37,7 @@ pub fn is_needed(store: &RaftStore, active: &Active) -> bool {
 /// Waits until there is no conflict. False if the master is told to stop first; the replica is closed then.
 pub async fn wait(store: &RaftStore, active: &Active, stop: &CancellationToken) -> Result<bool, ServerError> {
     tokio::select! {
-        () = resolved(store, &active.config) => {}
+        () = resolved(store, active) => {}
         () = stop.cancelled() => {
             store.shutdown().await;
             return Ok(false);
@@ -54,9 +53,10 @@ pub async fn wait(store: &RaftStore, active: &Active, stop: &CancellationToken) 
     Ok(true)
 }
 
-async fn resolved(store: &RaftStore, config: &ServerConfig) {
+async fn resolved(store: &RaftStore, active: &Active) {
+    let config = &active.config;
     let progress = Progress { name: config.name.clone(), ..Progress::default() };
-    let mut report = Report { progress, digests: digests(config), ranges: Ranges::of(config), ..Report::default() };
+    let mut report = Report { progress, digests: active.digests(), ranges: Ranges::of(config), ..Report::default() };
     loop {
         let is_current = store.read_barrier(TIMEOUT).await.is_ok();
         let found = conflict(store, config);

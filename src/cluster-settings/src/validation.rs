@@ -7,7 +7,7 @@ use barque_api::world::World;
 use barque_apiserver::auth::remote::kubeconfig_server;
 use barque_apiserver::auth::token::jwt::Algorithm;
 use barque_config::cluster_settings::{ClusterSettings, SECTIONS, write_files};
-use barque_config::{ConfigError, Problem, ServerConfig, from_value};
+use barque_config::{ConfigError, Extensions, Problem, ServerConfig};
 use barque_master::policy_files;
 use barque_publish::dns_update::DnsClient;
 use serde_json::Value;
@@ -23,9 +23,16 @@ pub struct Loaded {
 /// Reads this master's file and flags again, over the given settings.
 pub type Loader = Box<dyn Fn(&ClusterSettings) -> Result<Loaded, ConfigError> + Send + Sync>;
 
+/// A [`Loader`] that also reads the later options.
+pub type ExtendedLoader = Box<dyn Fn(&ClusterSettings) -> Result<(Loaded, Extensions), ConfigError> + Send + Sync>;
+
 /// Checks settings by themselves, as a master that joins would get them, and under this
 /// master's file. It leaves their files in the data directory.
-pub fn validate(running: &ServerConfig, loader: &Loader, settings: &ClusterSettings) -> Result<Loaded, Box<dyn Error>> {
+pub fn validate(
+    running: &ServerConfig,
+    loader: &ExtendedLoader,
+    settings: &ClusterSettings,
+) -> Result<(Loaded, Extensions), Box<dyn Error>> {
     settings.check()?;
     write_files(&running.data_dir, settings)?;
     let mut alone = running.clone();
@@ -35,15 +42,16 @@ pub fn validate(running: &ServerConfig, loader: &Loader, settings: &ClusterSetti
         sections.retain(|section, _| !SECTIONS.contains(&section.as_str()));
     }
     settings.underlay(&mut document, &running.data_dir);
-    let alone: ServerConfig = from_value(document)?;
+    let (alone, extensions): (ServerConfig, _) = Extensions::parse(document)?;
     // First, because the other checks would read the files that a kubeconfig names.
     check_kubeconfigs(&alone)?;
     alone.check()?;
+    extensions.check()?;
     check_files(&alone, true)?;
 
-    let loaded = loader(settings)?;
+    let (loaded, extensions) = loader(settings)?;
     check_files(&loaded.config, false)?;
-    Ok(loaded)
+    Ok((loaded, extensions))
 }
 
 fn check_kubeconfigs(config: &ServerConfig) -> Result<(), Problem> {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use barque_input::from_value;
+use barque_settings::extensions::{self, AgentExtensions};
 use barque_settings::{ConfigError, LogConfig, Source};
 
 /// The option whose default depends on the generation, as a JSON pointer.
@@ -28,7 +29,15 @@ impl AgentConfig {
         source: Source,
         finish: impl Fn(&mut Self) -> Result<(), ConfigError>,
     ) -> Result<Self, ConfigError> {
-        source.abbreviating("runtime", &["docker", "simulated"]).parse_with(|mut document| {
+        Ok(Self::parse_extended(source, finish)?.0)
+    }
+
+    /// As [`Self::parse_with`], with the later options in the file.
+    pub fn parse_extended(
+        source: Source,
+        finish: impl Fn(&mut Self) -> Result<(), ConfigError>,
+    ) -> Result<(Self, AgentExtensions), ConfigError> {
+        let parse_released = |mut document: serde_json::Value| {
             let log = document.as_object_mut().and_then(|map| map.remove("log"));
             let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
             let has_lease = document.pointer(LEASE).is_some();
@@ -41,7 +50,9 @@ impl AgentConfig {
             }
             finish(&mut config)?;
             Ok(config)
-        })
+        };
+        let source = source.abbreviating("runtime", &["docker", "simulated"]);
+        source.parse_with(|document| extensions::parse(document, parse_released))
     }
 
     /// Reads what stands in a file.

@@ -8,6 +8,7 @@ mod agent;
 mod autoscaling;
 pub mod cluster_settings;
 mod connections;
+mod extensions;
 mod leadership;
 mod overlay;
 pub mod overrides;
@@ -23,6 +24,7 @@ pub use agent::AgentConfig;
 pub use autoscaling::AutoscalingConfig;
 pub use barque_input::{Problem, from_value};
 pub use barque_settings::duties::switched_off;
+pub use barque_settings::extensions::AgentExtensions;
 pub use barque_settings::{AcmeConfig, AddressHookConfig, DnsUpdateConfig, PublishConfig};
 pub use barque_settings::{
     AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig,
@@ -34,6 +36,7 @@ pub use barque_settings::{
 };
 pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use connections::ConnectionsConfig;
+pub use extensions::Extensions;
 pub use leadership::LeadershipConfig;
 pub use overlay::Overlay;
 pub use scheduler::SchedulerConfig;

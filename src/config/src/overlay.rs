@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::connections::ConnectionsConfig;
+use crate::extensions::Extensions;
 use crate::leadership::LeadershipConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::server::ServerConfig;
@@ -81,7 +82,12 @@ impl Overlay {
     /// # Errors
     /// When it cannot be read or has another shape.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let mut overlay: Self = Source::read(path, &[])?.parse()?;
+        Ok(Self::read_extended(path)?.0)
+    }
+
+    /// As [`Self::read`], with the later options in the file.
+    pub fn read_extended(path: &Path) -> Result<(Self, Extensions), ConfigError> {
+        let (mut overlay, extensions): (Self, _) = Source::read(path, &[])?.parse_with(Extensions::parse)?;
         let mut named: Vec<&mut PathBuf> = Vec::new();
         if let Some(auth) = overlay.auth.as_mut() {
             let accounts = &mut auth.service_accounts;
@@ -112,7 +118,7 @@ impl Overlay {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);
         }
-        Ok(overlay)
+        Ok((overlay, extensions))
     }
 
     /// Lays the settings over a configuration.

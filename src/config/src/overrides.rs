@@ -6,12 +6,19 @@ use std::path::Path;
 use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
+use crate::extensions::Extensions;
 use crate::server::ServerConfig;
+
+/// As [`in_force_extended`], without later options.
+#[must_use]
+pub fn in_force(config: &ServerConfig) -> BTreeMap<String, String> {
+    in_force_extended(config, &Extensions::default())
+}
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.
 #[must_use]
-pub fn in_force(config: &ServerConfig) -> BTreeMap<String, String> {
+pub fn in_force_extended(config: &ServerConfig, extensions: &Extensions) -> BTreeMap<String, String> {
     fn add(path: &str, value: &Value, into: &mut BTreeMap<String, String>) {
         match value {
             Value::Null => {}
@@ -30,8 +37,7 @@ pub fn in_force(config: &ServerConfig) -> BTreeMap<String, String> {
         }
     }
     let mut all = BTreeMap::new();
-    // Only a path that is no text cannot be shown.
-    add("", &serde_json::to_value(config).unwrap_or_default(), &mut all);
+    add("", &extensions.document(config), &mut all);
     all
 }
 

@@ -10,14 +10,13 @@ use barque_admin::messages::Joining;
 use barque_admin::routes::Join;
 use barque_api::world::World;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{ApiConfig, ClusterConfig, Defaults, FrontProxyConfig, ServerConfig, TlsConfig};
+use barque_config::{ApiConfig, ClusterConfig, Defaults, Extensions, FrontProxyConfig, ServerConfig, TlsConfig};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::{errln, files};
 use barque_raft::{Member, MemberRole, recovery};
 use barque_server::replica;
 use barque_store::MasterId;
-use serde_json::json;
 
 use crate::config_file::{self, Detail};
 use crate::error::Error;
@@ -158,10 +157,12 @@ pub async fn init(
     recovery::found(&replica::replica_options(&config)?, &own)?;
     // The file comes last: with it the machine counts as set up.
     if detail == Detail::Chosen {
-        let settings = ClusterSettings::of(&config);
+        let mut settings = ClusterSettings::of(&config);
+        settings.add_missing(&ClusterSettings::for_new_cluster());
         cluster_settings::propose(&config.data_dir, &settings, "install")?;
-        write_configuration_over(place, &config, &settings)?;
+        write_configuration_over(place, &config, &Extensions::default(), &settings)?;
     } else {
+        cluster_settings::seed_new_cluster(&config.data_dir, true)?;
         write_configuration(place, &config, detail)?;
     }
     Ok(config)
@@ -250,7 +251,7 @@ pub async fn join(
     }
     if let Some(settings) = &settings {
         cluster_settings::inherit(&config.data_dir, settings)?;
-        write_configuration_over(place, &config, settings)?;
+        write_configuration_over(place, &config, &Extensions::default(), settings)?;
     } else {
         write_configuration(place, &config, detail)?;
     }
@@ -324,9 +325,10 @@ fn write_configuration(place: &Place, config: &ServerConfig, detail: Detail) -> 
 pub(crate) fn write_configuration_over(
     place: &Place,
     config: &ServerConfig,
+    extensions: &Extensions,
     settings: &ClusterSettings,
 ) -> Result<(), Error> {
-    let mut own = json!(config);
+    let mut own = extensions.document(config);
     settings.remove_from(&mut own);
     if settings.get("vip").is_some() && !config.api.listen.ip().is_unspecified() {
         // It cannot serve that address.
@@ -334,7 +336,7 @@ pub(crate) fn write_configuration_over(
     }
     let parse = |mut document: serde_json::Value| {
         settings.underlay(&mut document, &config.data_dir);
-        serde_json::from_value::<ServerConfig>(document).ok()
+        Extensions::parse::<ServerConfig>(document).ok()
     };
     Ok(config_file::write(&place.dir.join(MASTER_CONFIG), &own, Detail::Chosen, parse)?)
 }

@@ -122,6 +122,14 @@ macro_rules! routes {
                 $(#[doc = "The request's body."] pub body: $body,)?
             }
 
+            impl $name {
+                /// A request with these parameters. Other crates need this for a `#[non_exhaustive]` route.
+                #[allow(dead_code)]
+                pub fn request($($field: $kind,)* $(body: $body)?) -> Self {
+                    Self { $($field,)* $(body: std::convert::identity::<$body>(body))? }
+                }
+            }
+
             impl $crate::Route for $name {
                 type Response = $response;
                 const SPEC: &'static $crate::Spec = &$crate::Spec {

@@ -23,4 +23,4 @@ pub use barque_master::error::ServerError;
 pub use barque_master::{announce, policy_files, replica};
 pub use barque_restore as restore;
 pub use barque_volume_backups as volume_backups;
-pub use server::{run, run_with_settings, runtime};
+pub use server::{run, run_extended, run_with_settings, runtime};

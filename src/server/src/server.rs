@@ -19,9 +19,9 @@ use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, Router, S
 use barque_backup_service::{self as backup, BackupPaths, Backups};
 use barque_certificates::kubeconfigs::Kubeconfigs;
 use barque_certificates::renewals::{CertificatesPage, Issuer, ReservedNames};
-use barque_cluster_settings::{Active, Gate, Loaded, Loader, Reconciler, standby};
+use barque_cluster_settings::{Active, ExtendedLoader, Gate, Loaded, Loader, Reconciler, standby};
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::{ServerConfig, overrides, switched_off};
+use barque_config::{Extensions, ServerConfig, overrides, switched_off};
 use barque_master::access;
 use barque_master::announce;
 use barque_master::error::ServerError;
@@ -118,13 +118,29 @@ pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
 /// # Errors
 /// See [`ServerError`].
 pub async fn run_with_settings(config: ServerConfig, loader: Loader) -> Result<(), ServerError> {
+    run_holding_directory(config, |config| Active::begin(config, loader)).await
+}
+
+/// As [`run_with_settings`], with the options that [`ServerConfig`] lacks.
+pub async fn run_extended(
+    config: ServerConfig,
+    extensions: Extensions,
+    loader: ExtendedLoader,
+) -> Result<(), ServerError> {
+    run_holding_directory(config, |config| Active::begin_extended(config, extensions, loader)).await
+}
+
+async fn run_holding_directory(
+    config: ServerConfig,
+    begin: impl FnOnce(ServerConfig) -> Active,
+) -> Result<(), ServerError> {
     // A directory that the user has chosen and made may hold others' files too.
     let is_ours = config.data_dir.ends_with("barque") || !config.data_dir.exists();
     let _held = PidFile::take(&config.data_dir)?;
     if is_ours && let Err(error) = close_to_others(&config.data_dir) {
         tracing::warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
     }
-    let settings = Arc::new(Active::begin(config, loader));
+    let settings = Arc::new(begin(config));
     let result = run_master(settings.config.clone(), &settings).await;
     settings.end(result)
 }
@@ -252,7 +268,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
     tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
-    let backups = Backups::new(store.clone(), &config, World::system());
+    let backups = Backups::extended(store.clone(), &config, settings.extensions.clone(), World::system());
     tokio::spawn(token.clone().run_until_cancelled_owned(backup::run(Arc::clone(&backups))));
 
     // Clients.
@@ -343,7 +359,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     if let Some(audit) = audit(&config, &metrics)? {
         api = api.audit(audit);
     }
-    let api = api.options(api_options(&config)).build();
+    let api = api.options(api_options(&config, &settings.extensions)).build();
     let api_token = CancellationToken::new();
     let threads = (0..client_threads()).map(|_| Threads::start("api", 1)).collect::<Result<Vec<_>, _>>();
     let threads = threads.map_err(ServerError::Threads)?;
@@ -437,13 +453,13 @@ fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerErro
     })
 }
 
-fn api_options(config: &ServerConfig) -> ServerOptions {
+fn api_options(config: &ServerConfig, extensions: &Extensions) -> ServerOptions {
     ServerOptions {
         drain_timeout: Duration::from_millis(config.connections.drain_timeout_ms),
         goaway_chance: config.connections.goaway_chance,
         connection_age: Some(config.connections.max_age_minutes).filter(|most| *most > 0).map(Duration::from_mins),
         max_in_flight: config.connections.max_requests_in_flight,
-        flags: overrides::in_force(config),
+        flags: overrides::in_force_extended(config, extensions),
         ..ServerOptions::default()
     }
 }

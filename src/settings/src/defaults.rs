@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A generation of default settings. An option that is set overrides it.
+/// A generation of default settings. An option that is set overrides it. There will be no further
+/// one: later defaults are in `barque_config::Extensions::for_new_cluster`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum Defaults {

@@ -14,6 +14,7 @@ mod cluster;
 mod defaults;
 pub mod duties;
 mod error;
+pub mod extensions;
 mod failover;
 mod fencing;
 mod file;

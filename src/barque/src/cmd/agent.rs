@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use barque_agent::options::{RuntimeOptions, SimulatedOptions};
 use barque_agent::{Agent, AgentError};
-use barque_config::{AgentConfig, ConfigError, Source};
+use barque_config::{AgentConfig, AgentExtensions, ConfigError, Source};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
 use clap::Args;
@@ -57,12 +57,16 @@ pub enum AgentCommandError {
 ///
 /// # Errors
 /// When it cannot start, or its runtime is gone for good.
-pub fn run(runtime: tokio::runtime::Runtime, config: AgentConfig) -> Result<(), AgentCommandError> {
+pub fn run(
+    runtime: tokio::runtime::Runtime,
+    config: AgentConfig,
+    extensions: AgentExtensions,
+) -> Result<(), AgentCommandError> {
     let _held = PidFile::take(&config.options.data_dir)?;
-    shutdown::run_to_end(runtime, serve(config))
+    shutdown::run_to_end(runtime, serve(config, extensions))
 }
 
-async fn serve(config: AgentConfig) -> Result<(), AgentCommandError> {
+async fn serve(config: AgentConfig, extensions: AgentExtensions) -> Result<(), AgentCommandError> {
     let token = CancellationToken::new();
     shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
@@ -70,21 +74,22 @@ async fn serve(config: AgentConfig) -> Result<(), AgentCommandError> {
     if matches!(config.options.runtime, RuntimeOptions::Docker(_)) {
         super::dns_server::enable(&config);
     }
-    Ok(Agent::run(config.options, token).await?)
+    Ok(Agent::run_extended(config.options, extensions, token).await?)
 }
 
 /// Reads an agent's configuration with all overrides, and checks it.
 ///
 /// # Errors
 /// When file or overrides are not valid.
-pub fn configuration(args: &AgentArgs) -> Result<AgentConfig, ConfigError> {
+pub fn configuration(args: &AgentArgs) -> Result<(AgentConfig, AgentExtensions), ConfigError> {
     let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(args.count.map(|_| "count"));
-    let config = AgentConfig::parse_with(source, |config| apply_flags(config, args))?;
+    let (config, extensions) = AgentConfig::parse_extended(source, |config| apply_flags(config, args))?;
+    extensions.check()?;
     for master in config.options.masters.iter().filter(|master| master.ends_with(":6443") || !master.contains(':')) {
         let message = format!("option masters: check {master}: agents use the cluster port, 6444 by default");
         barque_config::source::warn(&args.config, message);
     }
-    Ok(config)
+    Ok((config, extensions))
 }
 
 fn apply_flags(config: &mut AgentConfig, args: &AgentArgs) -> Result<(), ConfigError> {
@@ -116,7 +121,7 @@ mod tests {
     fn the_sample_for_agents_is_valid() {
         let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs/agent.yaml");
         let args = AgentArgs { config, check: true, runtime: None, count: None, set: Vec::new() };
-        let options = configuration(&args).unwrap().options;
+        let options = configuration(&args).unwrap().0.options;
         assert_eq!((options.node_name.as_str(), options.masters.len()), ("worker-1", 3));
         assert!(matches!(options.runtime, RuntimeOptions::Docker(_)));
     }

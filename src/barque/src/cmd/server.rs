@@ -6,10 +6,10 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{ConfigError, ServerConfig, Source, from_value};
+use barque_config::{ConfigError, Extensions, ServerConfig, Source};
 use barque_process::outln;
 use barque_server::ServerError;
-use barque_server::cluster_settings::{Loaded, Loader};
+use barque_server::cluster_settings::{ExtendedLoader, Loaded};
 use clap::Args;
 
 use crate::logging;
@@ -82,10 +82,10 @@ pub struct ServerArgs {
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
-    Ok(load(args, None)?.config)
+    Ok(load(args, None)?.0.config)
 }
 
-fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<Loaded, ConfigError> {
+fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Loaded, Extensions), ConfigError> {
     let flags = [
         ("member", args.member.is_some()),
         ("member-address", !args.member_address.is_empty()),
@@ -108,12 +108,14 @@ fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<Loaded,
         {
             overridden.push(tokens);
         }
-        let config = with_flags(from_value(document)?, args)?;
+        let (config, extensions) = Extensions::parse(document)?;
+        let config = with_flags(config, args)?;
+        extensions.check()?;
         // A block that earlier releases ignored may name a file that is gone.
         if args.check || source.has_repeats() {
             barque_server::policy_files::check(&config, args.check)?;
         }
-        Ok(Loaded { config, overridden })
+        Ok((Loaded { config, overridden }, extensions))
     })
 }
 
@@ -170,7 +172,7 @@ fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
 
 /// Runs until the master is told to stop.
 pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
-    let config = configuration(args).inspect_err(|_| launch_upgraded(args))?;
+    let (Loaded { config, .. }, extensions) = load(args, None).inspect_err(|_| launch_upgraded(args))?;
     if args.check {
         outln!("ok");
         return Ok(());
@@ -179,9 +181,9 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
     let own = args.clone();
-    let loader: Loader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
+    let loader: ExtendedLoader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
     barque_process::shutdown::run_to_end(barque_server::runtime()?, async {
-        match barque_server::run_with_settings(config, loader).await {
+        match barque_server::run_extended(config, extensions, loader).await {
             // Begin again; if there is a later epoch, as part of it.
             Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
             ended => Ok(ended?),

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 
 use super::document::{SECTIONS, chosen, file_options, sha256};
 use super::tree;
+use crate::extensions::Extensions;
 use crate::server::ServerConfig;
 
-/// The sections that should be the same on all masters.
+/// The sections of [`ServerConfig`] that should be the same on all masters.
 pub const COMPARED: [&str; 17] = [
     "acme",
     "addressHook",
@@ -32,12 +33,23 @@ pub const COMPARED: [&str; 17] = [
     "wireguard",
 ];
 
-/// A digest of each of [`COMPARED`] that is not at its default. Files count by content and
-/// a machine's own paths not at all. Defaults are left out, so that versions with more options agree.
+/// [`COMPARED`] and the later sections.
+pub fn compared_sections() -> Vec<&'static str> {
+    COMPARED.into_iter().chain(Extensions::sections()).collect()
+}
+
+/// As [`digests_extended`], without later options.
 pub fn digests(config: &ServerConfig) -> BTreeMap<String, String> {
-    let mut sections = chosen(&serde_json::to_value(config).unwrap_or_default(), &COMPARED);
+    digests_extended(config, &Extensions::default())
+}
+
+/// A digest of each of [`compared_sections`] that is not at its default. Files count by content and
+/// a machine's own paths not at all. Defaults are left out, so that versions with more options agree.
+pub fn digests_extended(config: &ServerConfig, extensions: &Extensions) -> BTreeMap<String, String> {
+    let mut sections = chosen(&extensions.document(config), &compared_sections());
     // Whether no section means no backups depends on `defaults`.
-    let backups = json!(BackupConfig { directory: PathBuf::new(), ..config.backups() });
+    let backups = BackupConfig { directory: PathBuf::new(), ..config.backups() };
+    let backups = extensions.document(&json!({"backup": backups}))["backup"].take();
     if let (Some(own), Some(defaults)) = (backups.as_object(), json!(BackupConfig::default()).as_object()) {
         sections.insert("backup".to_owned(), Value::Object(tree::without_defaults(own, defaults)));
     }

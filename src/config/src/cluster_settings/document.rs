@@ -16,9 +16,10 @@ use sha2::{Digest, Sha256};
 use super::tree::{self, Tree};
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
+use crate::extensions::Extensions;
 use crate::server::ServerConfig;
 
-/// The sections of `server.yaml` that the cluster can hold.
+/// The sections of [`ServerConfig`] that the cluster can hold. [`held_sections`] has the later ones too.
 pub const SECTIONS: [&str; 13] = [
     "acme",
     "admission",
@@ -61,6 +62,11 @@ const MAX_BYTES: usize = 256 << 10;
 /// In a master's data directory.
 pub(super) const DIRECTORY: &str = "settings";
 
+/// All sections of `server.yaml` that the cluster can hold.
+pub fn held_sections() -> Vec<&'static str> {
+    SECTIONS.into_iter().chain(Extensions::sections()).collect()
+}
+
 /// The options that name a file whose content the cluster can hold.
 pub fn file_options() -> impl Iterator<Item = &'static str> {
     SECRET_FILES.into_iter().chain(CA_FILES).chain(POLICY_FILES)
@@ -94,7 +100,8 @@ pub(super) fn chosen(document: &Value, sections: &[&str]) -> Tree {
 pub fn keep_machine_options(document: &mut Value) {
     let Some(own) = document.as_object_mut() else { return };
     let kept = MACHINE_OPTIONS.map(|option| (option, tree::remove(own, option)));
-    own.retain(|section, value| !SECTIONS.contains(&section.as_str()) || section == "vip" && value.is_null());
+    let held = held_sections();
+    own.retain(|section, value| !held.contains(&section.as_str()) || section == "vip" && value.is_null());
     for (option, value) in kept {
         if let Some(value) = value.filter(|value| *value != json!([])) {
             tree::set(own, option, value);
@@ -111,7 +118,7 @@ impl ClusterSettings {
     /// The options of a master's file that the cluster can hold and that are no defaults.
     /// Files are still paths; see [`Self::read_files`].
     pub fn chosen_in(document: &Value) -> Self {
-        let mut settings = Self(chosen(document, &SECTIONS));
+        let mut settings = Self(chosen(document, &held_sections()));
         // A section with only a directory turns backups on.
         if document["backup"].is_object() && settings.get("backup").is_none() {
             settings.set("backup.enabled", Value::Bool(true));
@@ -122,6 +129,11 @@ impl ClusterSettings {
     /// As [`Self::chosen_in`], for a configuration.
     pub fn of(config: &ServerConfig) -> Self {
         Self::chosen_in(&serde_json::to_value(config).unwrap_or_default())
+    }
+
+    /// What a new cluster has before anybody has chosen anything.
+    pub fn for_new_cluster() -> Self {
+        Self::chosen_in(&Extensions::for_new_cluster().document(&Tree::new()))
     }
 
     /// The value of an option or a section, such as `loadBalancers.pools`.
@@ -197,8 +209,9 @@ impl ClusterSettings {
     /// Checks that only the cluster's options are set, and no path. Types and values are checked after a merge.
     pub fn check(&self) -> Result<(), Problem> {
         const OWN_FILE: &str = "is set only in a machine's own file";
-        if let Some(section) = self.0.keys().find(|section| !SECTIONS.contains(&section.as_str())) {
-            let message = format!("is unknown, or {OWN_FILE}; the cluster holds {}", SECTIONS.join(", "));
+        let held = held_sections();
+        if let Some(section) = self.0.keys().find(|section| !held.contains(&section.as_str())) {
+            let message = format!("is unknown, or {OWN_FILE}; the cluster holds {}", held.join(", "));
             return Err(Problem::new(section, message));
         }
         if let Some(option) = MACHINE_OPTIONS.into_iter().find(|option| self.get(option).is_some()) {

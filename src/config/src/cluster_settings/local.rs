@@ -118,3 +118,12 @@ pub fn inherit(data_dir: &Path, settings: &ClusterSettings) -> Result<(), FileEr
 pub fn propose(data_dir: &Path, settings: &ClusterSettings, note: &str) -> Result<(), FileError> {
     LocalCopy { good: Some(settings.clone()), proposal: Some(note.to_owned()), ..LocalCopy::default() }.write(data_dir)
 }
+
+/// Gives a master of a cluster that is being created [`ClusterSettings::for_new_cluster`]. The first one commits them.
+pub fn seed_new_cluster(data_dir: &Path, is_first: bool) -> Result<(), FileError> {
+    let settings = ClusterSettings::for_new_cluster();
+    if settings == ClusterSettings::default() {
+        return Ok(());
+    }
+    if is_first { propose(data_dir, &settings, "defaults of a new cluster") } else { inherit(data_dir, &settings) }
+}

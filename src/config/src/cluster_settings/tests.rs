@@ -95,3 +95,42 @@ fn a_file_splits_into_the_clusters_options_and_the_machines() {
     keep_machine_options(&mut document);
     assert_eq!(document, json!({"id": 1, "audit": {"logFile": "l"}}));
 }
+
+mod later_options {
+    use serde_json::json;
+
+    use crate::cluster_settings::*;
+    use crate::{Extensions, ServerConfig, overrides};
+
+    fn effective(settings: &ClusterSettings, failover: serde_json::Value) -> (ServerConfig, Extensions, Vec<String>) {
+        let mut document = json!({
+            "id": 1, "name": "m1", "dataDir": "/d", "api": {"listen": "0.0.0.0:1"}, "cluster": {"listen": "0.0.0.0:2"},
+            "tls": {"ca": "a", "certificate": "b", "key": "c"}, "failover": failover,
+        });
+        let overridden = merge(&mut document, None, Some(settings));
+        let (config, extensions) = Extensions::parse(document).unwrap();
+        (config, extensions, overridden)
+    }
+
+    /// Also keeps out a new default for an option that only a machine's file can have.
+    #[test]
+    fn only_a_new_cluster_gets_new_defaults_and_a_file_wins() {
+        let new = ClusterSettings::for_new_cluster();
+        new.check().unwrap();
+        assert_eq!(effective(&new, json!({})).1, Extensions::for_new_cluster());
+        assert!(!effective(&ClusterSettings::default(), json!({})).1.example);
+        let (_, extensions, overridden) = effective(&new, json!({"example": false}));
+        assert_eq!((extensions.example, overridden), (false, vec!["failover.example".to_owned()]));
+    }
+
+    #[test]
+    fn the_cluster_holds_and_compares_a_later_section() {
+        let settings = ClusterSettings::chosen_in(&json!({"exampleSection": {"enabled": true}}));
+        settings.check().unwrap();
+        let (config, extensions, _) = effective(&settings, json!({"example": true}));
+        let mut differing = digests_extended(&config, &extensions);
+        differing.retain(|section, digest| digests(&config).get(section) != Some(digest));
+        assert_eq!(differing.keys().collect::<Vec<_>>(), ["exampleSection", "failover"]);
+        assert_eq!(overrides::in_force_extended(&config, &extensions)["exampleSection.enabled"], "true");
+    }
+}

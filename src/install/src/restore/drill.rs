@@ -118,7 +118,7 @@ async fn restore_and_read(backup: source::Opened, flags: &Credentials) -> Result
     let identity =
         Identity { name: "drill".to_owned(), address: "127.0.0.1".to_owned(), also: Vec::new(), zone: String::new() };
     let no_addresses = Restore { vip: Some(None), ..Restore::default() };
-    let (config, _) = master_files::write(&no_addresses, &backup, &identity, &place)?;
+    let (config, ..) = master_files::write(&no_addresses, &backup, &identity, &place)?;
 
     let snapshot = backup.objects.snapshot();
     let expected = READ.map(|(resource, _)| (resource, snapshot.count(resource)));

@@ -138,13 +138,13 @@ pub(crate) async fn write_for(
     out!("{preview}");
     files::create_dir(&place.dir.join(PKI))?;
     files::write(&marker(place), restore.source.as_bytes())?;
-    let (config, settings) = master_files::write(restore, &backup, identity, place)?;
+    let (config, extensions, settings) = master_files::write(restore, &backup, identity, place)?;
     master::write_kubeconfig(place, &config, &identity.address, server)?;
     let options = replica::replica_options(&config)?;
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
     // Last: with it the machine counts as set up.
-    master::write_configuration_over(place, &config, &settings)?;
+    master::write_configuration_over(place, &config, &extensions, &settings)?;
 
     outln!("Restored {} objects; {} is the only master", restored.objects, config.name);
     if !foreign.is_empty() {
@@ -202,7 +202,7 @@ async fn check(
     let (config, mut options) = {
         let scratch = source::private_directory()?;
         let trial = Place { dir: scratch.path().to_owned(), data_dir: scratch.path().join("data"), ..place.clone() };
-        let (config, _) = master_files::write(restore, backup, identity, &trial)?;
+        let (config, ..) = master_files::write(restore, backup, identity, &trial)?;
         let options = replica::replica_options(&config)?;
         (config, options)
     };

@@ -1,0 +1,56 @@
+//! A master's options that are newer than 0.3.0; see "Add an option" in docs/ARCHITECTURE.md.
+
+use barque_input::{Problem, from_value};
+use barque_settings::{ConfigError, extensions};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The options that [`ServerConfig`](crate::ServerConfig) and its sections lack. The default of each
+/// is what a running cluster did before the option existed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// An option in a released section, for the tests of this crate.
+    #[cfg(test)]
+    #[serde(rename = "failover.example")]
+    pub example: bool,
+    /// A section of its own, likewise.
+    #[cfg(test)]
+    #[serde(rename = "exampleSection")]
+    pub example_section: barque_settings::UpgradesConfig,
+}
+
+impl Extensions {
+    /// What a new cluster gets in its settings. Only options that the cluster can hold may differ from the default.
+    pub fn for_new_cluster() -> Self {
+        Self {
+            #[cfg(test)]
+            example: true,
+            ..Self::default()
+        }
+    }
+
+    /// Checks what the types do not.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        Ok(())
+    }
+
+    /// Reads the document of a master's file, or of an [`Overlay`](crate::Overlay).
+    pub fn parse<T: DeserializeOwned>(document: Value) -> Result<(T, Self), Problem> {
+        extensions::parse(document, from_value)
+    }
+
+    /// The document of a file with `config` and these options.
+    pub fn document(&self, config: &impl Serialize) -> Value {
+        extensions::document(config, self)
+    }
+
+    /// The sections that consist of these options only. The cluster can hold them all.
+    pub(crate) fn sections() -> impl Iterator<Item = &'static str> {
+        static NAMES: std::sync::LazyLock<Vec<String>> =
+            std::sync::LazyLock::new(|| extensions::names::<Extensions>().collect());
+        NAMES.iter().map(String::as_str).filter(|name| !name.contains('.'))
+    }
+}
