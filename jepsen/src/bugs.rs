@@ -10,9 +10,12 @@ use barque_history::appends::TWO_WRITERS;
 use clap::Args;
 use tokio::time::Instant;
 
-use crate::cluster::{self, Harness};
-use crate::nemesis::{Fault, Forgetting, Tempo};
+use crate::cluster;
+use crate::failure::Harness;
+use crate::nemesis::Tempo;
 use crate::plan::Plan;
+use crate::scenario::Forgetting;
+use crate::scenario::Scenario;
 use crate::table::Table;
 use crate::verdict::Summary;
 use crate::workload::Workload;
@@ -57,7 +60,7 @@ const PREVENTED: &[Bug] = &[Bug::TermGoesOn];
 /// What brings a bug out. Many share one, for each costs a run without any bug.
 fn scenario(bug: Bug) -> Plan {
     // Faults hit a cluster at work, one at a time, and last from and to (ms).
-    let of = |faults: &[Fault], lasting: [u64; 2], seconds| {
+    let of = |faults: &[Scenario], lasting: [u64; 2], seconds| {
         let [shortest, longest] = lasting.map(Duration::from_millis);
         Plan {
             time: Duration::from_secs(seconds),
@@ -75,29 +78,29 @@ fn scenario(bug: Bug) -> Plan {
     };
     let with_nodes = |plan| Plan { nodes: 3, clients: 4, workloads: None, ..plan };
     // The two that are left need the time to start and to elect.
-    let amnesia = |forgetting| Plan { forgetting, ..of(&[Fault::Amnesia], [2000, 2500], 25) };
+    let amnesia = |forgetting| Plan { forgetting, ..of(&[Scenario::Amnesia], [2000, 2500], 25) };
     match bug {
         // A replica that lags behind what it is told.
         Bug::StaleRead | Bug::ReusedReadIndex | Bug::ReadNotApplied => {
-            of(&[Fault::Stutter, Fault::SlowDisk], [500, 1500], 8)
+            of(&[Scenario::Stutter, Scenario::SlowDisk], [500, 1500], 8)
         }
-        Bug::UnsyncedLog | Bug::AcknowledgedEarly => of(&[Fault::PowerOutage], [50, 300], 8),
-        Bug::TermGoesOn => of(&[Fault::LeaderBehind], [200, 600], 12),
+        Bug::UnsyncedLog | Bug::AcknowledgedEarly => of(&[Scenario::PowerOutage], [50, 300], 8),
+        Bug::TermGoesOn => of(&[Scenario::LeaderBehind], [200, 600], 12),
         // Only a start shows what is missing on a disk.
-        Bug::SyncErrorIgnored => of(&[Fault::BrokenDisk, Fault::Outage], [500, 1000], 12),
-        Bug::UnsyncedVote => of(&[Fault::KillLeader, Fault::SlowDisk, Fault::PowerOutage], [100, 1500], 60),
+        Bug::SyncErrorIgnored => of(&[Scenario::BrokenDisk, Scenario::Outage], [500, 1000], 12),
+        Bug::UnsyncedVote => of(&[Scenario::KillLeader, Scenario::SlowDisk, Scenario::PowerOutage], [100, 1500], 60),
         // Long enough for the others to go on without it.
-        Bug::WithoutQuorum | Bug::OldAcknowledgement => of(&[Fault::IsolateLeader], [1500, 2000], 12),
-        Bug::UnknownIsRefused => of(&[Fault::KillLeader], [100, 300], 12),
+        Bug::WithoutQuorum | Bug::OldAcknowledgement => of(&[Scenario::IsolateLeader], [1500, 2000], 12),
+        Bug::UnknownIsRefused => of(&[Scenario::KillLeader], [100, 300], 12),
         // After a kill the state is made from the log again. It is read from the disk
         // after a graceful stop, at which watchers get a bookmark as well.
         Bug::DedupLost | Bug::SplitBatch | Bug::HistoryLost | Bug::RevisionBack | Bug::EarlyBookmark => {
-            of(&[Fault::Restart], [100, 300], 10)
+            of(&[Scenario::Restart], [100, 300], 10)
         }
         Bug::BlankVotes => amnesia(&[Forgetting::EmptyDisk]),
         Bug::OldCopy => amnesia(&[Forgetting::OldCopy]),
         Bug::TornTail => amnesia(&[Forgetting::TornLog]),
-        Bug::Unfenced => with_nodes(of(&[Fault::PauseLeader], [1000, 2000], 30)),
+        Bug::Unfenced => with_nodes(of(&[Scenario::PauseLeader], [1000, 2000], 30)),
         Bug::FenceTooEarly | Bug::LeaseNeverEnds => unreachable!("{bug:?} has a plan in `fencing`"),
         Bug::TwinStartsEarly | Bug::EpochForgets | Bug::BootRestartsWriter => {
             unreachable!("{bug:?} has a plan in `unique`")
@@ -106,7 +109,7 @@ fn scenario(bug: Bug) -> Plan {
         Bug::MassEviction => {
             // Nodes count as dead after ten seconds of silence, and have to be there
             // before it begins.
-            let mut plan = with_nodes(of(&[Fault::IsolateAgents], [20_000, 20_000], 28));
+            let mut plan = with_nodes(of(&[Scenario::IsolateAgents], [20_000, 20_000], 28));
             plan.tempo.writes = 300;
             plan
         }
@@ -380,7 +383,7 @@ pub async fn catch(options: &Options) -> Harness<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::violation;
+    use crate::failure::violation;
 
     #[test]
     fn a_hunt_goes_on_until_there_is_a_proof() {

@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::cluster::Harness;
-use crate::verdict::violation;
+use crate::failure::Harness;
+use crate::failure::violation;
 
 const NAMESPACE: &str = "barque.io/namespace";
 const NODE: &str = "barque.io/node";

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::cluster::PerVersion;
-use crate::nemesis::Fault;
+use crate::scenario::Scenario;
 
 /// What each version of a mixed cluster did.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -60,7 +60,7 @@ pub struct Coverage {
     /// Calls per second required.
     pub least_rate: u64,
     /// An opt-in fault that was named but never injected.
-    pub skipped: Option<Fault>,
+    pub skipped: Option<Scenario>,
     /// Present for a mixed cluster.
     pub mixed: Option<Mixed>,
 }
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn every_reason_is_given() {
-        let coverage = Coverage { rate: 2, skipped: Some(Fault::LostMinority), ..default_run(52, 180) };
+        let coverage = Coverage { rate: 2, skipped: Some(Scenario::LostMinority), ..default_run(52, 180) };
         let expected = "2 calls/s were answered, 10 are required; lost-minority was never injected";
         assert_eq!(coverage.shortfall().as_deref(), Some(expected));
     }

@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cluster::Harness;
+use crate::failure::Harness;
 
 /// Whether this process was started to outlive its terminal, as by `nohup`.
 fn ignores_hangups() -> bool {

@@ -11,10 +11,12 @@ use futures::future::join_all;
 use http::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, Harness};
+use crate::cluster::Cluster;
+use crate::failure::Harness;
+use crate::failure::violation;
+use crate::readiness::serves;
 use crate::restore;
-use crate::run::{every_master_serves, serves};
-use crate::verdict::violation;
+use crate::workload::every_master_serves;
 use crate::workload::{Answer, Run, until};
 
 /// How long the masters are watched for serving without a quorum.

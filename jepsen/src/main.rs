@@ -7,6 +7,7 @@ mod cluster;
 mod containers;
 mod coverage;
 mod disk;
+mod failure;
 mod fencing;
 mod game_day;
 mod interruption;
@@ -15,15 +16,17 @@ mod nemesis;
 mod part;
 mod plan;
 mod porcupine;
+mod readiness;
 mod record;
 mod report;
 mod restore;
 mod run;
-mod site;
+mod scenario;
 mod table;
 mod unique;
 mod verdict;
 mod workload;
+mod writers;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,9 +34,10 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-use crate::cluster::Harness;
-use crate::nemesis::{Fault, Tempo};
+use crate::failure::Harness;
+use crate::nemesis::Tempo;
 use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::verdict::Verdict;
 use crate::workload::Workload;
 
@@ -98,7 +102,7 @@ struct RunOptions {
     workloads: Vec<Workload>,
     /// Faults to choose from (default: all up to `restore`).
     #[arg(long, value_enum, value_delimiter = ',')]
-    faults: Vec<Fault>,
+    faults: Vec<Scenario>,
     /// Mean time between the beginnings of two faults (ms).
     #[arg(long, default_value_t = 2500)]
     interval: u64,

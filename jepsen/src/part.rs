@@ -10,9 +10,10 @@ use barque_history::watches::Watcher;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cluster::Harness;
+use crate::failure::Harness;
+use crate::failure::violation;
 use crate::plan::Plan;
-use crate::verdict::{self, violation};
+use crate::verdict;
 use crate::workload::once::SERVICES;
 use crate::workload::{
     Run, Workload, append, apply, backup, bank, count, endpoints, identity, large, lock, once, pair, placement, quota,

@@ -7,7 +7,9 @@ use barque_faults::Bug;
 use barque_history::Violation;
 use clap::ValueEnum;
 
-use crate::nemesis::{Fault, Forgetting, Tempo};
+use crate::nemesis::Tempo;
+use crate::scenario::Forgetting;
+use crate::scenario::Scenario;
 use crate::workload::Workload;
 use crate::{cluster, disk};
 
@@ -34,8 +36,8 @@ pub struct Plan {
     pub clients: usize,
     /// What clients do; `None` for all but large objects.
     pub workloads: Option<Vec<Workload>>,
-    /// Faults to choose from; `None` for [`Fault::defaults`].
-    pub faults: Option<Vec<Fault>>,
+    /// Faults to choose from; `None` for [`Scenario::defaults`].
+    pub faults: Option<Vec<Scenario>>,
     /// Ways of amnesia to choose from.
     pub forgetting: &'static [Forgetting],
     /// How often they come and how long they last.
@@ -96,7 +98,7 @@ impl Plan {
         if self.previous.is_some() && self.masters - self.witnesses < 2 {
             return Err("--previous needs --masters 2 or more");
         }
-        let loses_disks = |fault: &Fault| matches!(fault, Fault::LostMinority | Fault::LostMajority);
+        let loses_disks = |fault: &Scenario| matches!(fault, Scenario::LostMinority | Scenario::LostMajority);
         if self.masters < 3 && self.faults.iter().flatten().any(loses_disks) {
             return Err("lost-minority and lost-majority need --masters 3 or more");
         }
@@ -105,10 +107,10 @@ impl Plan {
 
     /// The faults to choose from, as far as this machine and binary can do
     /// them.
-    pub fn possible(&self) -> Vec<Fault> {
-        let all = self.faults.clone().unwrap_or_else(Fault::defaults);
-        let can = |fault: &Fault| {
-            (disk::available() || !fault.needs_disk()) && (cluster::is_armed() || *fault != Fault::Place)
+    pub fn possible(&self) -> Vec<Scenario> {
+        let all = self.faults.clone().unwrap_or_else(Scenario::defaults);
+        let can = |fault: &Scenario| {
+            (disk::available() || !fault.needs_disk()) && (cluster::is_armed() || *fault != Scenario::Place)
         };
         all.into_iter().filter(can).collect()
     }
@@ -117,7 +119,7 @@ impl Plan {
     pub fn required_faults(&self, elapsed: Duration) -> usize {
         self.least_faults.unwrap_or_else(|| {
             // Not `possible`: a run whose faults this machine cannot inject has tested nothing.
-            let mut kinds = self.faults.clone().unwrap_or_else(Fault::defaults);
+            let mut kinds = self.faults.clone().unwrap_or_else(Scenario::defaults);
             kinds.retain(|fault| !fault.is_disaster());
             // A slow last fault prolongs the run, but leaves no room for more.
             self.tempo.least_faults(&kinds, elapsed.min(self.time)).min(self.count.unwrap_or(usize::MAX))
@@ -149,8 +151,10 @@ mod tests {
         let valid = |masters, witnesses, fault| {
             Plan { masters, witnesses, faults: Some(vec![fault]), ..Plan::default() }.validate().is_ok()
         };
-        assert!(valid(3, 1, Fault::LostMajority) && valid(5, 2, Fault::LostMinority) && valid(1, 0, Fault::Kill));
-        assert!(!valid(0, 0, Fault::Kill) && !valid(4, 2, Fault::Kill) && !valid(2, 0, Fault::LostMajority));
+        assert!(
+            valid(3, 1, Scenario::LostMajority) && valid(5, 2, Scenario::LostMinority) && valid(1, 0, Scenario::Kill)
+        );
+        assert!(!valid(0, 0, Scenario::Kill) && !valid(4, 2, Scenario::Kill) && !valid(2, 0, Scenario::LostMajority));
     }
 
     #[test]
@@ -161,11 +165,11 @@ mod tests {
 
     #[test]
     fn a_run_needs_no_more_faults_than_its_plan_allows() {
-        let kills = || Plan { faults: Some(vec![Fault::Kill]), ..Plan::default() };
+        let kills = || Plan { faults: Some(vec![Scenario::Kill]), ..Plan::default() };
         let required = |plan: Plan| plan.required_faults(Duration::from_mins(10));
         assert_eq!(required(kills()), 12, "two minutes were planned");
         assert_eq!(required(Plan { count: Some(2), ..kills() }), 2);
         assert_eq!(required(Plan { least_faults: Some(30), ..kills() }), 30);
-        assert_eq!(required(Plan { faults: Some(vec![Fault::Restore]), ..kills() }), 0);
+        assert_eq!(required(Plan { faults: Some(vec![Scenario::Restore]), ..kills() }), 0);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use barque_history::{Action, Operation, Outcome, Violation};
 use porcupine_rs::{CheckResult, Model};
 
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// The violation for a key that has no linearization.
 pub const ILLEGAL: &str = "porcupine-illegal";

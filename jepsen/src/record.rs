@@ -10,11 +10,12 @@ use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::Harness;
 use crate::disk::REPORTED;
-use crate::nemesis::{Fault, Tempo};
+use crate::failure::Harness;
+use crate::nemesis::Tempo;
 use crate::plan::Plan;
 use crate::run;
+use crate::scenario::Scenario;
 use crate::table::Table;
 use crate::verdict::{self, Summary};
 use crate::workload::Workload;
@@ -61,8 +62,8 @@ const LEAST_RATE: u64 = 100;
 const STORE_WORKLOADS: &[Workload] =
     &[Workload::Registers, Workload::Lists, Workload::Append, Workload::Once, Workload::Bank];
 /// What each variant of the cluster or the load is put through.
-const COMMON_FAULTS: &[Fault] =
-    &[Fault::KillLeader, Fault::PauseLeader, Fault::Halves, Fault::PowerCut, Fault::PowerOutage];
+const COMMON_FAULTS: &[Scenario] =
+    &[Scenario::KillLeader, Scenario::PauseLeader, Scenario::Halves, Scenario::PowerCut, Scenario::PowerOutage];
 
 /// Faults for the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -117,7 +118,7 @@ impl Batch {
     }
 
     fn recipe(self) -> Recipe {
-        let of = |fault: Fault, interval, lasting: [u64; 2], writes| Plan {
+        let of = |fault: Scenario, interval, lasting: [u64; 2], writes| Plan {
             faults: Some(vec![fault]),
             tempo: tempo(interval, lasting, 1, writes),
             // What has nothing to do with the store is in the first batch.
@@ -126,7 +127,7 @@ impl Batch {
             ..Plan::default()
         };
         // These batches are slow by design. Instead of a rate, each fault waits for writes.
-        let store_only = |faults: &[Fault]| Plan {
+        let store_only = |faults: &[Scenario]| Plan {
             faults: Some(faults.to_vec()),
             workloads: Some(STORE_WORKLOADS.to_vec()),
             tempo: tempo(1400, [300, 2000], 2, 30),
@@ -135,7 +136,7 @@ impl Batch {
             least_rate: 0,
             ..Plan::default()
         };
-        let common_and = |more: &[Fault]| store_only(&[COMMON_FAULTS, more].concat());
+        let common_and = |more: &[Scenario]| store_only(&[COMMON_FAULTS, more].concat());
         let one_run = |total, plan| Recipe { total, each: total, runs: 3, time: Duration::from_mins(4), plan };
         match self {
             Self::Everything => Recipe {
@@ -154,7 +155,7 @@ impl Batch {
                 each: 50,
                 runs: 6,
                 time: Duration::from_mins(6),
-                plan: of(Fault::PowerOutage, 1000, [50, 300], 200),
+                plan: of(Scenario::PowerOutage, 1000, [50, 300], 200),
             },
             Self::Corruptions => Recipe {
                 total: 200,
@@ -162,29 +163,29 @@ impl Batch {
                 runs: 12,
                 time: Duration::from_mins(8),
                 // Masters are built anew most of the time. Nodes would only slow that down.
-                plan: Plan { nodes: 0, ..of(Fault::Corrupt, 500, [20, 100], 50) },
+                plan: Plan { nodes: 0, ..of(Scenario::Corrupt, 500, [20, 100], 50) },
             },
             Self::Pauses => Recipe {
                 total: 50,
                 each: 25,
                 runs: 6,
                 time: Duration::from_mins(7),
-                plan: of(Fault::PauseLeader, 1000, [1000, 30_000], 50),
+                plan: of(Scenario::PauseLeader, 1000, [1000, 30_000], 50),
             },
-            Self::Degraded => one_run(4, store_only(&[Fault::SustainedSlowDisks, Fault::LongRoundTrips])),
+            Self::Degraded => one_run(4, store_only(&[Scenario::SustainedSlowDisks, Scenario::LongRoundTrips])),
             Self::FiveMasters => one_run(
                 30,
-                Plan { masters: 5, ..common_and(&[Fault::Bridge, Fault::LostMinority, Fault::LostMajority]) },
+                Plan { masters: 5, ..common_and(&[Scenario::Bridge, Scenario::LostMinority, Scenario::LostMajority]) },
             ),
             Self::Witness => one_run(
                 30,
-                Plan { witnesses: 1, ..common_and(&[Fault::LostDisk, Fault::Replace, Fault::LostMajority]) },
+                Plan { witnesses: 1, ..common_and(&[Scenario::LostDisk, Scenario::Replace, Scenario::LostMajority]) },
             ),
             Self::LargeObjects => {
                 let workloads = Some([STORE_WORKLOADS, &[Workload::Large]].concat());
-                one_run(20, Plan { workloads, ..common_and(&[Fault::LostDisk, Fault::SlowLink]) })
+                one_run(20, Plan { workloads, ..common_and(&[Scenario::LostDisk, Scenario::SlowLink]) })
             }
-            Self::StorageQuota => one_run(2, store_only(&[Fault::StorageQuota])),
+            Self::StorageQuota => one_run(2, store_only(&[Scenario::StorageQuota])),
         }
     }
 }
@@ -252,8 +253,8 @@ impl Total {
     }
 
     /// Kinds of faults that should have come and did not.
-    fn missing(&self, batch: Batch) -> Vec<Fault> {
-        let all = batch.recipe().plan.faults.unwrap_or_else(Fault::defaults);
+    fn missing(&self, batch: Batch) -> Vec<Scenario> {
+        let all = batch.recipe().plan.faults.unwrap_or_else(Scenario::defaults);
         all.into_iter().filter(|fault| !self.kinds.contains_key(&fault.name())).collect()
     }
 
@@ -288,7 +289,7 @@ impl Total {
         if self.rate() < least_rate {
             outcome.push(format!("**void: fewer than {least_rate} calls a second**"));
         }
-        let missing: Vec<_> = self.missing(batch).into_iter().map(Fault::name).collect();
+        let missing: Vec<_> = self.missing(batch).into_iter().map(Scenario::name).collect();
         if !missing.is_empty() {
             outcome.push(format!("**never came: {}**", missing.join(", ")));
         }
@@ -427,11 +428,11 @@ mod tests {
 
     #[test]
     fn a_batch_of_everything_is_not_complete_while_a_kind_never_came() {
-        let kinds = Fault::value_variants().iter().map(|fault| (fault.name(), 1)).collect();
+        let kinds = Scenario::value_variants().iter().map(|fault| (fault.name(), 1)).collect();
         let mut total = Total { faults: 300, kinds, ..Total::default() };
         assert!(total.is_complete(Batch::Everything, 300));
-        total.kinds.remove(&Fault::Exile.name());
-        assert_eq!(total.missing(Batch::Everything), [Fault::Exile]);
+        total.kinds.remove(&Scenario::Exile.name());
+        assert_eq!(total.missing(Batch::Everything), [Scenario::Exile]);
         assert!(!total.is_complete(Batch::Everything, 300));
         assert!(total.is_complete(Batch::Everything, 30), "a rehearsal");
     }

@@ -10,9 +10,9 @@ use barque_history::{Action, Operation, Outcome, edn};
 use barque_tests::time_stamp;
 use serde::Serialize;
 
-use crate::cluster::Harness;
-use crate::nemesis::Event;
+use crate::failure::Harness;
 use crate::part::Record;
+use crate::scenario::Event;
 use crate::verdict::Summary;
 
 /// Operations drawn in the time line; more do not fit into a browser.

@@ -10,9 +10,12 @@ use barque_history::Violation;
 use http::Method;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, Harness};
-use crate::run::{every_master_serves, serves};
-use crate::verdict::{self, violation};
+use crate::cluster::Cluster;
+use crate::failure::Harness;
+use crate::failure::violation;
+use crate::readiness::serves;
+use crate::verdict;
+use crate::workload::every_master_serves;
 use crate::workload::placement::PODS;
 use crate::workload::{Answer, CONFIGMAPS, Run, configmap, revision, until};
 

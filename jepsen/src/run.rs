@@ -12,15 +12,21 @@ use http::Method;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::{self, Cluster, Harness, Shape};
+use crate::cluster::{self, Cluster, Shape};
 use crate::containers::{self, Witness};
 use crate::coverage::{Coverage, Mixed};
+use crate::failure::Harness;
+use crate::failure::violation;
 use crate::lost_majority;
-use crate::nemesis::{Event, Fault, Nemesis, Pace};
+use crate::nemesis::{Nemesis, Pace};
 use crate::part::{Load, Part, Record};
 use crate::plan::Plan;
+use crate::readiness::serves;
 use crate::restore;
-use crate::verdict::{self, Summary, Verdict, violation};
+use crate::scenario::Event;
+use crate::scenario::Scenario;
+use crate::verdict::{self, Summary, Verdict};
+use crate::workload::every_master_serves;
 use crate::workload::{
     Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, endpoints, identity, quota, revision, rollout, until,
 };
@@ -38,29 +44,6 @@ const DIGEST_INTERVAL: u64 = 64;
 /// last one after which another master had the same state.
 const APPLIED: &str = "barque_raft_next_applied_index ";
 const COMPARED: &str = "barque_raft_next_compared_index ";
-
-/// Whether a master is ready.
-///
-/// # Errors
-/// Says why not.
-pub async fn serves(client: &Client) -> Result<(), String> {
-    match client.request(Method::GET, "/readyz").timeout(Duration::from_secs(2)).send().await {
-        Ok(answer) if answer.status == 200 => Ok(()),
-        Ok(answer) => Err(format!("{}: {}", client.address(), answer.text())),
-        Err(error) => Err(format!("{}: {error}", client.address())),
-    }
-}
-
-/// Whether all of them are.
-///
-/// # Errors
-/// Says who is not.
-pub async fn every_master_serves(run: &Run) -> Result<(), String> {
-    for client in &run.clients() {
-        serves(client).await?;
-    }
-    Ok(())
-}
 
 /// Whether a master takes a write, shows it and removes it again.
 async fn works(run: &Run, client: &Client) -> Result<(), String> {
@@ -131,7 +114,7 @@ struct Course<'a> {
     load: Load,
     witness: Option<Witness>,
     /// The faults between two parts of the run.
-    disasters: Vec<Fault>,
+    disasters: Vec<Scenario>,
     /// The revision from which the next part goes on.
     from: u64,
     records: Vec<Record>,
@@ -246,7 +229,7 @@ impl Course<'_> {
 
     /// Whether a Service must keep its endpoints under these faults. Earlier releases do not promise that.
     fn keeps_endpoints(&self, events: &[Event]) -> bool {
-        let is_upgraded = self.plan.possible().contains(&Fault::Upgrade) && process::previous_barque().is_some();
+        let is_upgraded = self.plan.possible().contains(&Scenario::Upgrade) && process::previous_barque().is_some();
         let (nodes, docker) = (self.plan.nodes as usize, self.cluster.docker_agents().len());
         self.plan.previous.is_none() && !is_upgraded && !endpoints::is_excused(events, nodes, docker)
     }
@@ -326,11 +309,11 @@ impl Course<'_> {
     }
 
     /// The cluster is lost and brought back; the revision from which it goes on.
-    async fn disaster(&mut self, fault: Fault, scratch: &Path) -> Harness<u64> {
+    async fn disaster(&mut self, fault: Scenario, scratch: &Path) -> Harness<u64> {
         let since = self.run.now();
         println!("{:>7.2}s  {}", since as f64 / 1e9, fault.name());
         let before = self.holders().await?;
-        let (victims, found) = if fault == Fault::Restore {
+        let (victims, found) = if fault == Scenario::Restore {
             let (name, found) = restore::restore(&mut self.cluster, &self.run, scratch).await?;
             (vec![name], found)
         } else {
@@ -365,9 +348,9 @@ impl Course<'_> {
         Some(Mixed {
             previous,
             terms_led: self.cluster.terms_led(),
-            transfers_to: faults.contains(&Fault::HandOver).then_some(self.nemesis.transfers),
+            transfers_to: faults.contains(&Scenario::HandOver).then_some(self.nemesis.transfers),
             restarts_on: self.cluster.version_changes(),
-            failpoints_in_current: faults.contains(&Fault::Place),
+            failpoints_in_current: faults.contains(&Scenario::Place),
         })
     }
 
@@ -428,14 +411,14 @@ async fn begin<'a>(plan: &'a Plan, scratch: &Path) -> Harness<Course<'a>> {
     let shape = Shape {
         masters: plan.masters,
         witnesses: plan.witnesses,
-        storage_quota: faults.contains(&Fault::StorageQuota),
+        storage_quota: faults.contains(&Scenario::StorageQuota),
         nodes: plan.nodes,
         docker,
         disks: faults.iter().chain(&disasters).any(|fault| fault.needs_disk()),
-        old: faults.contains(&Fault::Upgrade),
+        old: faults.contains(&Scenario::Upgrade),
         mixed: plan.previous.is_some(),
         previous: plan.previous.clone().or_else(process::previous_barque),
-        encrypted: faults.contains(&Fault::Keys),
+        encrypted: faults.contains(&Scenario::Keys),
         bugs: plan.bugs.clone(),
     };
     let mut cluster = Cluster::start(scratch, &shape)?;

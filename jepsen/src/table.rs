@@ -45,7 +45,7 @@ impl Table {
         path: &std::path::Path,
         names: &[&str],
         rows: &[(&str, String)],
-    ) -> crate::cluster::Harness<()> {
+    ) -> crate::failure::Harness<()> {
         // Another process may be filling other rows.
         let turn = std::fs::File::open(path)?;
         turn.lock()?;

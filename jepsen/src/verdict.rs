@@ -10,8 +10,9 @@ use http::Method;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cluster::Harness;
 use crate::coverage::Mixed;
+use crate::failure::Harness;
+use crate::failure::violation;
 use crate::porcupine;
 use crate::workload::{Answer, CONFIGMAPS, Run, append, configmap, once, register, revision, watcher};
 
@@ -106,11 +107,6 @@ pub struct Summary {
     pub broken: Option<String>,
     /// What was broken.
     pub violations: Vec<Violation>,
-}
-
-/// A violation that a workload found by itself.
-pub fn violation(kind: &'static str, detail: String) -> Violation {
-    Violation { kind, detail }
 }
 
 /// Creates an object, with another one at each attempt; its revision.

@@ -20,6 +20,7 @@ fn a_short_run_finds_nothing() {
     let store = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_barque-jepsen"))
         .env("BARQUE_BIN", process::barque())
+        .env_remove("BARQUE_PREVIOUS_BIN")
         .args([
             "--seed",
             "1",

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use barque_chaos::{Fault, FaultError, Injected, Machines, Program};
 use nix::sys::signal::Signal;
 use serde::Deserialize;
 use serde_json::Value;
@@ -136,6 +137,18 @@ impl Member {
     #[must_use]
     pub fn alive(&self) -> bool {
         self.pid.is_some_and(process::alive)
+    }
+
+    /// Pauses its process until the result is healed.
+    #[track_caller]
+    pub fn hang(&self) -> Injected {
+        barque_chaos::inject(self, Fault::Hang(Program::Barque), &[&self.name]).unwrap()
+    }
+}
+
+impl Machines for Member {
+    fn pids(&self, _: &str, _: Program) -> Result<Vec<u32>, FaultError> {
+        Ok(self.pid.into_iter().collect())
     }
 }
 
@@ -340,7 +353,7 @@ impl Cluster {
 
     /// Kills a member the hard way and waits until its process is gone.
     pub async fn kill(&self, member: &Member) {
-        assert!(process::signal(member.pid(), Signal::SIGKILL), "{} does not run", member.name);
+        barque_chaos::inject(member, Fault::Kill(Program::Barque), &[&member.name]).unwrap();
         eventually("a killed process is gone", || async {
             if member.alive() { Err(format!("{} is still there", member.name)) } else { Ok(()) }
         })

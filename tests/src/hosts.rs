@@ -10,22 +10,28 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
-pub use barque_netns::bed::NetworkNamespace;
-use barque_netns::bed::{Bed, BedError, BedOptions, HostSpec, WATCHDOG, WATCHDOG_TIMEOUT};
-use nix::sys::signal::Signal;
-use serde_json::Value;
+pub use barque_chaos::hosts::NetworkNamespace;
+use barque_chaos::hosts::{Bed, BedError, BedOptions, HostSpec, WATCHDOG, WATCHDOG_TIMEOUT};
+use barque_chaos::{Fault, FaultError, Machines, Program};
+use http::Method;
+use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::cluster::is_ready;
 use crate::kubeconfig::Kubeconfig;
 use crate::kubectl::{self, Kubectl, Output};
-use crate::wait::{DEADLINE, eventually, eventually_by_command};
+use crate::wait::{DEADLINE, eventually, eventually_by_command, poll};
 use crate::{docker, process, tools};
 
 /// Keeps the state of this machine's disk from making an agent evict Pods or remove images.
 pub const NO_EVICTION: &str = "--set=eviction.enabled=false,imageGc.enabled=false";
 /// Lines of each log shown when a test fails.
 const LOG_LINES: usize = 40;
+const LOGS: [&str; 3] = ["dockerd.log", "server.log", "agent.log"];
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
+const TRANSFER_PAUSE: Duration = Duration::from_millis(500);
+/// For a request on a kept connection, which may lead to a host that has lost power meanwhile.
+const KEPT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Version 0.1.0 rejects it.
 pub fn fencing_config(lease: Duration) -> String {
@@ -119,6 +125,8 @@ pub struct Hosts {
     plan: Plan,
     programs: Mutex<BTreeMap<String, PathBuf>>,
     pids: Mutex<BTreeMap<(String, Daemon), u32>>,
+    /// By host. A TLS handshake for each poll would cost more than the poll.
+    kept_clients: Mutex<BTreeMap<String, Client>>,
 }
 
 impl Hosts {
@@ -171,7 +179,8 @@ impl Hosts {
         let bed = start(options).expect("the hosts boot");
         bed.load_images(&[docker::IMAGE]).expect("the test image loads");
         let program = plan.program.clone().unwrap_or_else(process::barque);
-        let hosts = Self { bed, plan, programs: Mutex::default(), pids: Mutex::default() };
+        let hosts =
+            Self { bed, plan, programs: Mutex::default(), pids: Mutex::default(), kept_clients: Mutex::default() };
         for host in hosts.bed.names() {
             hosts.set_program(host, &program);
         }
@@ -258,17 +267,28 @@ impl Hosts {
     }
 
     async fn run(&self, host: &str, program: &Path, arguments: &[&str]) -> Output {
+        self.try_run(host, program, arguments, DEADLINE).await.unwrap()
+    }
+
+    /// Fails if the host is off, or the program outlasts the timeout.
+    pub(crate) async fn try_run(
+        &self,
+        host: &str,
+        program: &Path,
+        arguments: &[&str],
+        timeout: Duration,
+    ) -> Result<Output, String> {
         let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), tools::directory().display());
-        let mut command = self.bed.host(host).unwrap().command(program);
+        let mut command = self.bed.host(host).map_err(|error| error.to_string())?.command(program);
         command.args(arguments).env("KUBECONFIG", self.kubeconfig()).env("HOME", self.disk(host)).env("PATH", path);
         command.envs((!self.plan.ingress).then_some(process::NO_INGRESS));
-        let output = process::run(command.into(), b"", DEADLINE).await.unwrap();
-        Output {
+        let output = process::run(command.into(), b"", timeout).await?;
+        Ok(Output {
             call: format!("on {host}: {} {}", program.display(), arguments.join(" ")),
             status: output.status,
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }
+        })
     }
 
     /// Replaces a host's `barque`, for commands and daemons that start from now on.
@@ -300,19 +320,35 @@ impl Hosts {
         self.pids.lock().unwrap().insert((host.to_owned(), daemon), pid);
     }
 
+    /// Boots a host if it is off, and starts whatever has run there and does not now. Blocks.
+    pub fn revive(&self, host: &str) -> Result<(), FaultError> {
+        if self.bed.host(host).is_err() {
+            self.bed.boot(host)?;
+        } else if self.disk(host).join("dockerd.log").exists() && self.bed.pids(host, Program::Docker)?.is_empty() {
+            self.bed.start_docker(host)?;
+        }
+        for daemon in [Daemon::Master, Daemon::Agent] {
+            let has_run = self.pids.lock().unwrap().contains_key(&(host.to_owned(), daemon));
+            if has_run && self.pid(host, daemon).is_none() {
+                self.start(host, daemon);
+            }
+        }
+        Ok(())
+    }
+
     /// Sends a daemon SIGTERM, and waits until it is gone.
     pub async fn stop(&self, host: &str, daemon: Daemon) {
-        self.end(host, daemon, Signal::SIGTERM).await;
+        self.end(host, daemon, Fault::Terminate).await;
     }
 
     /// Sends a daemon SIGKILL, and waits until it is gone.
     pub async fn kill(&self, host: &str, daemon: Daemon) {
-        self.end(host, daemon, Signal::SIGKILL).await;
+        self.end(host, daemon, Fault::Kill).await;
     }
 
-    async fn end(&self, host: &str, daemon: Daemon, signal: Signal) {
-        let sent = self.pid(host, daemon).is_some_and(|pid| process::signal(pid, signal));
-        assert!(sent, "{daemon:?} of {host} is not running");
+    async fn end(&self, host: &str, daemon: Daemon, fault: fn(Program) -> Fault) {
+        let program = if daemon == Daemon::Master { Program::Master } else { Program::Agent };
+        barque_chaos::inject(self, fault(program), &[host]).unwrap();
         eventually(&format!("{daemon:?} of {host} ends"), || async { self.pid(host, daemon).map_or(Ok(()), Err) })
             .await;
     }
@@ -326,6 +362,17 @@ impl Hosts {
     /// Everything that a daemon has printed, over all its starts.
     pub fn log(&self, host: &str, daemon: Daemon) -> String {
         std::fs::read_to_string(self.log_path(host, daemon)).unwrap_or_default()
+    }
+
+    /// Copies the logs of all hosts into a directory.
+    pub fn keep_logs(&self, directory: &Path) -> std::io::Result<()> {
+        for (host, log) in self.bed.names().flat_map(|host| LOGS.map(|log| (host, log))) {
+            let path = self.disk(host).join(log);
+            if path.exists() {
+                std::fs::copy(path, directory.join(format!("{host}-{log}")))?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until a host's master is ready and votes.
@@ -373,6 +420,19 @@ impl Hosts {
         .await
     }
 
+    /// Tries to make a host's master the leader, and returns who leads. A transfer may be refused.
+    pub async fn lead_from(&self, host: &str) -> String {
+        let transferred = poll(TRANSFER_TIMEOUT, TRANSFER_PAUSE, || async {
+            let leader = self.leader().await;
+            if leader != host {
+                let _ = self.client(&leader).post("/barque/v1/cluster/leader", &json!({"to": host})).await;
+                return Err(());
+            }
+            Ok(leader)
+        });
+        if let Ok(leader) = transferred.await { leader } else { self.leader().await }
+    }
+
     /// Reads JSON from the first running master that serves it.
     pub async fn get(&self, path: &str) -> Result<Value, String> {
         let masters: Vec<&str> = self.bed.names().filter(|host| self.pid(host, Daemon::Master).is_some()).collect();
@@ -387,7 +447,17 @@ impl Hosts {
     }
 
     async fn get_from(&self, host: &str, path: &str) -> Result<crate::Response, String> {
-        let response = self.client(host).get(path).await.map_err(|error| error.to_string())?;
+        let kept = self.kept_clients.lock().unwrap().get(host).cloned();
+        let request = kept.map(|client| client.request(Method::GET, path).timeout(KEPT_CONNECTION_TIMEOUT).send());
+        let response = match futures::future::OptionFuture::from(request).await {
+            Some(Ok(response)) if response.status != 401 => response,
+            // The kubeconfig may have changed too.
+            _ => {
+                let client = self.client(host);
+                self.kept_clients.lock().unwrap().insert(host.to_owned(), client.clone());
+                client.get(path).await.map_err(|error| error.to_string())?
+            }
+        };
         if response.status.is_success() { Ok(response) } else { Err(response.text()) }
     }
 
@@ -417,13 +487,38 @@ impl Hosts {
     }
 }
 
+impl Machines for Hosts {
+    fn bed(&self) -> Result<&Bed, FaultError> {
+        Ok(&self.bed)
+    }
+
+    fn pids(&self, host: &str, program: Program) -> Result<Vec<u32>, FaultError> {
+        // Only the daemons themselves, and not what they have started under the same name.
+        let daemons: &[Daemon] = match program {
+            Program::Barque => &[Daemon::Master, Daemon::Agent],
+            Program::Master => &[Daemon::Master],
+            Program::Agent => &[Daemon::Agent],
+            _ => return self.bed.pids(host, program),
+        };
+        Ok(daemons.iter().filter_map(|daemon| self.pid(host, *daemon)).collect())
+    }
+
+    fn start_program(&self, host: &str, _: Program) -> Result<(), FaultError> {
+        self.revive(host)
+    }
+
+    fn restore_power(&self, hosts: &[&str]) -> Result<(), FaultError> {
+        hosts.iter().try_for_each(|host| self.revive(host))
+    }
+}
+
 impl Drop for Hosts {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;
         }
         for host in self.bed.names() {
-            for log in ["dockerd.log", "server.log", "agent.log"] {
+            for log in LOGS {
                 let Ok(text) = std::fs::read_to_string(self.disk(host).join(log)) else { continue };
                 // Docker's routine messages would bury the rest.
                 let lines: Vec<&str> = text.lines().filter(|line| !line.contains(" level=info ")).collect();

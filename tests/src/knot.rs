@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use barque_netns::bed::Host;
+use barque_chaos::hosts::Host;
 use nix::sys::signal::Signal;
 
 use crate::hosts::Hosts;

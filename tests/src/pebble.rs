@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use barque_netns::bed::Host;
+use barque_chaos::hosts::Host;
 use nix::sys::signal::Signal;
 use serde_json::json;
 

@@ -62,7 +62,7 @@ pub const RPM: Tool = Tool { name: "rpm", file: "/usr/bin/rpmbuild" };
 /// The S3 server SeaweedFS.
 pub const SEAWEEDFS: Tool = Tool { name: "weed", file: "weed/bin/weed" };
 /// systemd.
-pub const SYSTEMD: Tool = Tool { name: "systemd", file: barque_netns::bed::SYSTEMD };
+pub const SYSTEMD: Tool = Tool { name: "systemd", file: barque_chaos::hosts::SYSTEMD };
 /// OpenTofu.
 pub const TOFU: Tool = Tool { name: "tofu", file: "tofu/bin/tofu" };
 
@@ -93,7 +93,10 @@ pub fn fetch(name: &str) {
     if std::env::var_os("BARQUE_FETCH").is_none_or(|value| value.is_empty()) {
         return;
     }
-    let mut command = Command::new("sh");
+    // `run-test.sh` gives some tests a network without an uplink.
+    let network = std::env::var("BARQUE_MACHINE_NETWORK").ok().map(|path| [format!("--net={path}"), "sh".to_owned()]);
+    let mut command = Command::new(if network.is_some() { "nsenter" } else { "sh" });
+    command.args(network.into_iter().flatten());
     command.arg(workspace_root().join("tests/tools/clients.sh")).arg(directory()).arg(name);
     let status = command.stdin(Stdio::null()).status().expect("sh starts");
     assert!(status.success(), "fetching {name} failed: {status}");

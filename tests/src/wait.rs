@@ -13,8 +13,9 @@ pub const DEADLINE: Duration = Duration::from_mins(2);
 /// Pause between two looks at a condition.
 pub const POLL: Duration = Duration::from_millis(50);
 
-/// Pause between two runs of a command. At [`POLL`], `kubectl` would keep a core from other tests.
-const COMMAND_POLL: Duration = Duration::from_millis(400);
+/// The shortest and the longest pause between two runs of a command. One `kubectl` costs as much as a
+/// second of an idle cluster, so the pause grows with the wait.
+const COMMAND_PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(2));
 
 /// Polls until the condition yields a value.
 ///
@@ -33,17 +34,30 @@ where
 /// # Errors
 ///
 /// The last reason, once the deadline has passed.
-pub async fn poll<T, E, F, Fut>(deadline: Duration, pause: Duration, mut condition: F) -> Result<T, E>
+pub async fn poll<T, E, F, Fut>(deadline: Duration, pause: Duration, condition: F) -> Result<T, E>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
 {
-    let end = Instant::now() + deadline;
+    poll_with_pauses(deadline, (pause, pause), condition).await
+}
+
+/// Each pause is a quarter of the wait so far, within the two bounds.
+async fn poll_with_pauses<T, E, F, Fut>(
+    deadline: Duration,
+    (shortest, longest): (Duration, Duration),
+    mut condition: F,
+) -> Result<T, E>
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T, E>>,
+{
+    let start = Instant::now();
     loop {
         match condition().await {
             Ok(value) => return Ok(value),
-            Err(reason) if Instant::now() >= end => return Err(reason),
-            Err(_) => tokio::time::sleep(pause).await,
+            Err(reason) if start.elapsed() >= deadline => return Err(reason),
+            Err(_) => tokio::time::sleep((start.elapsed() / 4).clamp(shortest, longest)).await,
         }
     }
 }
@@ -66,7 +80,7 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
 {
-    met(what, poll(DEADLINE, COMMAND_POLL, condition).await)
+    met(what, poll_with_pauses(DEADLINE, COMMAND_PAUSES, condition).await)
 }
 
 fn met<T>(what: &str, outcome: Result<T, impl Display>) -> T {

@@ -465,10 +465,10 @@ async fn masters_come_and_go(program: &Path, sample: &str, finds_hung_masters: b
     }
     if finds_hung_masters {
         let member = cluster.follower().await;
-        assert!(process::signal(member.pid(), Signal::SIGSTOP));
+        let hung = member.hang();
         // More than those that have no connection to it could do alone.
         ledger.progress(500).await;
-        assert!(process::signal(member.pid(), Signal::SIGCONT));
+        hung.heal(&member).unwrap();
         println!("{} paused and continued", member.name);
     }
     // What `kubectl wait` has waited for. The master that was paused may be the one that is asked.

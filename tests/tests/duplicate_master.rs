@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 use barque_tests::ports::PortRange;
 use barque_tests::wait::DEADLINE;
 use barque_tests::{Cluster, Member, Options, eventually, process};
-use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 /// Copies a master's files, and gives the copy other ports. Returns its configuration and both addresses.
 async fn copy(master: &Member, to: &Path, ports: &PortRange) -> (PathBuf, String, String) {
-    assert!(process::signal(master.pid(), Signal::SIGSTOP));
+    let hung = master.hang();
     let copied = Command::new("cp").arg("-a").arg(&master.data_dir).arg(to).status().await.unwrap();
-    assert!(process::signal(master.pid(), Signal::SIGCONT));
+    hung.heal(master).unwrap();
     assert!(copied.success());
     let path = to.join("server.yaml");
     let mut config: Value = serde_yaml::from_str(&fs::read_to_string(&path).unwrap()).unwrap();

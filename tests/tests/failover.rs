@@ -256,7 +256,7 @@ async fn a_paused_leader_does_no_harm() {
     let object = deployment("busy", REPLICAS as u32, "true");
     let _ = others[0].post(&deployments, &object).await.unwrap().expect(201);
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert!(process::signal(leader.pid(), Signal::SIGSTOP));
+    let hung = leader.hang();
     let stopped = Instant::now();
     let in_vain = || acknowledged.load(Ordering::SeqCst) == 0 && stopped.elapsed() < wait::DEADLINE;
     while stopped.elapsed() < Duration::from_secs(10) || in_vain() {
@@ -264,7 +264,7 @@ async fn a_paused_leader_does_no_harm() {
     }
     assert!(acknowledged.load(Ordering::SeqCst) > 0, "no write succeeded while the old leader was stopped");
     let successor = cluster.leader().await;
-    assert!(process::signal(leader.pid(), Signal::SIGCONT));
+    hung.heal(&leader).unwrap();
     let woken = Instant::now();
     while woken.elapsed() < Duration::from_secs(5) {
         raise(&others, &truth, &acknowledged).await;

@@ -5,7 +5,7 @@ use barque_tests::hosts::Role;
 use barque_tests::markdown::Page;
 use serde_json::{Value, json};
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 /// What a reset must leave as it was before the installation.
 const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net

@@ -41,7 +41,6 @@ mod releases;
 mod replace;
 mod revocation;
 mod scheduling;
-mod site;
 mod storage_quota;
 mod teams;
 mod upgrade;

@@ -134,10 +134,10 @@ async fn running(cluster: &Cluster, namespace: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: make test-mixed"]
 async fn masters_and_agents_are_upgraded_one_by_one_under_load() {
-    let previous = process::previous_barque().expect("BARQUE_PREVIOUS_BIN names the program to upgrade from");
-    roll(Some(previous)).await;
+    let previous = process::previous_barque();
+    barque_tests::skip_unless!(previous.is_some(), "the last release (make test-mixed)");
+    roll(previous).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

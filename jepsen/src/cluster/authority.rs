@@ -10,7 +10,8 @@ use barque_tests::kubeconfig::{Access, Kubeconfig};
 use barque_tests::process;
 use tokio::time::Instant;
 
-use super::{API_PORT, Cluster, Harness, Member, Role, put};
+use super::{API_PORT, Cluster, Member, Role, put};
+use crate::failure::Harness;
 
 /// What masters have of the authority; agents and witnesses have the first only.
 const SHARED: [&str; 3] = ["ca.crt", "ca.key", "service-accounts.key"];

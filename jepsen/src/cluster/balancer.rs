@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use barque_tests::{Client, process, workspace_root};
 
-use super::{API_PORT, Cluster, Harness};
-use crate::run::serves;
-use crate::workload::until;
+use super::{API_PORT, Cluster};
+use crate::failure::Harness;
+use crate::readiness::serves;
 
 const PROGRAM: &str = "haproxy";
 /// For the first answer: masters are there already.
@@ -49,7 +49,7 @@ impl Cluster {
         }
         self.restart_balancer()?;
         if let Some(client) = self.balancer()
-            && let Err(why) = until(PATIENCE, || serves(&client)).await
+            && let Err(why) = barque_tests::wait_for(PATIENCE, || serves(&client)).await
         {
             println!("no client goes through a load balancer, which does not answer: {why}");
             self.stop_balancer();

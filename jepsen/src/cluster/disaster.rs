@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use barque_tests::process;
 
-use super::{Cluster, Harness};
+use super::Cluster;
+use crate::failure::Harness;
 
 impl Cluster {
     /// How many masters may fail without costing the quorum.

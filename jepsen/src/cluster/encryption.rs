@@ -3,8 +3,9 @@
 
 use std::path::PathBuf;
 
-use super::{Cluster, Harness, put};
+use super::{Cluster, put};
 use crate::disk::Disk;
+use crate::failure::Harness;
 
 /// How far a rotation is.
 #[derive(Debug, Clone, Copy, Default)]

@@ -15,12 +15,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use barque_chaos::network::{Delay, Network};
+use barque_chaos::{FaultError, Machines, Program};
 use barque_faults::{BUGS, Bug, ORDERS, Order, REACHED};
-use barque_netns::{Delay, Fate, Network};
 use barque_tests::kubeconfig::Access;
 use barque_tests::{Client, process};
 use http::Method;
-use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
@@ -30,10 +30,10 @@ pub use self::setup::{RUNS, SIMULATED_AGENT};
 use self::versions::Start;
 pub use self::versions::{PerVersion, version_name};
 use crate::disk::Disk;
+use crate::failure::Harness;
 
-/// How a run ends that cannot go on: the harness failed, not the cluster.
-pub type Harness<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
-
+const HANG: barque_chaos::Fault = barque_chaos::Fault::Hang(Program::Barque);
+const TERMINATE: barque_chaos::Fault = barque_chaos::Fault::Terminate(Program::Barque);
 const API_PORT: u16 = 6443;
 const CLUSTER_PORT: u16 = 6444;
 /// Seconds without masters after which agents stop what must be unique. Most
@@ -251,12 +251,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// From now on this becomes of the packets of others to a member.
-    ///
-    /// # Errors
-    /// When the network cannot be changed.
-    pub fn lose(&self, at: &str, fates: &[(&str, Fate)]) -> Harness<()> {
-        Ok(self.network.lose(at, fates)?)
+    /// The network between the members.
+    pub fn network(&self) -> &Network {
+        &self.network
     }
 
     /// From now on packets to and from a member take so long each way, and up to a
@@ -406,9 +403,8 @@ impl Cluster {
 
     /// Asks it to stop, and waits for nothing.
     pub fn terminate(&mut self, name: &str) {
-        if let Some(pid) = self.pid(name) {
+        if barque_chaos::inject(self, TERMINATE, &[name]).is_ok() {
             self.may_end(name);
-            let _ = process::signal(pid, Signal::SIGTERM);
         }
     }
 
@@ -419,8 +415,8 @@ impl Cluster {
     /// When the process cannot be waited for.
     pub async fn stop(&mut self, name: &str) -> Harness<()> {
         let index = self.index(name);
+        let _ = barque_chaos::inject(self, TERMINATE, &[name]);
         let Some(mut child) = self.members[index].child.take() else { return Ok(()) };
-        let _ = process::signal(child.id(), Signal::SIGTERM);
         for _ in 0..50 {
             if child.try_wait()?.is_some() {
                 return Ok(());
@@ -438,9 +434,9 @@ impl Cluster {
     /// When the process cannot be started.
     pub fn revive(&mut self, name: &str) -> Harness<()> {
         let index = self.index(name);
-        if let Some(pid) = self.pid(name) {
+        if self.runs(name) {
             if std::mem::take(&mut self.members[index].paused) {
-                let _ = process::signal(pid, Signal::SIGCONT);
+                barque_chaos::heal(self, HANG, &[name])?;
             }
             return Ok(());
         }
@@ -453,8 +449,7 @@ impl Cluster {
     /// SIGSTOP.
     pub fn pause(&mut self, name: &str) {
         let index = self.index(name);
-        if let Some(pid) = self.pid(name) {
-            let _ = process::signal(pid, Signal::SIGSTOP);
+        if barque_chaos::inject(self, HANG, &[name]).is_ok() {
             self.members[index].paused = true;
         }
     }
@@ -498,6 +493,12 @@ impl Cluster {
             }
         }
         Ok(crashed)
+    }
+}
+
+impl Machines for Cluster {
+    fn pids(&self, name: &str, _: Program) -> Result<Vec<u32>, FaultError> {
+        Ok(self.pid(name).into_iter().collect())
     }
 }
 

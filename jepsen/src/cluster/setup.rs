@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use barque_netns::Network;
+use barque_chaos::network::Network;
 use serde_json::{Value, json};
 
 use super::authority::{self, Replacement, certs};
 use super::encryption::Rotation;
-use super::{API_PORT, CLUSTER_PORT, Cluster, FENCE_AFTER, Harness, Member, Role, STORAGE_QUOTA_MIB, Shape, put};
+use super::{API_PORT, CLUSTER_PORT, Cluster, FENCE_AFTER, Member, Role, STORAGE_QUOTA_MIB, Shape, put};
 use crate::disk::Disk;
+use crate::failure::Harness;
 
 /// Where Debian's package `faketime` puts its library.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";

@@ -15,11 +15,12 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use crate::cluster::Harness;
 use flip::Flip;
 pub use fuse::Trouble;
 use fuse::{Mounted, Shared, State};
 use volume::Volume;
+
+use crate::failure::Harness;
 
 /// Size of a disk, in bytes.
 const SIZE: u64 = 1 << 30;

@@ -3,8 +3,8 @@
 use barque_history::Violation;
 use barque_history::appends::Writer;
 
-use crate::site::fault::{Expected, Fault};
-use crate::verdict::violation;
+use crate::failure::violation;
+use crate::writers::scenario::{Expected, Scenario};
 
 /// A healthy cluster at one moment.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub struct HostState {
 
 /// `replaced` says whether another container took over while the fault lasted. `after` is the
 /// state after the repair, or why the cluster did not become healthy.
-pub fn check(fault: Fault, before: &State, replaced: bool, after: &Result<State, String>) -> Vec<Violation> {
+pub fn check(fault: Scenario, before: &State, replaced: bool, after: &Result<State, String>) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut report = |kind: &'static str, detail: String| {
         found.push(violation(kind, format!("{} with the writer on {}: {detail}", fault.name(), before.writer.node)));
@@ -63,33 +63,33 @@ mod tests {
         state
     }
 
-    fn kinds(fault: Fault, replaced: bool, change: impl FnOnce(&mut State)) -> Vec<&'static str> {
+    fn kinds(fault: Scenario, replaced: bool, change: impl FnOnce(&mut State)) -> Vec<&'static str> {
         check(fault, &state(|_| ()), replaced, &Ok(state(change))).iter().map(|found| found.kind).collect()
     }
 
     #[test]
     fn a_writer_must_be_replaced_only_if_its_host_is_lost() {
         let restart = |state: &mut State| state.writer.incarnation.push('y');
-        assert_eq!(kinds(Fault::PowerOff, true, restart), [""; 0]);
-        assert_eq!(kinds(Fault::PowerOff, false, restart), ["no-recovery"]);
-        assert_eq!(kinds(Fault::QuorumLoss, false, restart), [""; 0]);
-        assert_eq!(kinds(Fault::AgentRestart, false, restart), ["needless-fence"]);
-        assert_eq!(kinds(Fault::LeaderChange, false, |_| ()), [""; 0]);
+        assert_eq!(kinds(Scenario::PowerOff, true, restart), [""; 0]);
+        assert_eq!(kinds(Scenario::PowerOff, false, restart), ["no-recovery"]);
+        assert_eq!(kinds(Scenario::QuorumLoss, false, restart), [""; 0]);
+        assert_eq!(kinds(Scenario::AgentRestart, false, restart), ["needless-fence"]);
+        assert_eq!(kinds(Scenario::LeaderChange, false, |_| ()), [""; 0]);
     }
 
     #[test]
     fn only_a_broken_host_may_be_reset() {
-        assert_eq!(kinds(Fault::AgentHung, true, |state| state.hosts[0].resets = 1), [""; 0]);
-        assert_eq!(kinds(Fault::AgentHung, true, |state| state.hosts[1].resets = 1), ["needless-reset"]);
-        assert_eq!(kinds(Fault::Partition, true, |state| state.hosts[0].resets = 1), ["needless-reset"]);
+        assert_eq!(kinds(Scenario::AgentHung, true, |state| state.hosts[0].resets = 1), [""; 0]);
+        assert_eq!(kinds(Scenario::AgentHung, true, |state| state.hosts[1].resets = 1), ["needless-reset"]);
+        assert_eq!(kinds(Scenario::Partition, true, |state| state.hosts[0].resets = 1), ["needless-reset"]);
         let restart = |state: &mut State| state.hosts[0].bystander.push('d');
-        assert_eq!(kinds(Fault::QuorumLoss, false, restart), ["bystander-restarted"]);
-        assert_eq!(kinds(Fault::DockerKilled, false, restart), [""; 0]);
+        assert_eq!(kinds(Scenario::QuorumLoss, false, restart), ["bystander-restarted"]);
+        assert_eq!(kinds(Scenario::DockerKilled, false, restart), [""; 0]);
     }
 
     #[test]
     fn a_cluster_that_stays_unhealthy_is_a_violation() {
-        let found = check(Fault::QuorumLoss, &state(|_| ()), false, &Err("h2 is not ready".to_owned()));
+        let found = check(Scenario::QuorumLoss, &state(|_| ()), false, &Err("h2 is not ready".to_owned()));
         assert_eq!(found[0].detail, "quorum-loss with the writer on h1: after the repair, h2 is not ready");
     }
 }

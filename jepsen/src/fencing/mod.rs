@@ -18,12 +18,12 @@ use tokio::time::sleep;
 
 use self::summary::{Round, Summary};
 use self::workload::{WRITER, Workload};
-use crate::cluster::Harness;
-use crate::site::fault::{Expected, Fault};
-use crate::site::nemesis::{DETECTION, DOCKER_GRACE, Nemesis};
-use crate::site::run::{check_armed, one_of, without_panic};
-use crate::site::{HOSTS, Site};
+use crate::failure::Harness;
 use crate::verdict::Verdict;
+use crate::writers::nemesis::{DETECTION, DOCKER_GRACE, Nemesis};
+use crate::writers::run::{check_armed, one_of, without_panic};
+use crate::writers::scenario::{Expected, Scenario};
+use crate::writers::{HOSTS, WriterCluster};
 
 /// The planted bugs that only this kind of run can catch.
 pub const BUGS: [Bug; 2] = [Bug::FenceTooEarly, Bug::LeaseNeverEnds];
@@ -42,7 +42,7 @@ pub struct Options {
     seed: Option<u64>,
     /// Faults to inject (default: all but `busy`; with --bug, `partition`).
     #[arg(long, value_enum, value_delimiter = ',')]
-    faults: Vec<Fault>,
+    faults: Vec<Scenario>,
     /// Rounds of each fault.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
@@ -71,7 +71,7 @@ fn fencing_bug(name: &str) -> Result<Bug, String> {
 #[derive(Debug)]
 pub struct Plan {
     seed: u64,
-    faults: Vec<Fault>,
+    faults: Vec<Scenario>,
     rounds: u16,
     lease: Duration,
     bug: Option<Bug>,
@@ -84,7 +84,7 @@ impl Plan {
     pub fn exposing(bug: Bug, planted: bool, seed: u64) -> Self {
         Self {
             seed,
-            faults: vec![Fault::Partition],
+            faults: vec![Scenario::Partition],
             rounds: 1,
             lease: if bug == Bug::FenceTooEarly { LONG_LEASE } else { SHORT_LEASE },
             bug: planted.then_some(bug),
@@ -96,7 +96,7 @@ impl Plan {
     fn from_options(options: &Options) -> Self {
         let seed = options.seed.unwrap_or_else(rand::random);
         let exposing = options.bug.map(|bug| Self::exposing(bug, true, seed));
-        let (faults, lease) = exposing.map_or((Fault::defaults(), SHORT_LEASE), |plan| (plan.faults, plan.lease));
+        let (faults, lease) = exposing.map_or((Scenario::defaults(), SHORT_LEASE), |plan| (plan.faults, plan.lease));
         Self {
             seed,
             faults: if options.faults.is_empty() { faults } else { options.faults.clone() },
@@ -109,10 +109,10 @@ impl Plan {
     }
 
     /// How long a fault lasts unless another writer takes over. `wait` is the leader's.
-    fn limit(&self, fault: Fault, wait: Duration) -> Duration {
+    fn limit(&self, fault: Scenario, wait: Duration) -> Duration {
         match fault {
-            Fault::Busy => self.busy,
-            Fault::DockerHung | Fault::DockerKilled => DOCKER_GRACE + wait + self.recovery,
+            Scenario::Busy => self.busy,
+            Scenario::DockerHung | Scenario::DockerKilled => DOCKER_GRACE + wait + self.recovery,
             _ if fault.expected() == Expected::Replaced => wait + self.recovery,
             _ => wait + DETECTION,
         }
@@ -130,17 +130,17 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
 pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
     let store = crate::report::directory(all, plan.seed)?;
     println!("seed {}; {}", plan.seed, store.display());
-    let site = without_panic(Site::launch(plan.lease, plan.bug, &[WRITER])).await?;
-    let workload = Workload { site: &site, needs_watchdog: plan.bug.is_none() };
+    let cluster = without_panic(WriterCluster::launch(plan.lease, plan.bug, &[WRITER])).await?;
+    let workload = Workload { cluster: &cluster, needs_watchdog: plan.bug.is_none() };
     workload.create().await?;
     let mut summary = Summary::new(plan.seed, plan.lease);
     let outcome = without_panic(rounds(plan, &workload, &mut summary)).await;
     summary.broken = outcome.err().map(|error| error.to_string());
     summary.violations.extend(workload.check_appends());
-    summary.acknowledged = site.acknowledgements(WRITER).count();
+    summary.acknowledged = cluster.acknowledgements(WRITER).count();
     println!("\n{}", summary.text());
     std::fs::write(store.join("summary.json"), serde_json::to_vec_pretty(&summary)?)?;
-    site.keep_logs(&store)?;
+    cluster.keep_logs(&store)?;
     Ok(summary)
 }
 
@@ -161,26 +161,25 @@ async fn rounds(plan: &Plan, workload: &Workload<'_>, summary: &mut Summary) -> 
 async fn round(
     plan: &Plan,
     workload: &Workload<'_>,
-    fault: Fault,
+    fault: Scenario,
     random: &mut StdRng,
     summary: &mut Summary,
 ) -> Harness<()> {
-    let site = workload.site;
+    let cluster = workload.cluster;
     let unfit = |why: String| format!("before {}: {why}", fault.name());
     let node = workload.settle(DEADLINE).await?.map_err(unfit)?.writer.node;
     // The leader is the first, second or third host, counting from the writer's.
-    let offset: usize = random.random_range(usize::from(fault == Fault::LeaderChangeInWait)..HOSTS.len());
+    let offset: usize = random.random_range(usize::from(fault == Scenario::LeaderChangeInWait)..HOSTS.len());
     let position = HOSTS.iter().position(|host| *host == node).unwrap_or(0);
-    let leader = site.lead_from(HOSTS[(position + offset) % HOSTS.len()]).await;
+    let leader = cluster.hosts.lead_from(HOSTS[(position + offset) % HOSTS.len()]).await;
     sleep(STEADY).await;
     let before = workload.settle(DEADLINE).await?.map_err(unfit)?;
 
     let (survivor, reboots) = (HOSTS[random.random_range(0..HOSTS.len())], random.random_bool(0.5));
-    let hit = site.now();
-    let nemesis =
-        Nemesis { site, fault, host: &before.writer.node, leader: &leader, survivor, reboots, busy: plan.busy };
-    let is_replaced = || site.acknowledgements(WRITER).newest().is_some_and(|(writer, _)| writer != before.writer);
-    let replaced = nemesis.run(plan.limit(fault, site.release_wait()), is_replaced).await?;
+    let hit = cluster.now();
+    let nemesis = Nemesis { cluster, fault, host: &before.writer.node, leader: &leader, survivor, reboots };
+    let is_replaced = || cluster.acknowledgements(WRITER).newest().is_some_and(|(writer, _)| writer != before.writer);
+    let replaced = nemesis.run(plan.limit(fault, cluster.release_wait()), is_replaced).await?;
     let mut after = workload.settle(plan.recovery).await?;
     if after.is_ok() {
         sleep(STEADY).await;
@@ -189,9 +188,9 @@ async fn round(
     summary.violations.extend(check::check(fault, &before, replaced, &after));
 
     let host = before.writer.node.clone();
-    let resets = site.hosts.bed().watchdog(&host)?.resets;
-    let successor = site.acknowledgements(WRITER).newest().filter(|(writer, _)| *writer != before.writer);
-    let gap = site.acknowledgements(WRITER).longest_gap(hit, site.now());
+    let resets = cluster.hosts.bed().watchdog(&host)?.resets;
+    let successor = cluster.acknowledgements(WRITER).newest().filter(|(writer, _)| *writer != before.writer);
+    let gap = cluster.acknowledgements(WRITER).longest_gap(hit, cluster.now());
     let round = Round {
         fault,
         gap_ms: gap / MILLISECOND,
@@ -202,7 +201,7 @@ async fn round(
         leader,
     };
     println!("{}", round.line());
-    if after.is_ok() && (round.reset || fault == Fault::PowerOff) {
+    if after.is_ok() && (round.reset || fault == Scenario::PowerOff) {
         workload.replace_bystander(&round.host).await?;
     }
     summary.rounds.push(round);

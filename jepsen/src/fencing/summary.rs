@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use barque_history::gaps;
 use serde::Serialize;
 
-use crate::site::fault::Fault;
+use crate::writers::scenario::Scenario;
 
 /// One fault and what the writer's client saw of it.
 #[derive(Debug, Serialize)]
 pub struct Round {
-    pub fault: Fault,
+    pub fault: Scenario,
     /// The writer's host before the fault.
     pub host: String,
     pub leader: String,
@@ -25,7 +25,7 @@ pub struct Round {
 }
 
 /// The outcome of a run.
-pub type Summary = crate::site::run::Summary<Round>;
+pub type Summary = crate::writers::run::Summary<Round>;
 
 fn seconds(milliseconds: Option<u64>) -> String {
     milliseconds.map_or_else(|| "-".to_owned(), |time| format!("{:.1}", time as f64 / 1e3))
@@ -56,7 +56,7 @@ impl Summary {
         let mut text = "| fault | rounds | moved | reset | write gap, median / worst (s) | fault to takeover (s) |\n\
                         |---|---|---|---|---|---|\n"
             .to_owned();
-        let faults: BTreeSet<Fault> = self.rounds.iter().map(|round| round.fault).collect();
+        let faults: BTreeSet<Scenario> = self.rounds.iter().map(|round| round.fault).collect();
         for fault in faults {
             let rounds: Vec<&Round> = self.rounds.iter().filter(|round| round.fault == fault).collect();
             let write_gaps: Vec<u64> = rounds.iter().map(|round| round.gap_ms).collect();
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_table_has_medians_and_an_aborted_run_no_verdict() {
         let round = |gap_ms| Round {
-            fault: Fault::PowerOff,
+            fault: Scenario::PowerOff,
             host: "h1".to_owned(),
             leader: "h2".to_owned(),
             gap_ms,

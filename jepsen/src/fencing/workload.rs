@@ -10,8 +10,8 @@ use barque_tests::wait_for;
 use serde_json::{Value, json};
 
 use super::check::{HostState, State};
-use crate::cluster::Harness;
-use crate::site::{HOSTS, Site, writer_container};
+use crate::failure::Harness;
+use crate::writers::{HOSTS, WriterCluster, writer_container};
 
 /// The name of the writer's files.
 pub const WRITER: &str = "appends";
@@ -22,7 +22,7 @@ const BYSTANDER: &str = "docker ps --quiet --filter label=barque.io/container=by
     | xargs --no-run-if-empty docker inspect --format '{{.Id}} {{.State.StartedAt}}'";
 
 pub struct Workload<'a> {
-    pub site: &'a Site,
+    pub cluster: &'a WriterCluster,
     /// An agent with a planted bug may never start its watchdog.
     pub needs_watchdog: bool,
 }
@@ -30,10 +30,10 @@ pub struct Workload<'a> {
 impl Workload<'_> {
     /// Creates the Pods, without waiting for them.
     pub async fn create(&self) -> Harness<()> {
-        self.site.create_claim("default", "data", "ReadWriteOnce").await?;
-        self.site.create("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set()).await?;
+        self.cluster.create_claim("default", "data", "ReadWriteOnce").await?;
+        self.cluster.create("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set()).await?;
         for host in HOSTS {
-            self.site.create(PODS, &bystander(host)).await?;
+            self.cluster.create(PODS, &bystander(host)).await?;
         }
         Ok(())
     }
@@ -42,39 +42,39 @@ impl Workload<'_> {
     pub async fn replace_bystander(&self, host: &str) -> Harness<()> {
         let (path, pod) = (format!("{PODS}/on-{host}"), bystander(host));
         wait_for(DEADLINE, || async {
-            let response = self.site.client(HOSTS[0]).delete(&path).await.map_err(|error| error.to_string())?;
+            let response = self.cluster.client(HOSTS[0]).delete(&path).await.map_err(|error| error.to_string())?;
             if response.status.as_u16() == 404 { Ok(()) } else { Err(format!("the bystander on {host} still exists")) }
         })
         .await?;
-        self.site.create(PODS, &pod).await
+        self.cluster.create(PODS, &pod).await
     }
 
     /// Checks the file against all acknowledgements so far.
     pub fn check_appends(&self) -> Vec<Violation> {
-        self.site.check_appends(WRITER, Acknowledgements::check)
+        self.cluster.check_appends(WRITER, Acknowledgements::check)
     }
 
     /// Starts whatever is down and waits for a healthy cluster. The inner error says why there was none in time.
     pub async fn settle(&self, timeout: Duration) -> Harness<Result<State, String>> {
-        self.site.settle(timeout, || self.state()).await
+        self.cluster.settle(timeout, || self.state()).await
     }
 
     async fn state(&self) -> Result<State, String> {
-        let watchdog = |host: &str| self.site.hosts.bed().watchdog(host).map_err(|error| error.to_string());
+        let watchdog = |host: &str| self.cluster.hosts.bed().watchdog(host).map_err(|error| error.to_string());
         let mut hosts = Vec::new();
         for name in HOSTS {
-            self.site.check_ready(name).await?;
-            let bystander = self.site.hosts.sh(name, BYSTANDER).await.stdout;
+            self.cluster.check_ready(name).await?;
+            let bystander = self.cluster.hosts.sh(name, BYSTANDER).await.stdout;
             if bystander.is_empty() {
                 return Err(format!("the bystander on {name} does not run"));
             }
             hosts.push(HostState { name, bystander, resets: watchdog(name)?.resets });
         }
-        let pod = self.site.get(HOSTS[0], "/api/v1/namespaces/default/pods/writer-0").await?;
-        let newest = self.site.acknowledgements(WRITER).newest();
+        let pod = self.cluster.get(HOSTS[0], "/api/v1/namespaces/default/pods/writer-0").await?;
+        let newest = self.cluster.acknowledgements(WRITER).newest();
         let writing = newest.filter(|(writer, progress)| {
             pod["metadata"]["uid"] == writer.pod.as_str()
-                && Duration::from_nanos(self.site.now().saturating_sub(progress.last)) < SILENCE
+                && Duration::from_nanos(self.cluster.now().saturating_sub(progress.last)) < SILENCE
         });
         let (writer, _) = writing.ok_or_else(|| format!("the writer acknowledges nothing: {}", pod["status"]))?;
         if self.needs_watchdog && !watchdog(&writer.node)?.running {

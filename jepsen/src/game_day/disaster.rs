@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use super::fleet::{BUCKET_HOST, Fleet, MASTERS, NODES};
 use super::observers::Observers;
 use super::operations;
-use super::plan::{Fault, Round};
-use super::site::{BUCKET_HOST, MASTERS, NODES, Site};
-use crate::cluster::Harness;
+use super::plan::{Incident, Round};
+use crate::failure::Harness;
 
 const CONFIG: &str = "--config /etc/barque/server.yaml";
 
@@ -38,8 +38,8 @@ fn up_to(writes: &BTreeMap<String, u64>, revision: u64) -> BTreeMap<String, u64>
 
 impl Backups {
     /// Adds those of the history that has just ended.
-    fn update(&mut self, site: &Site, writes: &BTreeMap<String, u64>) {
-        let bucket = site.dir().join("storage/vault");
+    fn update(&mut self, fleet: &Fleet, writes: &BTreeMap<String, u64>) {
+        let bucket = fleet.site.dir().join("storage/vault");
         for path in files_below(&bucket) {
             let key = path.strip_prefix(&bucket).unwrap_or(&path).display().to_string();
             let revision = key.strip_suffix(".backup").and_then(|it| it.rsplit_once("-r")?.1.parse().ok());
@@ -58,8 +58,8 @@ impl Backups {
 }
 
 /// The recovery keys that commands have printed, the newest first.
-fn keys(site: &Site) -> Vec<String> {
-    let mut numbers: Vec<u64> = files_below(&site.dir().join("keys"))
+fn keys(fleet: &Fleet) -> Vec<String> {
+    let mut numbers: Vec<u64> = files_below(&fleet.site.dir().join("keys"))
         .iter()
         .filter(|path| fs::read_to_string(path).is_ok_and(|text| !text.is_empty()))
         .filter_map(|path| path.file_name()?.to_str()?.parse().ok())
@@ -69,100 +69,105 @@ fn keys(site: &Site) -> Vec<String> {
 }
 
 /// The last leader, or else another voter, that is still installed.
-fn survivor(site: &Site) -> Harness<&'static str> {
-    let state = site.state();
+fn survivor(fleet: &Fleet) -> Harness<&'static str> {
+    let state = fleet.state();
     let mut hosts = state.leader.iter().chain(&state.voters).filter_map(|name| state.host_of(name));
     Ok(hosts.find(|host| state.machines[host].is_installed).ok_or("no master is left")?)
 }
 
-async fn go_back(site: &Site, backup: &Backup) -> Harness<()> {
-    let first = survivor(site)?;
-    let hosts: Vec<&str> = MASTERS.into_iter().filter(|host| site.state().machines[host].is_installed).collect();
+async fn go_back(fleet: &Fleet, backup: &Backup) -> Harness<()> {
+    let first = survivor(fleet)?;
+    let hosts: Vec<&str> = MASTERS.into_iter().filter(|host| fleet.state().machines[host].is_installed).collect();
     for host in &hosts {
-        site.power_on(host)?;
-        site.run(host, "systemctl stop barque").await?;
+        fleet.power_on(host);
+        fleet.run(host, "systemctl stop barque").await?;
     }
-    site.run(first, &format!("barque restore --from storage/vault/{} {CONFIG} --set-aside", backup.key)).await?;
-    site.run(first, "systemctl start barque").await?;
-    site.insist(Some(first), "barque cluster status -o json | grep '\"leader\": \"'").await?;
+    fleet.run(first, &format!("barque restore --from storage/vault/{} {CONFIG} --set-aside", backup.key)).await?;
+    fleet.run(first, "systemctl start barque").await?;
+    fleet.insist(Some(first), "barque cluster status -o json | grep '\"leader\": \"'").await?;
     for host in &hosts {
-        site.run(host, "systemctl start barque").await?;
+        fleet.run(host, "systemctl start barque").await?;
     }
     Ok(())
 }
 
 /// Returns the new master's host.
-async fn restore_on_new_machine(site: &Site, backup: &Backup, flags: &str) -> Harness<&'static str> {
-    MASTERS.into_iter().try_for_each(|host| site.destroy(host))?;
-    let (host, name) = site.new_machine(&[])?.ok_or("no host is free")?;
-    let bucket = format!("--s3-endpoint http://{}:9000 --s3-credentials-file s3.env", site.address(BUCKET_HOST));
+async fn restore_on_new_machine(fleet: &Fleet, backup: &Backup, flags: &str) -> Harness<&'static str> {
+    for host in MASTERS {
+        fleet.destroy(host);
+    }
+    let (host, name) = fleet.new_machine(&[]).await?.ok_or("no host is free")?;
+    let bucket = format!("--s3-endpoint http://{}:9000 --s3-credentials-file s3.env", fleet.address(BUCKET_HOST));
     let mut outcome = Err("there is no recovery key".to_owned());
-    for key in keys(site) {
+    for key in keys(fleet) {
         let source = format!("s3://vault/{} {bucket} --recovery-key {key} {flags}", backup.key);
-        outcome = site.run(host, &format!("barque install --role master --name {name} --restore {source}")).await;
+        outcome = fleet.run(host, &format!("barque install --role master --name {name} --restore {source}")).await;
         if !outcome.as_ref().is_err_and(|error| error.contains("wrong recovery key")) {
             break;
         }
     }
     outcome?;
-    site.set_installed(host, true);
+    fleet.set_installed(host, true);
     Ok(host)
 }
 
-async fn replace_masters(site: &Site, backup: &Backup) -> Harness<()> {
-    let host = restore_on_new_machine(site, backup, "").await?;
+async fn replace_masters(fleet: &Fleet, backup: &Backup) -> Harness<()> {
+    let host = restore_on_new_machine(fleet, backup, "").await?;
     for node in NODES {
-        site.insist(Some(node), &format!("barque install --server {}", site.address(host))).await?;
+        fleet.insist(Some(node), &format!("barque install --server {}", fleet.address(host))).await?;
     }
     Ok(())
 }
 
 /// The old Nodes are deleted, or else the new machines take their names.
-async fn replace_everything(site: &Site, backup: &Backup, deletes_nodes: bool) -> Harness<()> {
-    NODES.into_iter().try_for_each(|node| site.power_off(node))?;
-    let flags = if deletes_nodes { "--delete-absent-nodes" } else { "" };
-    let host = restore_on_new_machine(site, backup, flags).await?;
+async fn replace_everything(fleet: &Fleet, backup: &Backup, deletes_nodes: bool) -> Harness<()> {
     for node in NODES {
-        let serial = site.state().next_serial();
-        site.erase_and_boot(node, &format!("{node}-{serial}"))?;
-        site.turn_off_eviction(node).await?;
-        operations::join_node(site, node, host).await?;
+        fleet.power_off(node);
+    }
+    let flags = if deletes_nodes { "--delete-absent-nodes" } else { "" };
+    let host = restore_on_new_machine(fleet, backup, flags).await?;
+    for node in NODES {
+        fleet.erase_and_boot(node).await?;
+        operations::join_node(fleet, node, host).await?;
     }
     Ok(())
 }
 
 /// Returns the revision up to which the survivor has every write.
-async fn recover(site: &Site) -> Harness<u64> {
-    let host = survivor(site)?;
-    MASTERS.into_iter().filter(|other| *other != host).try_for_each(|other| site.destroy(other))?;
-    site.power_on(host)?;
-    let name = site.state().machines[host].name.clone().unwrap_or_default();
+async fn recover(fleet: &Fleet) -> Harness<u64> {
+    let host = survivor(fleet)?;
+    MASTERS.into_iter().filter(|other| *other != host).for_each(|other| fleet.destroy(other));
+    fleet.power_on(host);
+    let name = fleet.state().machines[host].name.clone().unwrap_or_default();
     let script =
         format!("systemctl stop barque; barque recover {CONFIG} --survivors {name} -o json; systemctl start barque");
-    let recovered: Value = serde_json::from_str(&site.run(host, &script).await?)?;
+    let recovered: Value = serde_json::from_str(&fleet.run(host, &script).await?)?;
     Ok(recovered["before"]["revision"].as_u64().ok_or("`recover` names no revision")?)
 }
 
 /// Cuts the power of all masters, and brings one cluster back.
-pub async fn strike(site: &Site, round: &Round, observers: &Observers, backups: &mut Backups) -> Harness<()> {
-    site.state().is_in_disaster = true;
+pub async fn strike(fleet: &Fleet, round: &Round, observers: &Observers, backups: &mut Backups) -> Harness<()> {
+    fleet.state().is_in_disaster = true;
     for host in MASTERS {
-        let is_installed = site.state().machines[host].is_installed;
-        if is_installed { site.power_off(host)? } else { site.destroy(host)? }
+        let is_installed = fleet.state().machines[host].is_installed;
+        if is_installed {
+            fleet.power_off(host);
+        } else {
+            fleet.destroy(host);
+        }
     }
     // The old cluster may run for a moment, between a boot and the stop of its services.
-    observers.pause().await;
-    let writes = observers.seen().writes.clone();
-    backups.update(site, &writes);
+    let writes = observers.writer.pause().await.acknowledged;
+    backups.update(fleet, &writes);
     let backup = backups.choose(round.choice)?;
     let kept = match round.fault {
-        Fault::GoBack => go_back(site, backup).await.map(|()| backup.writes.clone())?,
-        Fault::LoseMasters => replace_masters(site, backup).await.map(|()| backup.writes.clone())?,
-        Fault::LoseEverything => {
-            replace_everything(site, backup, round.cancels).await.map(|()| backup.writes.clone())?
+        Incident::GoBack => go_back(fleet, backup).await.map(|()| backup.writes.clone())?,
+        Incident::LoseMasters => replace_masters(fleet, backup).await.map(|()| backup.writes.clone())?,
+        Incident::LoseEverything => {
+            replace_everything(fleet, backup, round.cancels).await.map(|()| backup.writes.clone())?
         }
-        _ => up_to(&writes, recover(site).await?),
+        _ => up_to(&writes, recover(fleet).await?),
     };
-    observers.resume(kept);
+    observers.writer.resume(kept).await;
     Ok(())
 }

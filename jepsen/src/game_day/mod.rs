@@ -2,11 +2,11 @@
 //! middle of them, and backups from any moment are restored.
 
 mod disaster;
+mod fleet;
 mod observers;
 mod operations;
 mod plan;
 mod repair;
-mod site;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,12 +20,13 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use self::disaster::Backups;
+use self::fleet::{BUCKET_HOST, Fleet, NODES};
 use self::observers::{NODE_GRACE, Observers};
-use self::plan::{Fault, Operation, Round};
-use self::site::{NODES, Site};
-use crate::cluster::Harness;
-use crate::site::run::without_panic;
-use crate::verdict::{Verdict, violation};
+use self::plan::{Incident, Operation, Round};
+use crate::failure::Harness;
+use crate::failure::violation;
+use crate::verdict::Verdict;
+use crate::writers::run::without_panic;
 
 /// How long a master is without power.
 const MASTER_OUTAGE: Duration = Duration::from_secs(15);
@@ -43,7 +44,7 @@ pub struct Options {
     operations: Vec<Operation>,
     /// The fault of each round (default: two power cuts and three disasters).
     #[arg(long, value_enum, value_delimiter = ',')]
-    faults: Vec<Fault>,
+    faults: Vec<Incident>,
     /// Where the verdict goes; a directory for this run is made in it.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
@@ -69,37 +70,44 @@ struct Summary {
     broken: Option<String>,
 }
 
-async fn cut_power(site: &Site, round: &Round, command_host: &'static str) -> Harness<()> {
+async fn cut_power(fleet: &Fleet, round: &Round, command_host: &'static str) {
     let leader = {
-        let state = site.state();
+        let state = fleet.state();
         state.leader.as_ref().and_then(|name| state.host_of(name))
     };
     let (host, outage) = match round.fault {
-        Fault::CutNode => (NODES[round.choice % NODES.len()], NODE_OUTAGE),
-        Fault::CutLeader => (leader.unwrap_or(command_host), MASTER_OUTAGE),
+        Incident::CutNode => (NODES[round.choice % NODES.len()], NODE_OUTAGE),
+        Incident::CutLeader => (leader.unwrap_or(command_host), MASTER_OUTAGE),
         _ => (command_host, MASTER_OUTAGE),
     };
-    let name = site.state().machines[host].name.clone();
-    site.power_off(host)?;
+    let name = fleet.state().machines[host].name.clone();
+    fleet.power_off(host);
     sleep(outage).await;
     // Unless it was lost for good meanwhile.
-    let is_wanted = NODES.contains(&host) || (name.is_some() && site.state().machines[host].name == name);
-    if is_wanted { site.power_on(host) } else { Ok(()) }
+    let is_wanted = NODES.contains(&host) || (name.is_some() && fleet.state().machines[host].name == name);
+    if is_wanted {
+        fleet.power_on(host);
+    }
 }
 
-async fn play(site: &Site, round: &Round, observers: &Observers, backups: &mut Backups) -> Harness<[&'static str; 2]> {
-    let admin = |offset: usize| site.admin(round.choice + offset).ok_or("no master is up");
+async fn play(
+    fleet: &Fleet,
+    round: &Round,
+    observers: &Observers,
+    backups: &mut Backups,
+) -> Harness<[&'static str; 2]> {
+    let admin = |offset: usize| fleet.admin(round.choice + offset).ok_or("no master is up");
     let (first_host, second_host) = (admin(0)?, admin(2)?);
     let [mut first, mut second] = ["interrupted"; 2];
     let operate = async |index: usize, host: &str, delay: Duration, outcome: &mut &'static str| {
         sleep(delay).await;
-        let result = operations::carry_out(site, round.operations[index], host, round.choice).await;
+        let result = operations::carry_out(fleet, round.operations[index], host, round.choice).await;
         *outcome = if result.is_ok() { "done" } else { "failed" };
     };
     let work = async {
         let backup = async {
             sleep(round.backup_at).await;
-            let _ = site.run(second_host, "barque cluster backup now").await;
+            let _ = fleet.run(second_host, "barque cluster backup now").await;
         };
         tokio::join!(
             operate(0, first_host, Duration::ZERO, &mut first),
@@ -109,39 +117,39 @@ async fn play(site: &Site, round: &Round, observers: &Observers, backups: &mut B
     };
     if round.fault.is_disaster() {
         let _ = tokio::time::timeout(round.fault_at, work).await;
-        disaster::strike(site, round, observers, backups).await?;
+        disaster::strike(fleet, round, observers, backups).await?;
     } else {
         let fault = async {
             sleep(round.fault_at).await;
-            cut_power(site, round, first_host).await
+            cut_power(fleet, round, first_host).await;
         };
-        tokio::join!(work, fault).1?;
+        tokio::join!(work, fault);
     }
     Ok([first, second])
 }
 
 /// Repairs and checks the cluster after so many rounds. False after a violation.
-async fn settle(site: &Site, observers: &Observers, rounds: usize, cancels: bool) -> Harness<bool> {
-    let found = match repair::repair(site, cancels).await? {
+async fn settle(fleet: &Fleet, observers: &Observers, rounds: usize, cancels: bool) -> Harness<bool> {
+    let found = match repair::repair(fleet, cancels).await? {
         Some(problems) => vec![violation("no-recovery", format!("no named command ends this: {problems}"))],
-        None => repair::check(site, observers, rounds).await?,
+        None => repair::check(fleet, observers, rounds).await?,
     };
     let mut seen = observers.seen();
     seen.violations.extend(found);
     Ok(seen.violations.is_empty())
 }
 
-async fn run(site: &Site, rounds: Vec<Round>, observers: &Observers, summary: &mut Summary) -> Harness<()> {
+async fn run(fleet: &Fleet, rounds: Vec<Round>, observers: &Observers, summary: &mut Summary) -> Harness<()> {
     let mut backups = Backups::default();
-    let mut is_well = settle(site, observers, 0, false).await?;
+    let mut is_well = settle(fleet, observers, 0, false).await?;
     for round in rounds {
         if !is_well {
             break;
         }
         let start = Instant::now();
-        site.note(&format!("=== {round:?}"));
-        let outcomes = play(site, &round, observers, &mut backups).await?;
-        is_well = settle(site, observers, summary.rounds.len() + 1, round.cancels).await?;
+        fleet.site.note(&format!("=== {round:?}"));
+        let outcomes = play(fleet, &round, observers, &mut backups).await?;
+        is_well = settle(fleet, observers, summary.rounds.len() + 1, round.cancels).await?;
         let seconds = start.elapsed().as_secs();
         println!("{:?} {outcomes:?}, {:?} after {:.0?}: {seconds} s", round.operations, round.fault, round.fault_at);
         summary.rounds.push(Record { round, outcomes, seconds });
@@ -155,18 +163,18 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
     let rounds = plan::draw(&mut StdRng::seed_from_u64(seed), &options.operations, &options.faults);
     let store = crate::report::directory(&options.store, seed)?;
     println!("seed {seed}; {}", store.display());
-    let site = Arc::new(without_panic(Site::boot(&store.join("commands.log"))).await?);
+    let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"))).await?);
     let mut summary = Summary { seed, ..Summary::default() };
-    let mut outcome = without_panic(operations::set_up(&site)).await;
+    let mut outcome = without_panic(operations::set_up(&fleet)).await;
     if outcome.is_ok() {
-        let observers = Observers::start(&site);
-        outcome = without_panic(run(&site, rounds, &observers, &mut summary)).await;
+        let observers = Observers::start(&fleet);
+        outcome = without_panic(run(&fleet, rounds, &observers, &mut summary)).await;
         let mut seen = observers.seen();
-        (summary.acknowledged, summary.statuses) = (seen.acknowledged, seen.statuses);
+        (summary.acknowledged, summary.statuses) = (observers.writer.writes().total, seen.statuses);
         summary.violations = std::mem::take(&mut seen.violations);
     }
     summary.broken = outcome.err().map(|error| error.to_string());
-    site.keep_journals(&store).await?;
+    fleet.site.keep_journals(BUCKET_HOST, &store).await?;
     std::fs::write(store.join("summary.json"), serde_json::to_vec_pretty(&summary)?)?;
     for Violation { kind, detail } in &summary.violations {
         println!("{kind}: {detail}");

@@ -5,19 +5,19 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use barque_chaos::observer::{Endpoint, Writer};
 use barque_history::Violation;
 use barque_tests::Client;
 use futures::future::join_all;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::site::{NODES, Site};
-use crate::verdict::violation;
+use super::fleet::{Fleet, NODES};
+use crate::failure::violation;
 
-pub const WRITES: &str = "/api/v1/namespaces/default/configmaps";
 const PERIOD: Duration = Duration::from_millis(400);
 const STATUS_PERIOD: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,16 +30,13 @@ pub const NODE_GRACE: Duration = Duration::from_secs(25);
 /// What they have seen.
 #[derive(Default)]
 pub struct Seen {
-    /// The acknowledged writes that the cluster must have, with their revisions.
-    pub writes: BTreeMap<String, u64>,
-    is_paused: bool,
-    pub acknowledged: usize,
     pub statuses: usize,
     pub violations: Vec<Violation>,
 }
 
 /// They stop when this is dropped.
 pub struct Observers {
+    pub writer: Writer,
     seen: Arc<Mutex<Seen>>,
     _tasks: JoinSet<()>,
 }
@@ -48,30 +45,23 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().expect("no holder panics")
 }
 
-fn report(site: &Site, seen: &Mutex<Seen>, kind: &'static str, detail: String) {
-    site.note(&format!("=== VIOLATION {kind}: {detail}"));
+fn report(fleet: &Fleet, seen: &Mutex<Seen>, kind: &'static str, detail: String) {
+    fleet.site.note(&format!("=== VIOLATION {kind}: {detail}"));
     lock(seen).violations.push(violation(kind, detail));
 }
 
 impl Observers {
-    pub fn start(site: &Arc<Site>) -> Self {
+    pub fn start(fleet: &Arc<Fleet>) -> Self {
         let (seen, mut tasks) = (Arc::<Mutex<Seen>>::default(), JoinSet::new());
-        tasks.spawn(write(Arc::clone(site), Arc::clone(&seen)));
-        tasks.spawn(watch_quorum(Arc::clone(site), Arc::clone(&seen)));
-        tasks.spawn(watch_status(Arc::clone(site), Arc::clone(&seen)));
-        Self { seen, _tasks: tasks }
-    }
-
-    /// Stops the writes, and waits for the last.
-    pub async fn pause(&self) {
-        self.seen().is_paused = true;
-        sleep(REQUEST_TIMEOUT).await;
-    }
-
-    /// Goes on, in a cluster that must have these writes.
-    pub fn resume(&self, writes: BTreeMap<String, u64>) {
-        let mut seen = self.seen();
-        (seen.writes, seen.is_paused) = (writes, false);
+        tasks.spawn(follow_leadership(Arc::clone(fleet)));
+        tasks.spawn(watch_quorum(Arc::clone(fleet), Arc::clone(&seen)));
+        tasks.spawn(watch_status(Arc::clone(fleet), Arc::clone(&seen)));
+        let fleet = Arc::clone(fleet);
+        let endpoints = move || {
+            let clients = fleet.masters().into_iter().filter_map(|host| fleet.site.client(host));
+            clients.map(|client| Arc::new(client) as Arc<dyn Endpoint>).collect()
+        };
+        Self { writer: Writer::start(PERIOD, REQUEST_TIMEOUT, endpoints), seen, _tasks: tasks }
     }
 
     pub fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -84,28 +74,18 @@ pub async fn get(client: &Client, path: &str, limit: Duration) -> Option<Value> 
     response.status.is_success().then(|| response.json())
 }
 
-/// Also notes who votes and leads. After a failure it goes on with the next master.
-async fn write(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
+/// Notes who votes and leads, as a master with a quorum reports it. After a failure it asks the next one.
+async fn follow_leadership(fleet: Arc<Fleet>) {
     let mut client: Option<Client> = None;
     for number in 0_usize.. {
         sleep(PERIOD).await;
-        if lock(&seen).is_paused {
-            client = None;
+        let Some(master) = client.take().or_else(|| fleet.site.client(fleet.admin(number)?)) else { continue };
+        if get(&master, "/api/v1/namespaces/default", REQUEST_TIMEOUT).await.is_none() {
             continue;
-        }
-        let Some(master) = client.take().or_else(|| site.client(site.admin(number)?)) else { continue };
-        let name = format!("w-{number}");
-        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
-        let sent = master.request(Method::POST, WRITES).json(&object).timeout(REQUEST_TIMEOUT).send().await;
-        let Some(response) = sent.ok().filter(|response| response.status == 201) else { continue };
-        {
-            let mut seen = lock(&seen);
-            seen.writes.insert(name, response.revision());
-            seen.acknowledged += 1;
         }
         if let Some(group) = get(&master, "/barque/v1/leadership", REQUEST_TIMEOUT).await {
             let voters = group["masters"].as_array().into_iter().flatten().filter(|it| it["voter"] == true);
-            let mut state = site.state();
+            let mut state = fleet.state();
             state.voters = voters.filter_map(|it| it["name"].as_str().map(str::to_owned)).collect();
             state.leader = group["leader"].as_str().map(str::to_owned).or(state.leader.take());
         }
@@ -114,17 +94,17 @@ async fn write(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
 }
 
 /// A voter that stops by itself must leave a majority running.
-async fn watch_quorum(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
+async fn watch_quorum(fleet: Arc<Fleet>, seen: Arc<Mutex<Seen>>) {
     let (mut were_up, mut stopped) = (BTreeSet::<&str>::new(), BTreeMap::<&str, Instant>::new());
     let mut strikes = 0;
     loop {
         sleep(PERIOD / 2).await;
         let voters: Vec<Option<&str>> = {
-            let state = site.state();
+            let state = fleet.state();
             state.voters.iter().map(|name| state.host_of(name)).collect()
         };
         let probe = |host: &'static str| {
-            let connecting = TcpStream::connect(format!("{}:6444", site.address(host)));
+            let connecting = TcpStream::connect(format!("{}:6444", fleet.address(host)));
             async move { (host, timeout(PERIOD, connecting).await) }
         };
         let mut up = BTreeSet::new();
@@ -137,7 +117,7 @@ async fn watch_quorum(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
                 _ => {}
             }
         }
-        let state = site.state();
+        let state = fleet.state();
         stopped.retain(|host, at| {
             let is_own_act = state.last_cut.is_none_or(|cut| cut + DRAIN < *at);
             is_own_act && !up.contains(host) && voters.contains(&Some(*host)) && state.machines[host].is_installed
@@ -148,7 +128,7 @@ async fn watch_quorum(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
         if strikes == 2 {
             let hosts: Vec<_> = stopped.keys().collect();
             report(
-                &site,
+                &fleet,
                 &seen,
                 "quorum-lost",
                 format!("{hosts:?} stopped, and left {up:?} of {} voters", voters.len()),
@@ -167,8 +147,8 @@ enum Truth {
     TrustsTwoCas,
 }
 
-fn truths(site: &Site, responder: &str) -> BTreeSet<Truth> {
-    let (state, mut all) = (site.state(), BTreeSet::new());
+fn truths(fleet: &Fleet, responder: &str) -> BTreeSet<Truth> {
+    let (state, mut all) = (fleet.state(), BTreeSet::new());
     let is_off_for = |host: &str, time: Duration| state.machines[host].off_since.is_some_and(|it| it.elapsed() > time);
     if state.last_cut.is_none_or(|cut| cut.elapsed() > MASTER_GRACE) {
         let running = state.machines.values().filter(|it| it.off_since.is_none()).filter_map(|it| it.name.clone());
@@ -179,7 +159,7 @@ fn truths(site: &Site, responder: &str) -> BTreeSet<Truth> {
         .into_iter()
         .filter(|node| is_off_for(node, NODE_GRACE) && state.machines[node].off_since == state.last_cut);
     all.extend(nodes.map(Truth::NodeIsOff));
-    let bundle = std::fs::read_to_string(site.file(responder, "etc/barque/pki/ca.crt")).unwrap_or_default();
+    let bundle = std::fs::read_to_string(fleet.site.file(responder, "etc/barque/pki/ca.crt")).unwrap_or_default();
     all.extend((bundle.matches("BEGIN CERTIFICATE").count() > 1).then_some(Truth::TrustsTwoCas));
     all
 }
@@ -202,17 +182,19 @@ fn omission(truth: &Truth, status: &Value) -> Option<String> {
 }
 
 /// What is true before and after a request must be in its response.
-async fn watch_status(site: Arc<Site>, seen: Arc<Mutex<Seen>>) {
+async fn watch_status(fleet: Arc<Fleet>, seen: Arc<Mutex<Seen>>) {
     for turn in 0_usize.. {
         sleep(STATUS_PERIOD).await;
-        let Some((host, client)) = site.admin(turn).and_then(|host| Some((host, site.client(host)?))) else { continue };
-        let before = truths(&site, host);
+        let Some((host, client)) = fleet.admin(turn).and_then(|host| Some((host, fleet.site.client(host)?))) else {
+            continue;
+        };
+        let before = truths(&fleet, host);
         let Some(status) = get(&client, "/barque/v1/cluster?full=true", 4 * REQUEST_TIMEOUT).await else { continue };
         lock(&seen).statuses += 1;
-        for truth in before.intersection(&truths(&site, host)) {
+        for truth in before.intersection(&truths(&fleet, host)) {
             if let Some(what) = omission(truth, &status) {
                 report(
-                    &site,
+                    &fleet,
                     &seen,
                     "untrue-status",
                     format!("{host} does not say that {what}: {}", status["problems"]),

@@ -4,9 +4,9 @@ use barque_tests::docker;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::fleet::{BUCKET_HOST, Fleet, NODES, PAUSE};
 use super::plan::Operation;
-use super::site::{BUCKET_HOST, NODES, PAUSE, Site};
-use crate::cluster::Harness;
+use crate::failure::Harness;
 
 /// An installation that a power cut interrupts is repeated so often.
 const INSTALL_ATTEMPTS: usize = 3;
@@ -36,38 +36,38 @@ pub fn in_pod(script: &str) -> String {
 }
 
 /// Three masters, two nodes, an application with a volume, and a bucket.
-pub async fn set_up(site: &Site) -> Harness<()> {
-    let (first, name) = site.new_machine(&[])?.ok_or("no host is free")?;
-    site.run(first, &format!("barque install --role master --name {name} --disable ingress")).await?;
-    site.set_installed(first, true);
+pub async fn set_up(fleet: &Fleet) -> Harness<()> {
+    let (first, name) = fleet.new_machine(&[]).await?.ok_or("no host is free")?;
+    fleet.run(first, &format!("barque install --role master --name {name} --disable ingress")).await?;
+    fleet.set_installed(first, true);
     let (one, other, masters) =
-        tokio::join!(join_node(site, NODES[0], first), join_node(site, NODES[1], first), async {
-            join(site, None).await?;
-            join(site, None).await
+        tokio::join!(join_node(fleet, NODES[0], first), join_node(fleet, NODES[1], first), async {
+            join(fleet, None).await?;
+            join(fleet, None).await
         });
     masters?;
     one.and(other)?;
-    site.insist(None, &format!("echo '{}' | kubectl apply --validate=false -f -", application())).await?;
-    site.insist(None, &in_pod("touch /data/rounds")).await?;
-    let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", site.address(BUCKET_HOST));
+    fleet.insist(None, &format!("echo '{}' | kubectl apply --validate=false -f -", application())).await?;
+    fleet.insist(None, &in_pod("touch /data/rounds")).await?;
+    let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", fleet.address(BUCKET_HOST));
     let rest = "backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true backup.volumes.keep=2";
-    site.insist(None, &format!("barque cluster config set {bucket} {rest}")).await?;
-    site.insist(None, &format!("{BACK_UP_VOLUME}; barque cluster backup now")).await?;
-    site.insist(None, "barque cluster recovery-key >keys/0").await?;
+    fleet.insist(None, &format!("barque cluster config set {bucket} {rest}")).await?;
+    fleet.insist(None, &format!("{BACK_UP_VOLUME}; barque cluster backup now")).await?;
+    fleet.insist(None, "barque cluster recovery-key >keys/0").await?;
     Ok(())
 }
 
 /// Installs a node on an empty machine.
-pub async fn join_node(site: &Site, node: &str, master: &str) -> Result<String, String> {
-    let token = site.insist(Some(master), "barque cluster token create --role node").await?;
-    site.run(node, &format!("barque install --server {} {} --role node", site.address(master), token.trim())).await
+pub async fn join_node(fleet: &Fleet, node: &str, master: &str) -> Result<String, String> {
+    let token = fleet.insist(Some(master), "barque cluster token create --role node").await?;
+    fleet.run(node, &format!("barque install --server {} {} --role node", fleet.address(master), token.trim())).await
 }
 
 /// `barque cluster status`, from the first master that reaches a quorum.
-pub async fn status(site: &Site) -> Result<(&'static str, Value), String> {
+pub async fn status(fleet: &Fleet) -> Result<(&'static str, Value), String> {
     let mut problem = "no master is up".to_owned();
-    for host in site.masters() {
-        match site.run_quietly(host, "barque cluster status -o json").await {
+    for host in fleet.masters() {
+        match fleet.run_quietly(host, "barque cluster status -o json").await {
             Ok((json, _)) => {
                 let status: Value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
                 if status["reachable"].as_u64() >= status["needed"].as_u64() && status["leader"].is_string() {
@@ -82,56 +82,56 @@ pub async fn status(site: &Site) -> Result<(&'static str, Value), String> {
 }
 
 /// Installs a master on an empty machine, perhaps in the place of a dead one.
-pub async fn join(site: &Site, replaced: Option<&str>) -> Harness<()> {
+pub async fn join(fleet: &Fleet, replaced: Option<&str>) -> Harness<()> {
     let flag = replaced.map(|old| format!(" --replace {old}")).unwrap_or_default();
     let confirmed = if replaced.is_some() { " --yes" } else { "" };
-    let (admin, status) = status(site).await?;
-    let token = site.run(admin, &format!("barque cluster token create{flag}{confirmed}")).await?;
+    let (admin, status) = status(fleet).await?;
+    let token = fleet.run(admin, &format!("barque cluster token create{flag}{confirmed}")).await?;
     let members = status["members"].as_array().into_iter().flatten();
     let taken: Vec<String> =
         members.filter_map(|it| Some(it["address"].as_str()?.split(':').next()?.to_owned())).collect();
-    let (host, name) = site.new_machine(&taken)?.ok_or("no host is free")?;
+    let (host, name) = fleet.new_machine(&taken).await?.ok_or("no host is free")?;
     let mut outcome = Err(String::new());
     for attempt in 0..INSTALL_ATTEMPTS {
-        while site.state().machines[host].off_since.is_some() {
+        while fleet.state().machines[host].off_since.is_some() {
             sleep(PAUSE).await;
         }
-        let server = site.address(site.admin(attempt).unwrap_or(admin));
+        let server = fleet.address(fleet.admin(attempt).unwrap_or(admin));
         let flags = format!("--role master --name {name} --wait-seconds 60{flag}");
-        outcome = site.run(host, &format!("barque install --server {server} {} {flags}", token.trim())).await;
+        outcome = fleet.run(host, &format!("barque install --server {server} {} {flags}", token.trim())).await;
         if outcome.is_ok() {
-            site.set_installed(host, true);
+            fleet.set_installed(host, true);
             return Ok(());
         }
         sleep(PAUSE).await;
     }
-    site.destroy(host)?;
+    fleet.destroy(host);
     Ok(outcome.map(drop)?)
 }
 
-async fn resize(site: &Site) -> Harness<()> {
-    let masters = site.masters();
+async fn resize(fleet: &Fleet) -> Harness<()> {
+    let masters = fleet.masters();
     if masters.len() <= 3 {
-        join(site, None).await?;
-        return join(site, None).await;
+        join(fleet, None).await?;
+        return join(fleet, None).await;
     }
     for host in masters.into_iter().rev().take(2) {
-        if site.masters().len() > 3 {
-            site.set_installed(host, false);
-            site.run(host, "barque reset --yes").await.inspect_err(|_| site.set_installed(host, true))?;
-            site.destroy(host)?;
+        if fleet.masters().len() > 3 {
+            fleet.set_installed(host, false);
+            fleet.run(host, "barque reset --yes").await.inspect_err(|_| fleet.set_installed(host, true))?;
+            fleet.destroy(host);
         }
     }
     Ok(())
 }
 
-async fn replace(site: &Site, choice: usize) -> Harness<()> {
-    let host = site.admin(choice).ok_or("no master is up")?;
-    let name = site.state().machines[host].name.clone().unwrap_or_default();
-    site.destroy(host)?;
+async fn replace(fleet: &Fleet, choice: usize) -> Harness<()> {
+    let host = fleet.admin(choice).ok_or("no master is up")?;
+    let name = fleet.state().machines[host].name.clone().unwrap_or_default();
+    fleet.destroy(host);
     // The others take a moment to miss it.
     sleep(5 * PAUSE).await;
-    join(site, Some(&name)).await
+    join(fleet, Some(&name)).await
 }
 
 /// The binary with this checksum, for a command that says `FILE`.
@@ -140,11 +140,11 @@ pub fn binary(sha256: &str) -> String {
 }
 
 /// Carries an operation out, with its commands on `host`.
-pub async fn carry_out(site: &Site, operation: Operation, host: &str, choice: usize) -> Harness<()> {
-    let serial = site.state().next_serial();
+pub async fn carry_out(fleet: &Fleet, operation: Operation, host: &str, choice: usize) -> Harness<()> {
+    let serial = fleet.state().next_serial();
     let script = match operation {
-        Operation::Resize => return resize(site).await,
-        Operation::Replace => return replace(site, choice + 1).await,
+        Operation::Resize => return resize(fleet).await,
+        Operation::Replace => return replace(fleet, choice + 1).await,
         Operation::Settings => format!("barque cluster config set backup.keep={} --timeout 90", 100 + serial),
         Operation::RotateKeys => "timeout 150 barque cluster rotate-keys".to_owned(),
         Operation::RotateCa => "timeout 120 barque cluster rotate-ca --all".to_owned(),
@@ -163,6 +163,6 @@ pub async fn carry_out(site: &Site, operation: Operation, host: &str, choice: us
             NODES[0], NODES[1]
         ),
     };
-    site.run(host, &script).await?;
+    fleet.run(host, &script).await?;
     Ok(())
 }

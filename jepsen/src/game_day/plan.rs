@@ -30,7 +30,7 @@ pub enum Operation {
 /// What happens in the middle of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fault {
+pub enum Incident {
     /// The master on which the first command runs loses power for a while.
     CutCommand,
     CutLeader,
@@ -45,7 +45,7 @@ pub enum Fault {
     LoseEverything,
 }
 
-impl Fault {
+impl Incident {
     const CUTS: [Self; 3] = [Self::CutCommand, Self::CutLeader, Self::CutNode];
     const DISASTERS: [Self; 3] = [Self::GoBack, Self::LoseMasters, Self::LoseQuorum];
 
@@ -60,7 +60,7 @@ pub struct Round {
     pub operations: [Operation; 2],
     pub second_at: Duration,
     pub backup_at: Duration,
-    pub fault: Fault,
+    pub fault: Incident,
     pub fault_at: Duration,
     /// Chooses machines and the backup to restore.
     pub choice: usize,
@@ -69,15 +69,15 @@ pub struct Round {
 }
 
 /// Each operation once, or as often as it is `named`; three of five faults are disasters unless `faults` are named.
-pub fn draw(random: &mut StdRng, named: &[Operation], faults: &[Fault]) -> Vec<Round> {
+pub fn draw(random: &mut StdRng, named: &[Operation], faults: &[Incident]) -> Vec<Round> {
     let mut operations = if named.is_empty() { Operation::value_variants().to_vec() } else { named.to_vec() };
     if named.is_empty() {
         operations.shuffle(random);
     }
-    let (mut cuts, mut disasters) = (Fault::CUTS, Fault::DISASTERS);
+    let (mut cuts, mut disasters) = (Incident::CUTS, Incident::DISASTERS);
     cuts.shuffle(random);
     disasters.shuffle(random);
-    let mut drawn = [cuts[0], cuts[1], disasters[0], disasters[1], Fault::LoseEverything];
+    let mut drawn = [cuts[0], cuts[1], disasters[0], disasters[1], Incident::LoseEverything];
     drawn.shuffle(random);
     let faults = if faults.is_empty() { &drawn } else { faults };
     let rounds = operations.chunks(2).zip(faults.iter().cycle()).map(|(pair, fault)| {

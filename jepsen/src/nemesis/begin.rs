@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use barque_chaos::network::losses;
 use barque_faults::{Action, Order, Place};
 use rand::RngExt;
 
-use super::{Begun, Fault, Flipped, Forgetting, Nemesis, network};
-use crate::cluster::{Clock, Cluster, Harness};
+use super::{Begun, Flipped, Nemesis};
+use crate::cluster::{Clock, Cluster};
 use crate::disk::Trouble;
+use crate::failure::Harness;
+use crate::scenario::Forgetting;
+use crate::scenario::Scenario;
 
 /// For what shall be forgotten, and for what comes of it.
 const AMNESIA: Duration = Duration::from_millis(800);
@@ -26,43 +30,48 @@ fn all(victims: Vec<String>) -> Harness<Option<Begun>> {
 
 impl Nemesis {
     /// Begins a fault; `None` if that is not possible now.
-    pub(super) async fn begin(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+    pub(super) async fn begin(&mut self, cluster: &mut Cluster, fault: Scenario) -> Harness<Option<Begun>> {
         if fault.runs_alone() && (self.is_active() || !self.is_intact(cluster).await) {
             return Ok(None);
         }
         let masters = cluster.masters();
         match fault {
-            Fault::Kill | Fault::KillLeader | Fault::Pause | Fault::PauseLeader | Fault::Restart | Fault::Stutter => {
+            Scenario::Kill
+            | Scenario::KillLeader
+            | Scenario::Pause
+            | Scenario::PauseLeader
+            | Scenario::Restart
+            | Scenario::Stutter => {
                 let among = match fault {
-                    Fault::KillLeader | Fault::PauseLeader => cluster.leader().into_iter().collect(),
-                    Fault::Kill | Fault::Pause | Fault::Restart => cluster.members(),
+                    Scenario::KillLeader | Scenario::PauseLeader => cluster.leader().into_iter().collect(),
+                    Scenario::Kill | Scenario::Pause | Scenario::Restart => cluster.members(),
                     _ => masters,
                 };
                 let Some(victim) = self.victim(cluster, &among) else { return Ok(None) };
                 match fault {
-                    Fault::Kill | Fault::KillLeader => cluster.kill(std::slice::from_ref(&victim))?,
-                    Fault::Restart => cluster.terminate(&victim),
+                    Scenario::Kill | Scenario::KillLeader => cluster.kill(std::slice::from_ref(&victim))?,
+                    Scenario::Restart => cluster.terminate(&victim),
                     _ => cluster.pause(&victim),
                 }
                 one(victim, String::new())
             }
             // Nobody is there to be hit.
-            Fault::Outage | Fault::PowerOutage if !masters.iter().any(|name| cluster.runs(name)) => Ok(None),
-            Fault::Outage => {
+            Scenario::Outage | Scenario::PowerOutage if !masters.iter().any(|name| cluster.runs(name)) => Ok(None),
+            Scenario::Outage => {
                 cluster.kill(&masters)?;
                 all(masters)
             }
-            Fault::PowerOutage => {
+            Scenario::PowerOutage => {
                 cluster.cut_power(&masters, &mut self.random).await?;
                 all(masters)
             }
-            Fault::LeaderBehind => self.leave_behind(cluster).await,
-            Fault::PowerCut => {
+            Scenario::LeaderBehind => self.leave_behind(cluster).await,
+            Scenario::PowerCut => {
                 let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
                 cluster.cut_power(std::slice::from_ref(&victim), &mut self.random).await?;
                 one(victim, String::new())
             }
-            Fault::Clock => {
+            Scenario::Clock => {
                 let members = cluster.members();
                 let name = members[self.random.random_range(0..members.len())].clone();
                 if !cluster.has_clocks() {
@@ -77,25 +86,25 @@ impl Nemesis {
                 cluster.set_clock(&name, clock)?;
                 one(name, clock.to_string())
             }
-            Fault::Halves
-            | Fault::Ring
-            | Fault::IsolateLeader
-            | Fault::OneWay
-            | Fault::Bridge
-            | Fault::IsolateAgents
-            | Fault::Lossy
-            | Fault::SlowLink => Ok(self.part(cluster, fault)),
-            Fault::Delay => {
+            Scenario::Halves
+            | Scenario::Ring
+            | Scenario::IsolateLeader
+            | Scenario::OneWay
+            | Scenario::Bridge
+            | Scenario::IsolateAgents
+            | Scenario::Lossy
+            | Scenario::SlowLink => Ok(self.part(cluster, fault)),
+            Scenario::Delay => {
                 let near = self.shuffled(&masters).into_iter().find(|name| !cluster.is_delayed(name));
                 let Some(victim) = near else { return Ok(None) };
                 let time = self.random.random_range(20..=400);
                 cluster.delay(&victim, Some(Duration::from_millis(time)))?;
                 one(victim, format!("{time} ms each way"))
             }
-            Fault::SlowDisk | Fault::FullDisk | Fault::BrokenDisk => self.trouble(cluster, fault),
-            Fault::Corrupt | Fault::OldCopy | Fault::LostDisk => self.damage(cluster, fault).await,
-            Fault::Amnesia => self.forget(cluster).await,
-            Fault::Place => {
+            Scenario::SlowDisk | Scenario::FullDisk | Scenario::BrokenDisk => self.trouble(cluster, fault),
+            Scenario::Corrupt | Scenario::OldCopy | Scenario::LostDisk => self.damage(cluster, fault).await,
+            Scenario::Amnesia => self.forget(cluster).await,
+            Scenario::Place => {
                 let Some(victim) = self.victim(cluster, &cluster.masters_under_test()) else { return Ok(None) };
                 let place = Place::ALL[self.random.random_range(0..Place::ALL.len())];
                 let (action, one_in) = match self.random.random_range(0..4) {
@@ -108,45 +117,45 @@ impl Nemesis {
                 one(victim, order.to_string())
             }
             // It takes more than a fault: see `restore` and `lost_majority`.
-            Fault::Restore | Fault::LostMajority => Ok(None),
-            Fault::LostMinority => self.wipe_minority(cluster).await,
-            Fault::SustainedSlowDisks | Fault::LongRoundTrips => self.degrade(cluster, fault).await.map(Some),
-            Fault::StorageQuota => self.exhaust_quota(cluster).await.map(Some),
-            Fault::HandOver if cluster.is_mixed() => Ok(self.transfer_across_versions(cluster).await),
-            Fault::Upgrade if cluster.is_mixed() => Ok(self.switch_version(cluster)),
-            Fault::Rolling
-            | Fault::HandOver
-            | Fault::Learner
-            | Fault::Replace
-            | Fault::Certificate
-            | Fault::Authority
-            | Fault::Keys
-            | Fault::Upgrade
-            | Fault::Exile => self.operate(cluster, fault).await,
+            Scenario::Restore | Scenario::LostMajority => Ok(None),
+            Scenario::LostMinority => self.wipe_minority(cluster).await,
+            Scenario::SustainedSlowDisks | Scenario::LongRoundTrips => self.degrade(cluster, fault).await.map(Some),
+            Scenario::StorageQuota => self.exhaust_quota(cluster).await.map(Some),
+            Scenario::HandOver if cluster.is_mixed() => Ok(self.transfer_across_versions(cluster).await),
+            Scenario::Upgrade if cluster.is_mixed() => Ok(self.switch_version(cluster)),
+            Scenario::Rolling
+            | Scenario::HandOver
+            | Scenario::Learner
+            | Scenario::Replace
+            | Scenario::Certificate
+            | Scenario::Authority
+            | Scenario::Keys
+            | Scenario::Upgrade
+            | Scenario::Exile => self.operate(cluster, fault).await,
         }
     }
 
     /// Packets get lost, or are slow.
-    fn part(&mut self, cluster: &Cluster, fault: Fault) -> Option<Begun> {
+    fn part(&mut self, cluster: &Cluster, fault: Scenario) -> Option<Begun> {
         let masters = cluster.masters();
         let mut victims = self.shuffled(&masters);
         let middle = victims.len() / 2;
         let losses = match fault {
-            Fault::Halves => network::apart(&victims[..middle], &victims[middle..]),
-            Fault::Bridge => network::apart(&victims[..middle], &victims[middle + 1..]),
-            Fault::Ring => network::ring(&victims),
-            Fault::Lossy => network::lossy(&victims),
-            Fault::SlowLink => {
+            Scenario::Halves => losses::apart(&victims[..middle], &victims[middle..]),
+            Scenario::Bridge => losses::apart(&victims[..middle], &victims[middle + 1..]),
+            Scenario::Ring => losses::ring(&victims),
+            Scenario::Lossy => losses::lossy(&victims),
+            Scenario::SlowLink => {
                 victims.truncate(1);
-                network::slow(&victims, &masters)
+                losses::slow(&victims, &masters)
             }
-            Fault::OneWay => {
+            Scenario::OneWay => {
                 victims.truncate(2);
-                network::one_way(&victims[0], victims.get(1)?)
+                losses::one_way(&victims[0], victims.get(1)?)
             }
-            Fault::IsolateLeader => {
+            Scenario::IsolateLeader => {
                 victims = vec![cluster.leader()?];
-                network::apart(&victims, &masters)
+                losses::apart(&victims, &masters)
             }
             _ => {
                 victims = self.shuffled(&cluster.agents());
@@ -156,7 +165,7 @@ impl Nemesis {
                 if self.random.random_bool(0.5) {
                     victims.truncate(1);
                 }
-                network::apart(&victims, &masters)
+                losses::apart(&victims, &masters)
             }
         };
         // Few masters have no parts that could be cut off from each other.
@@ -164,16 +173,16 @@ impl Nemesis {
     }
 
     /// Something is wrong with a disk that keeps its data.
-    fn trouble(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+    fn trouble(&mut self, cluster: &mut Cluster, fault: Scenario) -> Harness<Option<Begun>> {
         let masters = cluster.masters();
         let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
         let mut trouble = Trouble::default();
         let detail = match fault {
-            Fault::SlowDisk => {
+            Scenario::SlowDisk => {
                 trouble.slow = Duration::from_millis(self.random.random_range(20..2500));
                 format!("{} ms a sync", trouble.slow.as_millis())
             }
-            Fault::FullDisk => {
+            Scenario::FullDisk => {
                 let free = self.random.random_range(0..12 << 20);
                 trouble.free = Some(free);
                 format!("{} KiB free", free >> 10)
@@ -192,7 +201,7 @@ impl Nemesis {
     /// Whether every master votes, has caught up, and has no corruption left to report.
     async fn is_intact(&mut self, cluster: &Cluster) -> bool {
         // A master that is being replaced still votes if its removal got no response, and will be killed.
-        if !self.joining.is_empty() || self.active.iter().any(|active| active.fault == Fault::Replace) {
+        if !self.joining.is_empty() || self.active.iter().any(|active| active.fault == Scenario::Replace) {
             return false;
         }
         for _ in 0..2 {
@@ -206,7 +215,7 @@ impl Nemesis {
         self.judge_flips(cluster).await
     }
 
-    /// See [`Fault::LostMinority`].
+    /// See [`Scenario::LostMinority`].
     async fn wipe_minority(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
         let mut victims = self.shuffled(&cluster.masters());
         victims.truncate(cluster.minority());
@@ -221,7 +230,7 @@ impl Nemesis {
     }
 
     /// A master's data are not what they were.
-    async fn damage(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+    async fn damage(&mut self, cluster: &mut Cluster, fault: Scenario) -> Harness<Option<Begun>> {
         // The promise holds as long as a majority has its data.
         let masters = cluster.masters();
         let Some(victim) = self.victim(cluster, &masters) else { return Ok(None) };
@@ -233,8 +242,8 @@ impl Nemesis {
         let Some(disk) = cluster.disk(&victim) else { return Ok(None) };
         disk.released().await;
         let detail = match fault {
-            Fault::Corrupt => disk.corrupt(&mut self.random),
-            Fault::OldCopy => disk.roll_back(&mut self.random).then(String::new),
+            Scenario::Corrupt => disk.corrupt(&mut self.random),
+            Scenario::OldCopy => disk.roll_back(&mut self.random).then(String::new),
             _ => {
                 disk.wipe();
                 Some(String::new())
@@ -243,7 +252,7 @@ impl Nemesis {
         match detail {
             Some(detail) => {
                 *self.harmed.entry(victim.clone()).or_default() += 1;
-                if fault == Fault::Corrupt {
+                if fault == Scenario::Corrupt {
                     self.flipped = Some(Flipped { victim: victim.clone(), detail: detail.clone(), said });
                 }
                 one(victim, detail)
@@ -255,7 +264,7 @@ impl Nemesis {
         }
     }
 
-    /// See [`Fault::LeaderBehind`].
+    /// See [`Scenario::LeaderBehind`].
     async fn leave_behind(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
         let Some(leader) = self.victim(cluster, cluster.leader().as_slice()) else { return Ok(None) };
         let Some(disk) = cluster.disk(&leader) else { return Ok(None) };
@@ -269,7 +278,7 @@ impl Nemesis {
         all(masters)
     }
 
-    /// See [`Fault::Amnesia`].
+    /// See [`Scenario::Amnesia`].
     async fn forget(&mut self, cluster: &mut Cluster) -> Harness<Option<Begun>> {
         let masters = cluster.masters();
         if masters.len() != 3 || !self.active.is_empty() || !cluster.is_whole().await {
@@ -281,7 +290,7 @@ impl Nemesis {
         let Some(leader) = cluster.leader() else { return Ok(None) };
         let others = masters.iter().filter(|name| **name != leader).cloned().collect::<Vec<_>>();
         let [lagging, forgetful] = &others[..] else { return Ok(None) };
-        self.lose(cluster, &network::apart(std::slice::from_ref(lagging), &masters))?;
+        self.lose(cluster, &losses::apart(std::slice::from_ref(lagging), &masters))?;
         // Clients write, and the two that are left acknowledge.
         tokio::time::sleep(AMNESIA).await;
         cluster.kill(&[forgetful.clone(), leader.clone()])?;

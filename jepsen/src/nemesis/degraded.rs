@@ -10,10 +10,12 @@ use barque_tests::Client;
 use futures::future::join_all;
 use http::Method;
 
-use super::{Begun, Fault, Nemesis};
-use crate::cluster::{Cluster, Harness};
+use super::{Begun, Nemesis};
+use crate::cluster::Cluster;
 use crate::disk::Trouble;
-use crate::verdict::violation;
+use crate::failure::Harness;
+use crate::failure::violation;
+use crate::scenario::Scenario;
 use crate::workload::{Answer, CONFIGMAPS, Run, configmap, until};
 
 /// Successive faults take these in turn, the worst supported case first.
@@ -32,9 +34,9 @@ const MAX_FAILOVER_GAP: Duration = Duration::from_secs(8);
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Sets the latency of all disks or links; `None` ends the fault.
-fn set_latency(cluster: &mut Cluster, fault: Fault, latency: Option<Duration>) -> Harness<()> {
+fn set_latency(cluster: &mut Cluster, fault: Scenario, latency: Option<Duration>) -> Harness<()> {
     for name in cluster.masters() {
-        if fault == Fault::LongRoundTrips {
+        if fault == Scenario::LongRoundTrips {
             // A round trip crosses two links twice, and jitter adds up to a fifth.
             cluster.delay(&name, latency.map(|round_trip| round_trip / 4 * 5 / 6))?;
         } else if let Some(disk) = cluster.disk(&name) {
@@ -79,10 +81,10 @@ async fn longest_gap(run: &Run, cluster: &Cluster) -> (Duration, String) {
 }
 
 impl Nemesis {
-    /// Runs [`Fault::SustainedSlowDisks`] or [`Fault::LongRoundTrips`] to its end.
-    pub(super) async fn degrade(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Begun> {
+    /// Runs [`Scenario::SustainedSlowDisks`] or [`Scenario::LongRoundTrips`] to its end.
+    pub(super) async fn degrade(&mut self, cluster: &mut Cluster, fault: Scenario) -> Harness<Begun> {
         let (levels, unit) =
-            if fault == Fault::LongRoundTrips { (ROUND_TRIPS_MS, "round trips") } else { (FSYNCS_MS, "fsyncs") };
+            if fault == Scenario::LongRoundTrips { (ROUND_TRIPS_MS, "round trips") } else { (FSYNCS_MS, "fsyncs") };
         let latency = levels[self.events.iter().filter(|event| event.fault == fault).count() % levels.len()];
         let setting = format!("{latency} ms {unit}");
         set_latency(cluster, fault, Some(Duration::from_millis(latency)))?;

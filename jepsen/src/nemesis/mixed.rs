@@ -6,8 +6,9 @@ use rand::RngExt;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Begun, Fault, Nemesis};
+use super::{Begun, Nemesis};
 use crate::cluster::{Cluster, version_name};
+use crate::scenario::Scenario;
 use crate::workload::Answer;
 
 /// The masters that may change their version. Each version keeps one of the `servers`,
@@ -22,9 +23,9 @@ fn switchable(masters: &[String], servers: &[String], old: &[String]) -> Vec<Str
 
 impl Nemesis {
     /// Sometimes a fault that crosses versions: among all kinds, a run would draw about one.
-    pub(super) fn choose_mixed(&mut self) -> Option<Fault> {
+    pub(super) fn choose_mixed(&mut self) -> Option<Scenario> {
         let transfers_one_in = if self.transfers.missing().is_empty() { 8 } else { 2 };
-        [(Fault::HandOver, transfers_one_in), (Fault::Upgrade, 6)]
+        [(Scenario::HandOver, transfers_one_in), (Scenario::Upgrade, 6)]
             .into_iter()
             .find(|(fault, one_in)| self.faults.contains(fault) && self.random.random_ratio(1, *one_in))
             .map(|(fault, _)| fault)

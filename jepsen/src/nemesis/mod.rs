@@ -2,9 +2,7 @@
 
 mod begin;
 mod degraded;
-mod fault;
 mod mixed;
-mod network;
 mod operators;
 mod pace;
 mod storage_quota;
@@ -13,35 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::network::losses::{Loss, Losses};
 use barque_history::Violation;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use serde::Serialize;
 use tokio::task::JoinSet;
 
-pub use self::fault::{Fault, Forgetting};
-use self::network::{Loss, Losses};
 pub use self::pace::Pace;
-use crate::cluster::{Clock, Cluster, Harness, PerVersion};
+use crate::cluster::{Clock, Cluster, PerVersion};
 use crate::disk::{Disk, REPORTED, Trouble};
-use crate::run::every_master_serves;
+use crate::failure::Harness;
+use crate::scenario::{Event, Forgetting, Scenario};
 use crate::workload::Run;
-
-/// What happened when, for the report.
-#[derive(Debug, Clone, Serialize)]
-pub struct Event {
-    /// Nanoseconds since the run began.
-    pub from: u64,
-    /// When it was undone.
-    pub to: u64,
-    /// Which kind.
-    pub fault: Fault,
-    /// Whom it hit.
-    pub victims: Vec<String>,
-    /// What exactly, where there is more to say.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub detail: String,
-}
+use crate::workload::every_master_serves;
 
 /// What a fault has done so far.
 #[derive(Default)]
@@ -61,7 +43,7 @@ struct Flipped {
 
 /// A fault that is on.
 struct Active {
-    fault: Fault,
+    fault: Scenario,
     victims: Vec<String>,
     detail: String,
     losses: Vec<Loss>,
@@ -74,7 +56,7 @@ struct Active {
 impl Active {
     /// Who was asked to stop has a while for that.
     fn is_over(&self, cluster: &Cluster, now: u64) -> bool {
-        let stops = matches!(self.fault, Fault::Restart | Fault::Upgrade)
+        let stops = matches!(self.fault, Scenario::Restart | Scenario::Upgrade)
             && self.victims.iter().any(|name| cluster.runs(name))
             && now < self.since + STOP;
         self.until <= now && !stops
@@ -112,7 +94,7 @@ impl Default for Tempo {
 /// The nemesis.
 pub struct Nemesis {
     random: StdRng,
-    faults: Vec<Fault>,
+    faults: Vec<Scenario>,
     forgetting: &'static [Forgetting],
     active: Vec<Active>,
     /// What it did.
@@ -155,7 +137,13 @@ const ANOTHER: u64 = SECOND / 10;
 
 impl Nemesis {
     /// A nemesis that begins a fault every so often.
-    pub fn new(seed: u64, faults: Vec<Fault>, forgetting: &'static [Forgetting], tempo: Tempo, run: Arc<Run>) -> Self {
+    pub fn new(
+        seed: u64,
+        faults: Vec<Scenario>,
+        forgetting: &'static [Forgetting],
+        tempo: Tempo,
+        run: Arc<Run>,
+    ) -> Self {
         Self {
             random: StdRng::seed_from_u64(seed),
             faults,
@@ -227,14 +215,16 @@ impl Nemesis {
         self.declare(cluster, now);
         while self.orders.try_join_next().is_some() {}
         for active in &self.active {
-            if active.fault == Fault::Stutter {
+            if active.fault == Scenario::Stutter {
                 let flip = self.random.random_bool(0.5);
                 for victim in &active.victims {
                     if flip { cluster.pause(victim) } else { cluster.revive(victim)? }
                 }
             }
         }
-        if self.faults.iter().any(|fault| matches!(fault, Fault::OldCopy | Fault::Amnesia)) && now >= self.next_copy {
+        if self.faults.iter().any(|fault| matches!(fault, Scenario::OldCopy | Scenario::Amnesia))
+            && now >= self.next_copy
+        {
             // All disks at first, then one at a time.
             let count = if self.next_copy == 0 { usize::MAX } else { 1 };
             self.next_copy = now + COPY_INTERVAL;
@@ -272,10 +262,10 @@ impl Nemesis {
     }
 
     /// Half of the time a kind that has not come yet: some are rarely possible.
-    fn choose(&mut self, is_mixed: bool) -> Fault {
+    fn choose(&mut self, is_mixed: bool) -> Scenario {
         let over = self.events.iter().map(|event| event.fault);
-        let came: Vec<Fault> = over.chain(self.active.iter().map(|active| active.fault)).collect();
-        let new: Vec<Fault> = self.faults.iter().copied().filter(|fault| !came.contains(fault)).collect();
+        let came: Vec<Scenario> = over.chain(self.active.iter().map(|active| active.fault)).collect();
+        let new: Vec<Scenario> = self.faults.iter().copied().filter(|fault| !came.contains(fault)).collect();
         // These take so long that a run has only a few.
         if let Some(fault) = new.iter().find(|fault| fault.runs_alone()) {
             return *fault;
@@ -289,7 +279,7 @@ impl Nemesis {
 
     /// Lets the network lose what all faults together want, and something more.
     fn lose(&mut self, cluster: &Cluster, more: &[Loss]) -> Harness<()> {
-        self.losses.set(cluster, self.active.iter().flat_map(|active| &active.losses).chain(more))
+        Ok(self.losses.set(cluster.network(), self.active.iter().flat_map(|active| &active.losses).chain(more))?)
     }
 
     /// Starts members that have ended although no fault holds them down, and
@@ -362,40 +352,40 @@ impl Nemesis {
             self.lose(cluster, &[])?;
         }
         match active.fault {
-            Fault::Kill
-            | Fault::KillLeader
-            | Fault::Outage
-            | Fault::Pause
-            | Fault::PauseLeader
-            | Fault::Stutter
-            | Fault::PowerCut
-            | Fault::PowerOutage
-            | Fault::LeaderBehind
-            | Fault::Corrupt
-            | Fault::OldCopy
-            | Fault::LostDisk
-            | Fault::LostMinority
-            | Fault::SustainedSlowDisks
-            | Fault::LongRoundTrips
-            | Fault::StorageQuota
-            | Fault::Amnesia => {
+            Scenario::Kill
+            | Scenario::KillLeader
+            | Scenario::Outage
+            | Scenario::Pause
+            | Scenario::PauseLeader
+            | Scenario::Stutter
+            | Scenario::PowerCut
+            | Scenario::PowerOutage
+            | Scenario::LeaderBehind
+            | Scenario::Corrupt
+            | Scenario::OldCopy
+            | Scenario::LostDisk
+            | Scenario::LostMinority
+            | Scenario::SustainedSlowDisks
+            | Scenario::LongRoundTrips
+            | Scenario::StorageQuota
+            | Scenario::Amnesia => {
                 // Another fault may have its hands on one of many.
                 for victim in active.victims.iter().filter(|victim| !self.holds(victim)) {
                     cluster.revive(victim)?;
                     // It may hear only when it runs that its data are an older copy:
                     // then it stops, to be built anew.
-                    if matches!(active.fault, Fault::OldCopy | Fault::Amnesia) {
+                    if matches!(active.fault, Scenario::OldCopy | Scenario::Amnesia) {
                         cluster.may_end(victim);
                     }
                 }
             }
-            Fault::Restart | Fault::Upgrade => {
+            Scenario::Restart | Scenario::Upgrade => {
                 cluster.kill(&active.victims)?;
                 for victim in &active.victims {
                     cluster.revive(victim)?;
                 }
             }
-            Fault::SlowDisk | Fault::FullDisk | Fault::BrokenDisk | Fault::Place => {
+            Scenario::SlowDisk | Scenario::FullDisk | Scenario::BrokenDisk | Scenario::Place => {
                 for victim in &active.victims {
                     if let Some(disk) = cluster.disk(victim) {
                         disk.trouble(Trouble::default());
@@ -403,39 +393,39 @@ impl Nemesis {
                     cluster.order(victim, None)?;
                 }
             }
-            Fault::Clock => {
+            Scenario::Clock => {
                 for victim in &active.victims {
                     cluster.set_clock(victim, Clock::RIGHT)?;
                 }
             }
-            Fault::Delay => {
+            Scenario::Delay => {
                 for victim in &active.victims {
                     cluster.delay(victim, None)?;
                 }
             }
-            Fault::Learner => self.dismiss_learner(),
-            Fault::Replace => {
+            Scenario::Learner => self.dismiss_learner(),
+            Scenario::Replace => {
                 // Its process may not have heard of its removal yet.
                 cluster.kill(&active.victims)?;
                 self.joining.extend(active.victims.iter().cloned());
             }
-            Fault::Exile if active.declared => self.take_back(cluster).await,
-            Fault::Exile
-            | Fault::Rolling
-            | Fault::HandOver
-            | Fault::Certificate
-            | Fault::Authority
-            | Fault::Keys
-            | Fault::Restore
-            | Fault::LostMajority
-            | Fault::Halves
-            | Fault::Ring
-            | Fault::IsolateLeader
-            | Fault::OneWay
-            | Fault::Bridge
-            | Fault::IsolateAgents
-            | Fault::Lossy
-            | Fault::SlowLink => {}
+            Scenario::Exile if active.declared => self.take_back(cluster).await,
+            Scenario::Exile
+            | Scenario::Rolling
+            | Scenario::HandOver
+            | Scenario::Certificate
+            | Scenario::Authority
+            | Scenario::Keys
+            | Scenario::Restore
+            | Scenario::LostMajority
+            | Scenario::Halves
+            | Scenario::Ring
+            | Scenario::IsolateLeader
+            | Scenario::OneWay
+            | Scenario::Bridge
+            | Scenario::IsolateAgents
+            | Scenario::Lossy
+            | Scenario::SlowLink => {}
         }
         self.written = self.run.written();
         let Active { fault, victims, detail, since, .. } = active;

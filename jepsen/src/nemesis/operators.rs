@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use barque_chaos::network::losses;
 use barque_tests::Client;
 use http::Method;
 use rand::RngExt;
 use serde_json::{Value, json};
 
-use super::{Begun, Fault, Nemesis, network};
-use crate::cluster::{Cluster, FENCE_AFTER, Harness};
+use super::{Begun, Nemesis};
+use crate::cluster::{Cluster, FENCE_AFTER};
+use crate::failure::Harness;
+use crate::scenario::Scenario;
 use crate::workload::{Answer, until};
 
 /// Where masters are added and removed.
@@ -23,8 +26,6 @@ const ROLLING_PATIENCE: Duration = Duration::from_secs(3);
 /// finishes an attempt to connect, and stops its containers; on a machine that
 /// is busy.
 const FENCED: Duration = Duration::from_secs(16 + FENCE_AFTER);
-/// How long a node is away altogether: time for those that replace it.
-pub const EXILE: Duration = Duration::from_secs(32);
 /// Taint by which an operator says that a node is dead.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
@@ -52,15 +53,15 @@ impl Nemesis {
     }
 
     /// Begins what an operator does.
-    pub(super) async fn operate(&mut self, cluster: &mut Cluster, fault: Fault) -> Harness<Option<Begun>> {
+    pub(super) async fn operate(&mut self, cluster: &mut Cluster, fault: Scenario) -> Harness<Option<Begun>> {
         let masters = cluster.masters();
         let mut begun = Begun::default();
         match fault {
-            Fault::Rolling | Fault::Keys => {
+            Scenario::Rolling | Scenario::Keys => {
                 if !cluster.is_whole().await {
                     return Ok(None);
                 }
-                if fault == Fault::Keys {
+                if fault == Scenario::Keys {
                     begun.detail = cluster.rotate_keys()?.to_owned();
                 }
                 begun.victims = self.shuffled(&masters);
@@ -70,13 +71,13 @@ impl Nemesis {
                     self.wait_for(cluster, name).await;
                 }
             }
-            Fault::HandOver => {
+            Scenario::HandOver => {
                 begun.victims.extend(cluster.leader());
                 let taken = self.order(Method::POST, "/barque/v1/cluster/leader", &json!({})).await;
                 let Some(detail) = taken else { return Ok(None) };
                 begun.detail = detail;
             }
-            Fault::Learner => {
+            Scenario::Learner => {
                 let ghost = json!({"name": "ghost", "address": cluster.nobody(), "role": "learner"});
                 let Some(detail) = self.order(Method::POST, MEMBERS, &ghost).await else {
                     // An earlier one may still be there.
@@ -86,9 +87,9 @@ impl Nemesis {
                 begun.detail = detail;
                 begun.victims = vec!["ghost".to_owned()];
             }
-            Fault::Replace => {
+            Scenario::Replace => {
                 // Who goes back to the earlier version needs the others as they are.
-                let upgrades = self.active.iter().any(|active| active.fault == Fault::Upgrade);
+                let upgrades = self.active.iter().any(|active| active.fault == Scenario::Upgrade);
                 if upgrades || !cluster.is_whole().await || !self.judge_flips(cluster).await {
                     return Ok(None);
                 }
@@ -105,12 +106,12 @@ impl Nemesis {
                 begun.detail = detail;
                 begun.victims = vec![name];
             }
-            Fault::Certificate => {
+            Scenario::Certificate => {
                 let name = masters[self.random.random_range(0..masters.len())].clone();
                 cluster.renew_certificate(&name)?;
                 begun.victims = vec![name];
             }
-            Fault::Authority => {
+            Scenario::Authority => {
                 if !cluster.is_whole().await {
                     return Ok(None);
                 }
@@ -118,7 +119,7 @@ impl Nemesis {
                 self.run.take(cluster.clients(), cluster.balancer());
                 begun.detail = step.to_owned();
             }
-            Fault::Upgrade => {
+            Scenario::Upgrade => {
                 let old = cluster.old_masters();
                 // A way back there is as long as somebody else is old, too.
                 let back = !old.is_empty() && old.len() < masters.len() && self.random.random_ratio(1, 4);
@@ -132,12 +133,12 @@ impl Nemesis {
             _ => {
                 // Containers of an agent that does not run are stopped by nobody.
                 let agents = cluster.docker_agents();
-                let away = self.active.iter().any(|active| active.fault == Fault::Exile);
+                let away = self.active.iter().any(|active| active.fault == Scenario::Exile);
                 let Some(agent) = self.victim(cluster, &agents).filter(|_| !away && agents.len() > 1) else {
                     return Ok(None);
                 };
                 begun.victims = vec![agent];
-                begun.losses = network::apart(&begun.victims, &masters);
+                begun.losses = losses::apart(&begun.victims, &masters);
             }
         }
         Ok(Some(begun))
@@ -145,7 +146,7 @@ impl Nemesis {
 
     /// Declares nodes dead that have surely fenced themselves by now.
     pub(super) fn declare(&mut self, cluster: &Cluster, now: u64) {
-        let exiled = self.active.iter_mut().filter(|active| active.fault == Fault::Exile && !active.declared);
+        let exiled = self.active.iter_mut().filter(|active| active.fault == Scenario::Exile && !active.declared);
         for active in exiled.filter(|active| now >= active.since + FENCED.as_nanos() as u64) {
             active.declared = true;
             println!("{:>7.2}s  {} is declared dead", now as f64 / 1e9, active.victims[0]);

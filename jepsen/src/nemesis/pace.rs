@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use super::{Fault, Tempo};
+use super::Tempo;
+use crate::scenario::Scenario;
 
 /// The baseline is measured for this long, or for a tenth of a shorter run.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -20,7 +21,7 @@ const MAX_INTERVALS: u32 = 2;
 const REQUIRED_ONE_IN: u32 = 4;
 /// Members need time to restart, so no run is expected to inject faults more often.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
-/// The approximate duration of a fault that [runs alone](Fault::runs_alone).
+/// The approximate duration of a fault that [runs alone](Scenario::runs_alone).
 const ALONE: Duration = Duration::from_secs(25);
 
 /// Holds faults back while the call rate is low.
@@ -61,13 +62,13 @@ impl Pace {
 
 impl Tempo {
     /// The fewest faults of these kinds that justify a verdict on a run of this `length`.
-    pub fn least_faults(&self, kinds: &[Fault], length: Duration) -> usize {
+    pub fn least_faults(&self, kinds: &[Scenario], length: Duration) -> usize {
         if kinds.is_empty() {
             return 0;
         }
         // The mean of the distribution that the nemesis draws from.
         let drawn = self.shortest + self.longest.saturating_sub(self.shortest) / 3;
-        let duration = |fault: &Fault| if fault.runs_alone() { ALONE } else { fault.lasts().unwrap_or(drawn) };
+        let duration = |fault: &Scenario| if fault.runs_alone() { ALONE } else { fault.lasts().unwrap_or(drawn) };
         // Many faults cannot overlap, so long ones come less often than the interval says.
         let mean = kinds.iter().map(duration).sum::<Duration>() / kinds.len() as u32;
         let period = self.interval.max(mean).max(MIN_PERIOD);
@@ -123,14 +124,14 @@ mod tests {
     #[test]
     fn the_least_number_of_faults_follows_length_interval_and_duration() {
         let default = Tempo::default();
-        assert_eq!(default.least_faults(&[Fault::Kill], LENGTH), 24);
-        assert_eq!(default.least_faults(&[Fault::Kill], seconds(1)), 1);
-        assert_eq!(default.least_faults(&[Fault::Exile], LENGTH), 1);
-        assert_eq!(default.least_faults(&[Fault::LongRoundTrips], LENGTH), 2);
+        assert_eq!(default.least_faults(&[Scenario::Kill], LENGTH), 24);
+        assert_eq!(default.least_faults(&[Scenario::Kill], seconds(1)), 1);
+        assert_eq!(default.least_faults(&[Scenario::Exile], LENGTH), 1);
+        assert_eq!(default.least_faults(&[Scenario::LongRoundTrips], LENGTH), 2);
         assert_eq!(default.least_faults(&[], LENGTH), 0);
         let rare = Tempo { interval: seconds(20), ..Tempo::default() };
-        assert_eq!(rare.least_faults(&[Fault::Kill], LENGTH), 3);
+        assert_eq!(rare.least_faults(&[Scenario::Kill], LENGTH), 3);
         let instant = Tempo { interval: seconds(0), shortest: seconds(0), longest: seconds(0), ..Tempo::default() };
-        assert_eq!(instant.least_faults(&[Fault::Kill], LENGTH), 60);
+        assert_eq!(instant.least_faults(&[Scenario::Kill], LENGTH), 60);
     }
 }

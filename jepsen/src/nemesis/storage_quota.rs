@@ -8,8 +8,9 @@ use barque_tests::Client;
 use http::Method;
 
 use super::{Begun, Nemesis};
-use crate::cluster::{Cluster, Harness, STORAGE_QUOTA_MIB};
-use crate::verdict::violation;
+use crate::cluster::{Cluster, STORAGE_QUOTA_MIB};
+use crate::failure::Harness;
+use crate::failure::violation;
 use crate::workload::large::{SECRETS, secret};
 use crate::workload::{Answer, Run, is_over_storage_quota, until};
 
@@ -112,7 +113,7 @@ impl Filler<'_> {
 }
 
 impl Nemesis {
-    /// Runs [`super::Fault::StorageQuota`] to its end.
+    /// Runs [`super::Scenario::StorageQuota`] to its end.
     pub(super) async fn exhaust_quota(&mut self, cluster: &mut Cluster) -> Harness<Begun> {
         let mut filler = Filler { run: &self.run, created: Vec::new(), bytes: 0 };
         self.found.extend(filler.fill(&self.run.clients()).await.err());

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::state::Running;
 use super::writer::{Kind, NAMESPACE, compose_file};
-use crate::cluster::Harness;
-use crate::site::{HOSTS, POLL, Site};
+use crate::failure::Harness;
+use crate::writers::{HOSTS, POLL, WriterCluster};
 
 /// Standard output, or all that a failed command printed.
 pub fn outcome(output: Output) -> Result<String, String> {
@@ -25,18 +25,18 @@ pub fn outcome(output: Output) -> Result<String, String> {
 /// Works through a healthy host. While it waits, it restarts whatever a watchdog has reset.
 #[derive(Clone, Copy)]
 pub struct Admin<'a> {
-    site: &'a Site,
+    cluster: &'a WriterCluster,
     /// A host that it neither uses nor repairs.
     avoided: Option<&'a str>,
 }
 
 impl<'a> Admin<'a> {
-    pub fn new(site: &'a Site) -> Self {
-        Self { site, avoided: None }
+    pub fn new(cluster: &'a WriterCluster) -> Self {
+        Self { cluster, avoided: None }
     }
 
-    pub fn avoiding(site: &'a Site, host: &'a str) -> Self {
-        Self { site, avoided: Some(host) }
+    pub fn avoiding(cluster: &'a WriterCluster, host: &'a str) -> Self {
+        Self { cluster, avoided: Some(host) }
     }
 
     /// The host whose master gets its requests.
@@ -45,7 +45,10 @@ impl<'a> Admin<'a> {
     }
 
     fn repair(self) -> Harness<()> {
-        HOSTS.into_iter().filter(|host| self.avoided != Some(*host)).try_for_each(|host| self.site.start_host(host))
+        Ok(HOSTS
+            .into_iter()
+            .filter(|host| self.avoided != Some(*host))
+            .try_for_each(|host| self.cluster.hosts.revive(host))?)
     }
 
     /// Repeats an attempt until it succeeds, for up to [`DEADLINE`].
@@ -76,7 +79,7 @@ impl<'a> Admin<'a> {
     /// Waits until other Pods write in the place of these.
     pub async fn await_replaced(self, pods: &[&Running]) -> Harness<()> {
         self.until(|| async move {
-            let left = pods.iter().find(|pod| !pod.is_replaced(self.site));
+            let left = pods.iter().find(|pod| !pod.is_replaced(self.cluster));
             left.map_or(Ok(()), |pod| Err(format!("{} on {} was not replaced", pod.name, pod.host)))
         })
         .await
@@ -84,12 +87,12 @@ impl<'a> Admin<'a> {
 
     /// Runs `kubectl` in the writers' namespace. The arguments are split at blanks.
     pub async fn kubectl(self, arguments: &str) -> Harness<String> {
-        self.until(|| kubectl(self.site, self.host(), arguments)).await
+        self.until(|| kubectl(self.cluster, self.host(), arguments)).await
     }
 
     /// Runs a command of `barque` that takes a kubeconfig, once.
     pub async fn try_barque(self, command: &str, arguments: &[&str]) -> Result<String, String> {
-        let (hosts, host) = (&self.site.hosts, self.host());
+        let (hosts, host) = (&self.cluster.hosts, self.host());
         let disk = hosts.bed().disk(host).map_err(|error| error.to_string())?;
         let kubeconfig = disk.join("kubeconfig").display().to_string();
         let mut all = vec![command, "--kubeconfig", kubeconfig.as_str()];
@@ -104,19 +107,19 @@ impl<'a> Admin<'a> {
 
     /// Creates all writers, without waiting for them. Comes before any other command.
     pub async fn create_writers(self) -> Harness<()> {
-        let site = self.site;
+        let cluster = self.cluster;
         for host in HOSTS {
             // This writes the host's own kubeconfig, which outlasts the replacement of any master.
-            let _ = site.hosts.kubectl(host);
+            let _ = cluster.hosts.kubectl(host);
         }
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
-        site.create("/api/v1/namespaces", &namespace).await?;
+        cluster.create("/api/v1/namespaces", &namespace).await?;
         for kind in Kind::ALL {
             if let Some(mode) = kind.access_mode() {
-                site.create_claim(NAMESPACE, kind.name(), mode).await?;
+                cluster.create_claim(NAMESPACE, kind.name(), mode).await?;
             }
-            if let Some(workload) = kind.workload(&site.host_path()) {
-                site.create(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/{}", kind.resource()), &workload).await?;
+            if let Some(workload) = kind.workload(&cluster.host_path()) {
+                cluster.create(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/{}", kind.resource()), &workload).await?;
             }
         }
         self.apply_compose().await
@@ -124,8 +127,8 @@ impl<'a> Admin<'a> {
 
     /// Applies a new version of the Compose project.
     pub async fn apply_compose(self) -> Harness<()> {
-        let file = self.site.hosts.bed().dir().join("compose.yaml");
-        std::fs::write(&file, format!("{:#}", compose_file(self.site.now())))?;
+        let file = self.cluster.hosts.bed().dir().join("compose.yaml");
+        std::fs::write(&file, format!("{:#}", compose_file(self.cluster.now())))?;
         self.barque("apply", &["-f", &file.display().to_string()]).await?;
         Ok(())
     }
@@ -140,17 +143,17 @@ impl<'a> Admin<'a> {
     }
 }
 
-async fn kubectl(site: &Site, host: &str, arguments: &str) -> Result<String, String> {
-    let kubectl = site.hosts.kubectl(host).namespace(NAMESPACE);
+async fn kubectl(cluster: &WriterCluster, host: &str, arguments: &str) -> Result<String, String> {
+    let kubectl = cluster.hosts.kubectl(host).namespace(NAMESPACE);
     outcome(kubectl.run(&format!("--request-timeout=10s {arguments}")).await)
 }
 
 /// Prints the Pods and Nodes, and keeps them with their events in a directory.
-pub async fn describe(site: &Site, store: &Path) -> Harness<()> {
+pub async fn describe(cluster: &WriterCluster, store: &Path) -> Harness<()> {
     for host in HOSTS {
-        if site.get(host, "/api/v1/nodes").await.is_ok() {
-            println!("\n{}", kubectl(site, host, "get pods,nodes -o wide").await?);
-            std::fs::write(store.join("objects.yaml"), kubectl(site, host, "get pods,nodes,events -o yaml").await?)?;
+        if cluster.get(host, "/api/v1/nodes").await.is_ok() {
+            println!("\n{}", kubectl(cluster, host, "get pods,nodes -o wide").await?);
+            std::fs::write(store.join("objects.yaml"), kubectl(cluster, host, "get pods,nodes,events -o yaml").await?)?;
             return Ok(());
         }
     }

@@ -25,10 +25,11 @@ use self::state::{Running, settle};
 use self::step::{Operation, Step};
 use self::summary::{Record, Summary};
 use self::writer::Kind;
-use crate::cluster::Harness;
-use crate::site::run::{check_armed, one_of, without_panic};
-use crate::site::{HOSTS, Site};
-use crate::verdict::{Verdict, violation};
+use crate::failure::Harness;
+use crate::failure::violation;
+use crate::verdict::Verdict;
+use crate::writers::run::{check_armed, one_of, without_panic};
+use crate::writers::{HOSTS, WriterCluster};
 
 /// The planted bugs that only this kind of run can catch.
 pub const BUGS: [Bug; 3] = [Bug::TwinStartsEarly, Bug::EpochForgets, Bug::BootRestartsWriter];
@@ -157,43 +158,43 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
 pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
     let store = crate::report::directory(all, plan.seed)?;
     println!("seed {}; {}", plan.seed, store.display());
-    let site = without_panic(Site::launch(plan.lease, plan.bug, &Kind::ALL.map(Kind::name))).await?;
+    let cluster = without_panic(WriterCluster::launch(plan.lease, plan.bug, &Kind::ALL.map(Kind::name))).await?;
     let mut summary = Summary::new(plan.seed, plan.lease);
-    let outcome = without_panic(rounds(plan, &site, &mut summary)).await;
+    let outcome = without_panic(rounds(plan, &cluster, &mut summary)).await;
     summary.broken = outcome.err().map(|error| error.to_string());
-    summary.violations.extend(check_appends(&site));
-    summary.acknowledged = Kind::ALL.iter().map(|kind| site.acknowledgements(kind.name()).count()).sum();
+    summary.violations.extend(check_appends(&cluster));
+    summary.acknowledged = Kind::ALL.iter().map(|kind| cluster.acknowledgements(kind.name()).count()).sum();
     if summary.verdict() != Verdict::Passed
-        && let Err(error) = without_panic(admin::describe(&site, &store)).await
+        && let Err(error) = without_panic(admin::describe(&cluster, &store)).await
     {
         println!("cannot list Pods and Nodes: {error}");
     }
     println!("\n{}", summary.text());
     std::fs::write(store.join("summary.json"), serde_json::to_vec_pretty(&summary)?)?;
-    site.keep_logs(&store)?;
+    cluster.keep_logs(&store)?;
     Ok(summary)
 }
 
-fn check_appends(site: &Site) -> Vec<Violation> {
+fn check_appends(cluster: &WriterCluster) -> Vec<Violation> {
     let mut all = Vec::new();
     for kind in Kind::ALL {
-        let found = site.check_appends(kind.name(), |seen, log| seen.check_overlap(log, kind.exclusion()));
+        let found = cluster.check_appends(kind.name(), |seen, log| seen.check_overlap(log, kind.exclusion()));
         all.extend(found.into_iter().map(|it| violation(it.kind, format!("{}: {}", kind.name(), it.detail))));
     }
     all
 }
 
 /// Runs all rounds, or until the first violation. Every step has its turn before any is repeated.
-async fn rounds(plan: &Plan, site: &Site, summary: &mut Summary) -> Harness<()> {
-    Admin::new(site).create_writers().await?;
+async fn rounds(plan: &Plan, cluster: &WriterCluster, summary: &mut Summary) -> Harness<()> {
+    Admin::new(cluster).create_writers().await?;
     let (mut random, start) = (StdRng::seed_from_u64(plan.seed), Instant::now());
     loop {
         let mut steps = plan.steps.clone();
         steps.shuffle(&mut random);
         for step in steps {
-            let outcome = round(plan, site, step, &mut random, summary).await;
+            let outcome = round(plan, cluster, step, &mut random, summary).await;
             outcome.map_err(|error| format!("{}: {error}", step.name()))?;
-            let has_failed = !summary.violations.is_empty() || !check_appends(site).is_empty();
+            let has_failed = !summary.violations.is_empty() || !check_appends(cluster).is_empty();
             if has_failed || plan.is_over(summary.rounds.len(), start.elapsed()) {
                 return Ok(());
             }
@@ -202,16 +203,22 @@ async fn rounds(plan: &Plan, site: &Site, summary: &mut Summary) -> Harness<()> 
 }
 
 /// Waits until all writers write, and none would be slow to restart.
-async fn prepare(plan: &Plan, site: &Site) -> Harness<Vec<Running>> {
+async fn prepare(plan: &Plan, cluster: &WriterCluster) -> Harness<Vec<Running>> {
     let unfit = |why: String| format!("before it began, {why}");
-    let writers = settle(site, plan.recovery).await?.map_err(unfit)?;
+    let writers = settle(cluster, plan.recovery).await?.map_err(unfit)?;
     let worn: Vec<&Running> = writers.iter().filter(|pod| pod.restarts >= MAX_RESTARTS).collect();
-    Admin::new(site).replace_pods(&worn).await?;
-    Ok(settle(site, plan.recovery).await?.map_err(unfit)?)
+    Admin::new(cluster).replace_pods(&worn).await?;
+    Ok(settle(cluster, plan.recovery).await?.map_err(unfit)?)
 }
 
-async fn round(plan: &Plan, site: &Site, step: Step, random: &mut StdRng, summary: &mut Summary) -> Harness<()> {
-    let before = prepare(plan, site).await?;
+async fn round(
+    plan: &Plan,
+    cluster: &WriterCluster,
+    step: Step,
+    random: &mut StdRng,
+    summary: &mut Summary,
+) -> Harness<()> {
+    let before = prepare(plan, cluster).await?;
     let targets = if step.needs_fenced_pod() { Kind::FENCED.as_slice() } else { plan.kinds.as_slice() };
     let target = targets[random.random_range(0..targets.len())];
     let host = before.iter().find(|pod| pod.kind == target).ok_or("the target does not run")?.host;
@@ -219,16 +226,16 @@ async fn round(plan: &Plan, site: &Site, step: Step, random: &mut StdRng, summar
     let (survivor, returns_late) = (other_than(other, random), random.random_bool(0.5));
 
     let start = Instant::now();
-    Round { site, before: &before, kinds: &plan.kinds, host, other, survivor, returns_late }.run(step).await?;
-    let mut after = settle(site, plan.recovery).await?;
+    Round { cluster, before: &before, kinds: &plan.kinds, host, other, survivor, returns_late }.run(step).await?;
+    let mut after = settle(cluster, plan.recovery).await?;
     if after.is_ok() {
         sleep(STEADY).await;
-        after = settle(site, plan.recovery).await?;
+        after = settle(cluster, plan.recovery).await?;
     }
     if let Err(why) = after {
         summary.violations.push(violation("no-recovery", format!("after {} ({host}), {why}", step.name())));
     }
-    let restarted = before.iter().filter(|pod| pod.successor(site).is_some()).map(|pod| pod.kind.name()).collect();
+    let restarted = before.iter().filter(|pod| pod.successor(cluster).is_some()).map(|pod| pod.kind.name()).collect();
     let record = Record { step: step.name(), host, seconds: start.elapsed().as_secs(), restarted };
     println!("{}", record.line());
     summary.rounds.push(record);

@@ -11,10 +11,10 @@ use super::admin::{Admin, outcome};
 use super::state::{Running, settle};
 use super::step::{Operation, Step};
 use super::writer::{Kind, NAMESPACE};
-use crate::cluster::Harness;
-use crate::site::fault::{Expected, Fault};
-use crate::site::nemesis::{DETECTION, DOCKER_GRACE, Nemesis};
-use crate::site::{HOSTS, Site};
+use crate::failure::Harness;
+use crate::writers::nemesis::{DETECTION, DOCKER_GRACE, Nemesis};
+use crate::writers::scenario::{Expected, Scenario};
+use crate::writers::{HOSTS, WriterCluster};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const SERVER_CONFIG: &str = "/etc/barque/server.yaml";
@@ -30,7 +30,7 @@ const PAST_EVICTION: Duration = Duration::from_secs(25);
 
 /// One step's cluster, and its random choices.
 pub struct Round<'a> {
-    pub site: &'a Site,
+    pub cluster: &'a WriterCluster,
     /// All writers before the step.
     pub before: &'a [Running],
     /// The writers that deletions of Pods, rollouts and rollbacks hit.
@@ -49,9 +49,9 @@ impl Round<'_> {
     /// Afterwards no link is cut, but what was killed may still be down.
     pub async fn run(&self, step: Step) -> Harness<()> {
         match step {
-            Step::Fault(fault) => self.inject(fault).await,
+            Step::Scenario(fault) => self.inject(fault).await,
             Step::Operation(Operation::DeletePod) => {
-                Admin::new(self.site).replace_pods(&self.chosen(self.before)).await
+                Admin::new(self.cluster).replace_pods(&self.chosen(self.before)).await
             }
             Step::Operation(Operation::DeleteNode) => self.delete_node().await,
             Step::Operation(Operation::Drain) => self.drain().await,
@@ -72,38 +72,37 @@ impl Round<'_> {
         self.before.iter().filter(|pod| pod.host == self.host).collect()
     }
 
-    async fn inject(&self, fault: Fault) -> Harness<()> {
-        let (site, wait) = (self.site, self.site.release_wait());
-        let leader = if fault == Fault::LeaderChangeInWait {
-            site.lead_from(self.other).await
+    async fn inject(&self, fault: Scenario) -> Harness<()> {
+        let (cluster, wait) = (self.cluster, self.cluster.release_wait());
+        let leader = if fault == Scenario::LeaderChangeInWait {
+            cluster.hosts.lead_from(self.other).await
         } else {
-            site.hosts.leader().await
+            cluster.hosts.leader().await
         };
         let fenced: Vec<&Running> = self.on_host().into_iter().filter(|pod| pod.kind.is_fenced()).collect();
         let limit = match fault {
-            Fault::AgentCrash | Fault::LeaderChange => BRIEFLY,
-            Fault::QuorumLoss => site.lease + BRIEFLY,
-            Fault::DockerHung | Fault::DockerKilled if fenced.is_empty() => DOCKER_GRACE + BRIEFLY,
-            Fault::DockerHung | Fault::DockerKilled => DOCKER_GRACE + wait + DETECTION,
+            Scenario::AgentCrash | Scenario::LeaderChange => BRIEFLY,
+            Scenario::QuorumLoss => cluster.lease + BRIEFLY,
+            Scenario::DockerHung | Scenario::DockerKilled if fenced.is_empty() => DOCKER_GRACE + BRIEFLY,
+            Scenario::DockerHung | Scenario::DockerKilled => DOCKER_GRACE + wait + DETECTION,
             _ if fenced.is_empty() => PAST_EVICTION,
             _ if fault.expected() == Expected::Replaced => wait + DETECTION + BRIEFLY,
             _ => wait + DETECTION,
         };
         let nemesis = Nemesis {
-            site,
+            cluster,
             fault,
             host: self.host,
             leader: &leader,
             survivor: self.survivor,
             reboots: !self.returns_late,
-            busy: Duration::ZERO,
         };
-        nemesis.run(limit, || !fenced.is_empty() && fenced.iter().all(|pod| pod.successor(site).is_some())).await?;
+        nemesis.run(limit, || !fenced.is_empty() && fenced.iter().all(|pod| pod.successor(cluster).is_some())).await?;
         Ok(())
     }
 
     async fn delete_node(&self) -> Harness<()> {
-        let (admin, host) = (Admin::new(self.site), self.host);
+        let (admin, host) = (Admin::new(self.cluster), self.host);
         admin.kubectl(&format!("delete node {host} --wait=false --ignore-not-found")).await?;
         if self.returns_late {
             admin.await_replaced(&self.on_host()).await?;
@@ -113,13 +112,13 @@ impl Round<'_> {
         // Whether a readmission took effect shows in the Node: a repeated one fails.
         let readmit = || async move {
             let readmitted = admin.try_barque("cluster", &["readmit", host, "--all-certificates"]).await;
-            self.site.check_ready(host).await.map_err(|why| format!("{why}; readmit: {readmitted:?}"))
+            self.cluster.check_ready(host).await.map_err(|why| format!("{why}; readmit: {readmitted:?}"))
         };
         admin.until(readmit).await
     }
 
     async fn drain(&self) -> Harness<()> {
-        let (admin, host) = (Admin::new(self.site), self.host);
+        let (admin, host) = (Admin::new(self.cluster), self.host);
         admin.kubectl(&format!("drain {host} --ignore-daemonsets --timeout=60s")).await?;
         admin.await_replaced(&self.on_host()).await?;
         admin.kubectl(&format!("uncordon {host}")).await?;
@@ -128,7 +127,7 @@ impl Round<'_> {
 
     /// With `as_release`, the Compose service gets a revision that `barque rollback` can undo.
     async fn roll_out(&self, as_release: bool) -> Harness<()> {
-        let admin = Admin::new(self.site);
+        let admin = Admin::new(self.cluster);
         for kind in self.kinds {
             if as_release && *kind == Kind::Compose {
                 admin.apply_compose().await?;
@@ -140,9 +139,9 @@ impl Round<'_> {
     }
 
     async fn roll_back(&self) -> Harness<()> {
-        let admin = Admin::new(self.site);
+        let admin = Admin::new(self.cluster);
         self.roll_out(true).await?;
-        let updated = settle(self.site, DEADLINE).await??;
+        let updated = settle(self.cluster, DEADLINE).await??;
         for kind in self.kinds {
             if *kind == Kind::Compose {
                 admin.barque("rollback", &[NAMESPACE, "--namespace", NAMESPACE]).await?;
@@ -154,8 +153,9 @@ impl Round<'_> {
     }
 
     async fn restore(&self) -> Harness<()> {
-        let admin = Admin::new(self.site);
-        let backup = self.site.hosts.bed().dir().join(format!("{}.backup", self.site.now())).display().to_string();
+        let admin = Admin::new(self.cluster);
+        let backup =
+            self.cluster.hosts.bed().dir().join(format!("{}.backup", self.cluster.now())).display().to_string();
         admin.barque("cluster", &["backup", "--to", &backup]).await?;
         self.move_writers(admin).await?;
         self.start_epoch(&["restore", "--from", &backup, "--set-aside", "--config", SERVER_CONFIG]).await
@@ -163,7 +163,7 @@ impl Round<'_> {
 
     async fn recover(&self) -> Harness<()> {
         self.stop_master(self.survivor).await;
-        self.move_writers(Admin::avoiding(self.site, self.survivor)).await?;
+        self.move_writers(Admin::avoiding(self.cluster, self.survivor)).await?;
         self.start_epoch(&["recover", "--config", SERVER_CONFIG]).await
     }
 
@@ -182,14 +182,14 @@ impl Round<'_> {
     }
 
     async fn stop_master(&self, host: &str) {
-        if self.site.hosts.pid(host, Daemon::Master).is_some() {
-            self.site.hosts.stop(host, Daemon::Master).await;
+        if self.cluster.hosts.pid(host, Daemon::Master).is_some() {
+            self.cluster.hosts.stop(host, Daemon::Master).await;
         }
     }
 
     /// Stops all masters, and runs `command` on the survivor. The other host reaches the new epoch late.
     async fn start_epoch(&self, command: &[&str]) -> Harness<()> {
-        let (site, hosts) = (self.site, &self.site.hosts);
+        let (cluster, hosts) = (self.cluster, &self.cluster.hosts);
         for host in HOSTS {
             self.stop_master(host).await;
         }
@@ -197,19 +197,19 @@ impl Round<'_> {
         outcome(hosts.barque(self.survivor, command).await)?;
         hosts.start(self.survivor, Daemon::Master);
         hosts.master_ready(self.survivor).await;
-        let admin = Admin::avoiding(site, self.other);
+        let admin = Admin::avoiding(cluster, self.other);
         // The third master must have left the old epoch before the late one could form a quorum with it.
         for host in HOSTS.into_iter().filter(|host| *host != self.other) {
-            admin.until(|| site.check_ready(host)).await?;
+            admin.until(|| cluster.check_ready(host)).await?;
         }
-        admin.wait(if self.returns_late { site.release_wait() + DETECTION } else { LATE_NETWORK }).await?;
+        admin.wait(if self.returns_late { cluster.release_wait() + DETECTION } else { LATE_NETWORK }).await?;
         hosts.bed().heal(&[self.other])?;
         Ok(())
     }
 
     async fn replace(&self) -> Harness<()> {
-        let (hosts, host) = (&self.site.hosts, self.host);
-        let (admin, bed) = (Admin::avoiding(self.site, host), hosts.bed());
+        let (hosts, host) = (&self.cluster.hosts, self.host);
+        let (admin, bed) = (Admin::avoiding(self.cluster, host), hosts.bed());
         bed.power_off(host)?;
         let token = admin.barque("cluster", &["token", "create", "--replace", host, "--yes"]).await?;
         for directory in STATE_DIRECTORIES {
@@ -225,13 +225,13 @@ impl Round<'_> {
         }
         let token = admin.barque("cluster", &["token", "create", "--role", "node"]).await?;
         self.join(admin, &["join-node", token.trim()]).await?;
-        hosts.configure(host, Daemon::Agent, &fencing_config(self.site.lease));
+        hosts.configure(host, Daemon::Agent, &fencing_config(self.cluster.lease));
         Ok(())
     }
 
     /// Runs `barque join` or `join-node` on the host, with its old name, address and zone.
     async fn join(&self, admin: Admin<'_>, command: &[&str]) -> Harness<()> {
-        let (hosts, host) = (&self.site.hosts, self.host);
+        let (hosts, host) = (&self.cluster.hosts, self.host);
         let (server, address) = (hosts.url(admin.host()), hosts.ipv4(host).to_string());
         let zone = host.replace('h', "zone-");
         let identity = ["--server", server.as_str(), "--name", host, "--address", &address, "--zone", &zone];
@@ -242,16 +242,16 @@ impl Round<'_> {
     }
 
     async fn boot_before_network(&self) -> Harness<()> {
-        let (site, host) = (self.site, self.host);
-        let (admin, bed) = (Admin::avoiding(site, host), site.hosts.bed());
+        let (cluster, host) = (self.cluster, self.host);
+        let (admin, bed) = (Admin::avoiding(cluster, host), cluster.hosts.bed());
         bed.power_off(host)?;
         admin.kubectl(&format!("taint node {host} {OUT_OF_SERVICE}=:NoExecute --overwrite")).await?;
         admin.await_replaced(&self.on_host()).await?;
         bed.partition(&[host])?;
-        site.start_host(host)?;
+        cluster.hosts.revive(host)?;
         admin.wait(LATE_NETWORK).await?;
         bed.heal(&[host])?;
-        Admin::new(site).until(|| site.check_ready(host)).await?;
+        Admin::new(cluster).until(|| cluster.check_ready(host)).await?;
         admin.kubectl(&format!("taint node {host} {OUT_OF_SERVICE}-")).await?;
         Ok(())
     }

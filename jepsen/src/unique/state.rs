@@ -6,8 +6,8 @@ use barque_history::appends::Writer;
 use serde_json::Value;
 
 use super::writer::{Kind, LABEL, NAMESPACE};
-use crate::cluster::Harness;
-use crate::site::{HOSTS, Site};
+use crate::failure::Harness;
+use crate::writers::{HOSTS, WriterCluster};
 
 /// A writer that has acknowledged nothing for this long counts as stopped.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -27,39 +27,39 @@ pub struct Running {
 
 impl Running {
     /// The container that has begun to write since this one was seen.
-    pub fn successor(&self, site: &Site) -> Option<Writer> {
-        let (writer, progress) = site.acknowledgements(self.kind.name()).newest()?;
+    pub fn successor(&self, cluster: &WriterCluster) -> Option<Writer> {
+        let (writer, progress) = cluster.acknowledgements(self.kind.name()).newest()?;
         (progress.first > self.seen).then_some(writer)
     }
 
     /// Whether another Pod has begun to write.
-    pub fn is_replaced(&self, site: &Site) -> bool {
-        self.successor(site).is_some_and(|successor| successor.pod != self.writer.pod)
+    pub fn is_replaced(&self, cluster: &WriterCluster) -> bool {
+        self.successor(cluster).is_some_and(|successor| successor.pod != self.writer.pod)
     }
 }
 
 /// Starts whatever is down, and waits until all writers write. The inner error says why they did not in time.
-pub async fn settle(site: &Site, timeout: Duration) -> Harness<Result<Vec<Running>, String>> {
-    site.settle(timeout, || observe(site)).await
+pub async fn settle(cluster: &WriterCluster, timeout: Duration) -> Harness<Result<Vec<Running>, String>> {
+    cluster.settle(timeout, || observe(cluster)).await
 }
 
-async fn observe(site: &Site) -> Result<Vec<Running>, String> {
+async fn observe(cluster: &WriterCluster) -> Result<Vec<Running>, String> {
     for host in HOSTS {
-        site.check_ready(host).await?;
+        cluster.check_ready(host).await?;
     }
-    let status = site.get(HOSTS[0], "/barque/v1/cluster").await?;
+    let status = cluster.get(HOSTS[0], "/barque/v1/cluster").await?;
     let voters = status["members"].as_array().into_iter().flatten().filter(|member| member["voter"] == true).count();
     if voters != HOSTS.len() {
         return Err(format!("{voters} masters vote"));
     }
-    let pods = site.get(HOSTS[0], &format!("/api/v1/namespaces/{NAMESPACE}/pods")).await?;
+    let pods = cluster.get(HOSTS[0], &format!("/api/v1/namespaces/{NAMESPACE}/pods")).await?;
     let mut all = Vec::new();
     for kind in Kind::ALL {
-        let latest = site.acknowledgements(kind.name()).latest();
-        let now = site.now();
+        let latest = cluster.acknowledgements(kind.name()).latest();
+        let now = cluster.now();
         let recent = latest.filter(|(_, progress)| Duration::from_nanos(now.saturating_sub(progress.last)) < SILENCE);
         let running = find(kind, &pods, recent.map(|(writer, _)| writer), now)?;
-        if kind.is_fenced() && !site.hosts.bed().watchdog(running.host).is_ok_and(|watchdog| watchdog.running) {
+        if kind.is_fenced() && !cluster.hosts.bed().watchdog(running.host).is_ok_and(|watchdog| watchdog.running) {
             return Err(format!("the watchdog of {} does not run", running.host));
         }
         all.push(running);

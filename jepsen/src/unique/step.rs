@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 
-use crate::site::fault::Fault;
+use crate::writers::scenario::Scenario;
 
 /// What an administrator does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -33,12 +33,12 @@ pub enum Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Operation(Operation),
-    Fault(Fault),
+    Scenario(Scenario),
 }
 
 static ALL: LazyLock<Vec<Step>> = LazyLock::new(|| {
     let operations = Operation::value_variants().iter().copied().map(Step::Operation);
-    operations.chain(Fault::defaults().into_iter().map(Step::Fault)).collect()
+    operations.chain(Scenario::defaults().into_iter().map(Step::Scenario)).collect()
 });
 
 impl ValueEnum for Step {
@@ -49,7 +49,7 @@ impl ValueEnum for Step {
     fn to_possible_value(&self) -> Option<PossibleValue> {
         match self {
             Self::Operation(operation) => operation.to_possible_value(),
-            Self::Fault(fault) => fault.to_possible_value(),
+            Self::Scenario(fault) => fault.to_possible_value(),
         }
     }
 }
@@ -62,7 +62,7 @@ impl Step {
 
     /// Whether it hits the watchdog's holder, which runs only beside a fenced Pod.
     pub fn needs_fenced_pod(self) -> bool {
-        matches!(self, Self::Fault(Fault::HolderKilled | Fault::HolderHung | Fault::HolderHungKilled))
+        matches!(self, Self::Scenario(Scenario::HolderKilled | Scenario::HolderHung | Scenario::HolderHungKilled))
     }
 }
 

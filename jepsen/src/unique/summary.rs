@@ -23,7 +23,7 @@ impl Record {
 }
 
 /// The outcome of a run.
-pub type Summary = crate::site::run::Summary<Record>;
+pub type Summary = crate::writers::run::Summary<Record>;
 
 impl Summary {
     /// The findings and the verdict.

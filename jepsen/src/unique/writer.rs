@@ -4,7 +4,7 @@ use barque_history::appends::{Between, LINGERING_SCRIPT};
 use barque_tests::docker::IMAGE;
 use serde_json::{Map, Value, json};
 
-use crate::site::{MOUNT, file_variables, writer_container};
+use crate::writers::{MOUNT, file_variables, writer_container};
 
 /// The namespace of all writers, and the name of the Compose project.
 pub const NAMESPACE: &str = "writers";

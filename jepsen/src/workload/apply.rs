@@ -10,7 +10,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{Answer, CONFIGMAPS, Run};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 const NAME: &str = "applied";
 

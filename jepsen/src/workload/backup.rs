@@ -9,7 +9,7 @@ use barque_tests::process;
 use http::Method;
 
 use super::Run;
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// Between two backups.
 const PAUSE: Duration = Duration::from_secs(2);

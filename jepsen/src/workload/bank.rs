@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{Answer, Run};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// Attempts at one transfer.
 const ATTEMPTS: usize = 3;

@@ -11,7 +11,7 @@ use http::Method;
 use super::once::SERVICES;
 use super::placement::Log;
 use super::{Answer, Run, revision};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// One answer.
 struct Count {

@@ -11,8 +11,9 @@ use serde_json::json;
 use super::placement::Log;
 use super::{Answer, Run};
 use crate::cluster::{RUNS, SIMULATED_AGENT};
-use crate::nemesis::{Event, Fault};
-use crate::verdict::violation;
+use crate::failure::violation;
+use crate::scenario::Event;
+use crate::scenario::Scenario;
 
 /// The Service's EndpointSlices.
 pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/jepsen-endpoints/endpointslices";
@@ -66,9 +67,11 @@ pub fn is_excused(events: &[Event], nodes: usize, docker: usize) -> bool {
     for event in events.iter().filter(|event| event.victims == [SIMULATED_AGENT]) {
         match event.fault {
             // Simulated containers end with their agent.
-            Fault::Kill | Fault::Restart => return true,
+            Scenario::Kill | Scenario::Restart => return true,
             // Without other agents, the leader hears no node at all.
-            Fault::Pause | Fault::IsolateAgents if docker > 0 => silence += Duration::from_nanos(event.to - event.from),
+            Scenario::Pause | Scenario::IsolateAgents if docker > 0 => {
+                silence += Duration::from_nanos(event.to - event.from);
+            }
             _ => {}
         }
     }
@@ -123,14 +126,14 @@ mod tests {
     #[test]
     fn only_faults_of_the_pods_own_agent_excuse_a_loss() {
         for (fault, victims, seconds, nodes, docker, expected) in [
-            (Fault::Outage, "m1 m2 m3", 60, 6, 3, false),
-            (Fault::IsolateAgents, "nodes d1", 60, 6, 1, false),
-            (Fault::IsolateAgents, "nodes", 60, 6, 0, false),
-            (Fault::IsolateAgents, "nodes", 5, 6, 3, false),
-            (Fault::IsolateAgents, "nodes", 60, 6, 3, true),
-            (Fault::Pause, "nodes", 5, 2, 3, true),
-            (Fault::Kill, "nodes", 1, 6, 0, true),
-            (Fault::Kill, "d1", 60, 6, 3, false),
+            (Scenario::Outage, "m1 m2 m3", 60, 6, 3, false),
+            (Scenario::IsolateAgents, "nodes d1", 60, 6, 1, false),
+            (Scenario::IsolateAgents, "nodes", 60, 6, 0, false),
+            (Scenario::IsolateAgents, "nodes", 5, 6, 3, false),
+            (Scenario::IsolateAgents, "nodes", 60, 6, 3, true),
+            (Scenario::Pause, "nodes", 5, 2, 3, true),
+            (Scenario::Kill, "nodes", 1, 6, 0, true),
+            (Scenario::Kill, "d1", 60, 6, 3, false),
         ] {
             let victims = victims.split(' ').map(str::to_owned).collect();
             let events = [Event { from: 0, to: seconds * 1_000_000_000, fault, victims, detail: String::new() }];

@@ -11,8 +11,8 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::{Answer, Run, revision};
+use crate::failure::violation;
 use crate::porcupine;
-use crate::verdict::violation;
 
 /// Not ConfigMaps: those are listed and watched by the other workloads.
 pub const SECRETS: &str = "/api/v1/namespaces/jepsen/secrets";

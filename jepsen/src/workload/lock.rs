@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{Answer, CONFIGMAPS, Run, revision};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/jepsen/leases";
 const LOCK: &str = "/apis/coordination.k8s.io/v1/namespaces/jepsen/leases/lock";

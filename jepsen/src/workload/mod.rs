@@ -30,6 +30,8 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::readiness::serves;
+
 /// The namespace of all workloads.
 pub const NAMESPACE: &str = "jepsen";
 /// The collection of ConfigMaps in it.
@@ -357,4 +359,15 @@ pub fn configmap(name: &str, workload: &str, value: u64) -> Value {
 /// The value in a ConfigMap.
 pub fn value_of(object: &Value) -> Option<u64> {
     object["data"]["value"].as_str()?.parse().ok()
+}
+
+/// Whether all masters are ready.
+///
+/// # Errors
+/// Says who is not.
+pub async fn every_master_serves(run: &Run) -> Result<(), String> {
+    for client in &run.clients() {
+        serves(client).await?;
+    }
+    Ok(())
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Answer, CONFIGMAPS, Run};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// The collection of Services.
 pub const SERVICES: &str = "/api/v1/namespaces/jepsen/services";

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::once::SERVICES;
 use super::{Answer, Run, revision};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 const ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
 

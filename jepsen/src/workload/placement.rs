@@ -10,8 +10,9 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{Answer, Run};
-use crate::cluster::{Harness, RUNS};
-use crate::verdict::violation;
+use crate::cluster::RUNS;
+use crate::failure::Harness;
+use crate::failure::violation;
 
 /// The collection.
 pub const PODS: &str = "/api/v1/namespaces/jepsen/pods";

@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::json;
 
 use super::{Answer, Run};
-use crate::verdict::violation;
+use crate::failure::violation;
 
 const NAMESPACE: &str = "jepsen-quota";
 const SECRETS: &str = "/api/v1/namespaces/jepsen-quota/secrets";

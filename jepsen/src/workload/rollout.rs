@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::placement::Log;
 use super::{Answer, Run};
 use crate::cluster::RUNS;
-use crate::verdict::violation;
+use crate::failure::violation;
 
 /// Where its Pods are.
 pub const PODS: &str = "/api/v1/namespaces/jepsen-rollout/pods";

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::ingress::traefik_image;
-use crate::site::assert_has;
+use barque_tests::site::assert_has;
 
 /// On the loopback of `h1`, where Docker asks for no TLS.
 const REGISTRY: &str = "127.0.0.1:5000";

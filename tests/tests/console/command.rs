@@ -8,7 +8,6 @@ use barque_tests::kubeconfig::Access;
 use barque_tests::kubectl::{self, Kubectl};
 use barque_tests::{Client, Cluster, Options, data, eventually, process, skip_unless};
 use http::Method;
-use nix::sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -207,7 +206,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
 
     // The leader hangs, as after a power loss, and a zone's nodes die.
     let leader = cluster.leader().await;
-    assert!(process::signal(leader.pid(), Signal::SIGSTOP));
+    leader.hang();
     cluster.kill(&cluster.member("sim-1")).await;
     await_pods(&browser, "8", "4").await;
     browser.await_text("main", &["zone east is down", "Node unreachable", "2/3 voters reachable"]).await;

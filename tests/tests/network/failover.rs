@@ -1,10 +1,10 @@
 //! What an application's clients see of maintenance and of dead machines, in a new
 //! cluster of three hosts with default settings.
 
-use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use barque_chaos::observer::at_fixed_rate;
 use barque_tests::hosts::Role::{MasterAndNode, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
 use barque_tests::wait::{eventually, eventually_by_command, wait_for};
@@ -17,6 +17,7 @@ use super::echo::SILENCE;
 use super::{pod, until};
 
 const NODES: [&str; 3] = ["h1", "h2", "h3"];
+const REQUEST_PERIOD: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn launch() -> Option<Hosts> {
@@ -82,20 +83,13 @@ async fn restart_agent(hosts: &Hosts, host: &str) {
 
 /// Does something while requests go to every node, none of which may fail.
 async fn under_load(hosts: &Hosts, what: &str, action: impl Future<Output = ()>) {
-    let done = Cell::new(false);
-    let load = async {
-        while !done.get() {
-            for node in NODES {
-                let result = request(hosts, node, REQUEST_TIMEOUT).await;
-                result.unwrap_or_else(|error| panic!("a request to {node} failed during {what}: {error}"));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+    let to_all = |_| async {
+        for node in NODES {
+            let result = request(hosts, node, REQUEST_TIMEOUT).await;
+            result.unwrap_or_else(|error| panic!("a request to {node} failed during {what}: {error}"));
         }
     };
-    tokio::join!(load, async {
-        action.await;
-        done.set(true);
-    });
+    assert!(!at_fixed_rate(REQUEST_PERIOD, action, to_all).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use barque_tests::docker;
 use barque_tests::hosts::Role;
 use serde_json::json;
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 const CONTAINERS: &str = "docker ps -q --filter label=barque.io/namespace=default";
 /// What a refused or repeated command must not change.

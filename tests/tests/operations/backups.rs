@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use crate::site::assert_has;
+use barque_tests::site::assert_has;
 
 /// Runs `barque cluster ...`. Returns whether it succeeded, and its standard output and error.
 async fn run(cluster: &Cluster, line: &str) -> (bool, String, String) {

@@ -10,7 +10,7 @@ use barque_tests::{Cluster, Options};
 use serde_json::Value;
 
 use super::backups::until;
-use crate::site::assert_has;
+use barque_tests::site::assert_has;
 
 fn trusted(cluster: &Cluster) -> String {
     fs::read_to_string(cluster.dir().join("pki/ca.crt")).unwrap()

@@ -5,7 +5,7 @@ use barque_tests::{docker, s3};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 /// The bucket is on `h5`, which has no other job until the end.
 const BUCKET: &str = "s3://vault/site --s3-endpoint http://10.0.0.5:9000 --s3-credentials-file s3.env";

@@ -2,7 +2,7 @@
 
 use barque_tests::hosts::Role;
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 const CONFIG: &str = "barque cluster config";
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use regex::Regex;
 
 use crate::ingress::traefik_image;
-use crate::site::Site;
+use barque_tests::site::Site;
 
 const PAGE: &str = "docs/start/tutorial.md";
 const POSTGRESQL: &str = "localhost/barque/postgresql:17";

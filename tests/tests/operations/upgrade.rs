@@ -1,17 +1,16 @@
 //! `barque cluster upgrade`, by the commands of docs/operate/upgrades.md.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use barque_chaos::observer::{Endpoint, Writer};
+use barque_tests::client::REQUEST_TIMEOUT;
 use barque_tests::hosts::Role;
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::{Client, docker};
 use serde_json::json;
-use tokio::task::JoinHandle;
-use tokio::time::MissedTickBehavior;
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 const CONTAINERS: &str = "docker ps -q --filter label=barque.io/namespace=default";
@@ -34,52 +33,27 @@ async fn await_lines(site: &Site, name: &str, line: &str, count: usize) {
     site.sh("h1", &format!("cat {name}.log")).await.ok();
 }
 
-/// Writers that never repeat a request that was sent: one through the virtual IP, and one that
-/// takes the next master when it gets no connection, as a load balancer does.
-struct Load {
-    stop: Arc<AtomicBool>,
-    writers: [JoinHandle<(usize, Vec<String>)>; 2],
-}
+/// One writer through the virtual IP, and one that takes the masters in turn.
+struct Load([Writer; 2]);
 
 impl Load {
     fn start(site: &Site, vip: &str) -> Self {
         let access = Kubeconfig::read(&site.hosts.kubeconfig()).unwrap().access(None).unwrap();
         let shared = vec![Client::at(&access, &format!("https://{vip}:6443"))];
         let each = HOSTS.map(|host| site.hosts.client(host)).into();
-        let stop = Arc::new(AtomicBool::new(false));
-        Self { writers: [shared, each].map(|clients| tokio::spawn(write(clients, Arc::clone(&stop)))), stop }
+        Self([shared, each].map(|clients: Vec<Client>| {
+            let endpoints = move || clients.iter().map(|it| Arc::new(it.clone()) as Arc<dyn Endpoint>).collect();
+            Writer::start(WRITE_PERIOD, REQUEST_TIMEOUT, endpoints)
+        }))
     }
 
     async fn finish(self) {
-        self.stop.store(true, Ordering::Relaxed);
-        for writer in self.writers {
-            let (written, failures) = writer.await.unwrap();
-            eprintln!("{written} writes succeeded");
-            assert!(written > 0 && failures.is_empty(), "{failures:#?}");
+        for writer in self.0 {
+            let writes = writer.pause().await;
+            eprintln!("{} writes succeeded", writes.total);
+            assert!(writes.total > 0 && writes.failures.is_empty(), "{:#?}", writes.failures);
         }
     }
-}
-
-async fn write(clients: Vec<Client>, stop: Arc<AtomicBool>) -> (usize, Vec<String>) {
-    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "load-"}});
-    let (mut written, mut failures, mut unreachable) = (0, Vec::new(), 0);
-    let mut pace = tokio::time::interval(WRITE_PERIOD);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for client in clients.iter().cycle() {
-        pace.tick().await;
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        let result = client.post("/api/v1/namespaces/default/configmaps", &object).await;
-        unreachable = if result.as_ref().is_err_and(|error| !error.sent) { unreachable + 1 } else { 0 };
-        match result {
-            Ok(response) if response.status == 201 => written += 1,
-            Ok(response) => failures.push(format!("{}: {}", client.address(), response.text())),
-            Err(error) if !error.sent && unreachable < clients.len() => {}
-            Err(error) => failures.push(format!("{}: {}", client.address(), error.reason)),
-        }
-    }
-    (written, failures)
 }
 
 /// `h1` is a master and a node, which share one binary.

@@ -6,7 +6,7 @@ use barque_tests::markdown::Page;
 use barque_tests::{docker, s3, tools};
 use serde_json::{Value, json};
 
-use crate::site::{KUBECTL, Site, assert_has};
+use barque_tests::site::{KUBECTL, Site, assert_has};
 
 /// The bucket is on `h4`.
 const BUCKET: &str = "s3://vault/site --s3-endpoint http://10.0.0.4:9000 --s3-credentials-file s3.env";

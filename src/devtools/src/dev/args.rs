@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use barque_agent::options::SESSIONS_PER_CONNECTION;
-use barque_netns::bed::Distance;
+use barque_chaos::hosts::Distance;
 use clap::{Args, Subcommand};
 
 use crate::addons::AddonArgs;

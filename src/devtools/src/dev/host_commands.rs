@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use barque_netns::bed::BedError;
+use barque_chaos::hosts::BedError;
 use barque_process::outln;
 
 use super::hosts::{DevHost, find};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use barque_chaos::hosts::{Bed, BedError, BedOptions, Host, HostSpec, WATCHDOG_TIMEOUT};
 use barque_config::Defaults;
-use barque_netns::bed::{Bed, BedError, BedOptions, Host, HostSpec, WATCHDOG_TIMEOUT};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 

@@ -8,12 +8,13 @@ use barque_admin::kubeconfig::{self, Endpoint};
 use barque_agent::Options;
 use barque_agent::options::{RuntimeOptions, SimulatedOptions, Tls};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_chaos::hosts::{Bed, WATCHDOG};
+use barque_chaos::network::Network;
+use barque_config::cluster_settings::seed_new_cluster;
 use barque_config::{
-    AgentConfig, ApiConfig, ClusterConfig, ConnectionsConfig, FrontProxyConfig, MemberConfig, Overlay, ServerConfig,
-    ServicesConfig, TlsConfig,
+    AgentConfig, ApiConfig, ClusterConfig, ConnectionsConfig, Extensions, FrontProxyConfig, MemberConfig, Overlay,
+    ServerConfig, ServicesConfig, TlsConfig,
 };
-use barque_netns::Network;
-use barque_netns::bed::{Bed, WATCHDOG};
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_process::{errln, files};
@@ -137,7 +138,9 @@ impl Layout {
         now: Timestamp,
     ) -> Result<(Self, Option<Network>), DevError> {
         let dir = directory(args)?;
-        let mut overlay = args.config.as_deref().map(Overlay::read).transpose()?.unwrap_or_default();
+        let (mut overlay, extensions) =
+            args.config.as_deref().map(Overlay::read_extended).transpose()?.unwrap_or_default();
+        let is_new = super::remembered::is_new(&dir);
         let defaults = *overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
@@ -189,7 +192,11 @@ impl Layout {
         for (master, id) in masters.iter().zip(1u16..) {
             let api = address(id, API_PORT, shared, id)?;
             let cluster = address(id, CLUSTER_PORT, LOOPBACK, total + id)?;
-            let mut member = prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, now)?;
+            let mut member =
+                prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, &extensions, now)?;
+            if is_new && master.role != MemberRole::Witness {
+                seed_new_cluster(&member.data_dir, id == 1)?;
+            }
             member.space = network.as_ref().map(|network| network.space(&master.name));
             member.host = host_of(id).cloned();
             members.push(member);
@@ -327,6 +334,7 @@ fn prepare_master(
     cluster: SocketAddr,
     authority: &Authority,
     overlay: &Overlay,
+    extensions: &Extensions,
     now: Timestamp,
 ) -> Result<Member, DevError> {
     let data_dir = dir.join(&master.name);
@@ -368,8 +376,14 @@ fn prepare_master(
         config.storage.encryption_keys = Some(if serves { shared } else { own });
     }
     config.check()?;
+    extensions.check()?;
     let path = data_dir.join("server.yaml");
-    write_yaml(&path, &config)?;
+    // A document's keys are sorted, and scripts may depend on the usual order.
+    if *extensions == Extensions::default() {
+        write_yaml(&path, &config)?;
+    } else {
+        write_yaml(&path, &extensions.document(&config))?;
+    }
     Ok(Member {
         name: master.name.clone(),
         program: Program::Server,

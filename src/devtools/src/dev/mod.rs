@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
+use barque_chaos::hosts::BedError;
+use barque_chaos::network::NetworkError;
 use barque_config::ConfigError;
-use barque_netns::NetworkError;
-use barque_netns::bed::BedError;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;

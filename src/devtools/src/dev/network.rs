@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use barque_netns::Network;
+use barque_chaos::network::Network;
 use barque_process::files;
 use serde::{Deserialize, Serialize};
 

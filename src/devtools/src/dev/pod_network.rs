@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use barque_chaos::hosts::{machine_routes, overlaps};
 use barque_config::{Overlay, PodNetworksConfig};
-use barque_netns::bed::{machine_routes, overlaps};
 use barque_process::run::Run;
 use ipnet::Ipv4Net;
 use rand::seq::SliceRandom;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_api::validation::Fields as _;
+use barque_chaos::observer::Load;
 use barque_network::balancer::Holder;
 use futures::future::join_all;
 use reqwest::Method;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep};
 
 use super::DrillError;
 use super::impact::Route;
-use super::load::Load;
 use super::nodes::{self, Node};
 use super::traffic::{Frontend, Prober};
 

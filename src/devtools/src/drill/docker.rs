@@ -8,12 +8,13 @@ use std::time::Duration;
 use barque_agent::AgentError;
 use barque_agent::containers::{Container, Containers, Settings};
 use barque_agent::options::DEFAULT_DOCKER_SOCKET;
+use barque_chaos::Fault;
 use barque_process::errors;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::victims::{Master, Means};
-use super::{DrillError, Fault};
+use super::DrillError;
+use super::victims::Master;
 
 /// The containers of all members.
 #[derive(Clone)]
@@ -26,6 +27,10 @@ pub struct Docker {
 
 fn failed(error: AgentError) -> DrillError {
     DrillError::Fault(errors::chain(&error))
+}
+
+fn unsupported(fault: Fault) -> DrillError {
+    DrillError::Fault(format!("--docker cannot inject {fault:?}"))
 }
 
 /// The container of a member, which is named like it, or has its name as value
@@ -51,8 +56,7 @@ impl Docker {
     /// # Errors
     /// When one is missing, or one of the faults cannot be brought on.
     pub async fn open(label: Option<&str>, faults: &[Fault], members: &[Master]) -> Result<Self, DrillError> {
-        let wanted = |means: Means| faults.iter().any(|fault| fault.means() == means);
-        if wanted(Means::PowerOff) {
+        if faults.contains(&Fault::PowerOff) {
             return Err(DrillError::Fault("--docker cannot power machines off: use a kill or cut fault".to_owned()));
         }
         // As the docker command does.
@@ -64,10 +68,10 @@ impl Docker {
             let container = container_of(&all, label, &member.name)?;
             let settings = engine.settings(&container.id).await.map_err(failed)?;
             let refused = |why: &str| Err(DrillError::Fault(format!("the container {} {why}", container.name)));
-            if wanted(Means::Cut) && !settings.has_cable() {
+            if faults.contains(&Fault::Partition) && !settings.has_cable() {
                 return refused("has no network of its own and cannot be partitioned");
             }
-            if (wanted(Means::Kill) || wanted(Means::Stop)) && settings.vanishes {
+            if faults.iter().any(|fault| !fault.lasts()) && settings.vanishes {
                 return refused("was started with --rm: it could not be started again");
             }
             found.insert(member.name.clone(), (container.id.clone(), settings));
@@ -79,12 +83,12 @@ impl Docker {
     ///
     /// # Errors
     /// When the engine refuses.
-    pub async fn begin(&self, means: Means, victims: &[Master]) -> Result<Instant, DrillError> {
-        let hits = join_all(victims.iter().map(|victim| self.hit(means, victim))).await;
+    pub async fn begin(&self, fault: Fault, victims: &[Master]) -> Result<Instant, DrillError> {
+        let hits = join_all(victims.iter().map(|victim| self.hit(fault, victim))).await;
         if hits.iter().any(Result::is_err) {
             // A fault that did not come about leaves nobody dead.
             for (victim, _) in victims.iter().zip(&hits).filter(|(_, hit)| hit.is_ok()) {
-                self.heal(means, victim).await?;
+                self.heal(fault, victim).await?;
             }
         }
         let hits: Vec<Instant> = hits.into_iter().collect::<Result<_, _>>()?;
@@ -95,8 +99,8 @@ impl Docker {
     ///
     /// # Errors
     /// When the engine refuses; all victims are tried nevertheless.
-    pub async fn end(&self, means: Means, victims: &[Master]) -> Result<(), DrillError> {
-        join_all(victims.iter().map(|victim| self.heal(means, victim))).await.into_iter().collect()
+    pub async fn end(&self, fault: Fault, victims: &[Master]) -> Result<(), DrillError> {
+        join_all(victims.iter().map(|victim| self.heal(fault, victim))).await.into_iter().collect()
     }
 
     fn container(&self, victim: &Master) -> Result<&(String, Settings), DrillError> {
@@ -104,31 +108,34 @@ impl Docker {
         self.found.get(&victim.name).ok_or_else(joined)
     }
 
-    async fn hit(&self, means: Means, victim: &Master) -> Result<Instant, DrillError> {
+    async fn hit(&self, fault: Fault, victim: &Master) -> Result<Instant, DrillError> {
         let (id, settings) = self.container(victim)?;
-        let done = match means {
-            Means::Kill => self.engine.signal(id, "SIGKILL").await,
-            Means::Stop => self.engine.signal(id, "SIGTERM").await,
+        let done = match fault {
+            Fault::Kill(_) => self.engine.signal(id, "SIGKILL").await,
+            Fault::Terminate(_) => self.engine.signal(id, "SIGTERM").await,
             // Who is slow stands still again and again, and begins with it.
-            Means::Pause | Means::Slow => self.engine.pause(id).await,
-            Means::Cut => self.engine.disconnect(id, settings).await,
-            Means::Transfer | Means::Command | Means::PowerOff => Ok(()),
+            Fault::Hang(_) | Fault::Throttle(_) => self.engine.pause(id).await,
+            Fault::Partition => self.engine.disconnect(id, settings).await,
+            _ => return Err(unsupported(fault)),
         };
         done.map_err(failed)?;
         // The engine tidies up before it says that somebody is dead.
-        let ago =
-            if means == Means::Kill { self.engine.ended_ago(id).await.unwrap_or_default() } else { Duration::ZERO };
+        let ago = if matches!(fault, Fault::Kill(_)) {
+            self.engine.ended_ago(id).await.unwrap_or_default()
+        } else {
+            Duration::ZERO
+        };
         let now = Instant::now();
         Ok(now.checked_sub(ago).unwrap_or(now))
     }
 
-    async fn heal(&self, means: Means, victim: &Master) -> Result<(), DrillError> {
+    async fn heal(&self, fault: Fault, victim: &Master) -> Result<(), DrillError> {
         let (id, settings) = self.container(victim)?;
-        let done = match means {
-            Means::Kill | Means::Stop => self.engine.start(id).await,
-            Means::Pause | Means::Slow => self.engine.unpause(id).await,
-            Means::Cut => self.engine.connect(id, settings).await,
-            Means::Transfer | Means::Command | Means::PowerOff => Ok(()),
+        let done = match fault {
+            Fault::Kill(_) | Fault::Terminate(_) => self.engine.start(id).await,
+            Fault::Hang(_) | Fault::Throttle(_) => self.engine.unpause(id).await,
+            Fault::Partition => self.engine.connect(id, settings).await,
+            _ => return Err(unsupported(fault)),
         };
         done.map_err(failed)
     }

@@ -4,10 +4,11 @@
 //! to a web application show what that application's users would notice.
 
 mod application;
+mod dev_members;
 mod docker;
+mod endpoint;
 mod faults;
 mod impact;
-mod load;
 mod nodes;
 mod page;
 mod recording;
@@ -26,11 +27,12 @@ use std::time::Duration;
 
 use application::Application;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_chaos::observer::{Endpoint, Load, revision};
 use barque_history::{register, revisions, watches};
 use barque_process::{errln, out, outln};
 use clap::{Args, ValueEnum};
+use endpoint::MasterEndpoint;
 use faults::Injector;
-use load::Load;
 use nodes::Node;
 use report::{Appends, Report};
 use reqwest::Method;
@@ -46,7 +48,7 @@ const ROUND_DEADLINE: Duration = Duration::from_mins(1);
 /// A cluster that was just started may take this long to be whole.
 const START_DEADLINE: Duration = Duration::from_secs(15);
 
-/// What is done to whom. A zone is the leader's: all masters and nodes in it.
+/// The names of `--faults`: a [`barque_chaos::Fault`] or another action, and whom it hits. A zone is the leader's: all masters and nodes in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
     /// kill -9 of the leader's process.
@@ -237,19 +239,20 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     }
     let cluster = Cluster::settled(&entry, START_DEADLINE).await?;
     let injector = Injector::new(&args, &cluster.members).await?;
-    let masters: Vec<Arc<Remote>> = cluster
+    let masters: Vec<Arc<dyn Endpoint>> = cluster
         .members
         .iter()
         .filter(|member| member.serves())
         .map(|member| {
-            Remote::open(&RemoteArgs { server: Some(member.url.clone()), ..args.remote.clone() }).map(Arc::new)
+            let remote = Remote::open(&RemoteArgs { server: Some(member.url.clone()), ..args.remote.clone() })?;
+            Ok(Arc::new(MasterEndpoint(remote)) as Arc<dyn Endpoint>)
         })
-        .collect::<Result<_, _>>()?;
+        .collect::<Result<_, RemoteError>>()?;
 
     let namespace = format!("barque-drill-{:08x}", rand::random::<u32>());
     let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
     let created = entry.json(Method::POST, "/api/v1/namespaces", Some(&object)).await?;
-    let outcome = rounds(&args, &entry, masters, &namespace, &injector, load::revision(&created)).await;
+    let outcome = rounds(&args, &entry, masters, &namespace, &injector, revision(&created)).await;
     let path = format!("/api/v1/namespaces/{namespace}");
     // On a new connection: after an aborted round the old one may lead to a machine that lost power.
     let entry = Remote::open(&args.remote).unwrap_or(entry);
@@ -275,7 +278,7 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
 async fn rounds(
     args: &DrillArgs,
     entry: &Remote,
-    masters: Vec<Arc<Remote>>,
+    masters: Vec<Arc<dyn Endpoint>>,
     namespace: &str,
     injector: &Injector,
     from: u64,
@@ -283,6 +286,7 @@ async fn rounds(
     if args.pods > 0 {
         workload::start(entry, namespace, args.pods, &args.image).await?;
     }
+    let watched = masters.len();
     let load = Load::new(masters, namespace);
     let nodes = nodes::ready(&entry.json(Method::GET, "/api/v1/nodes", None).await?);
     let mut notes = Vec::new();
@@ -290,10 +294,9 @@ async fn rounds(
     let stateful = unless_interrupted(Stateful::start(args, entry, &load, namespace, &nodes)).await?;
     let mut tasks = JoinSet::new();
     for own in 0..usize::from(args.clients) {
-        tasks.spawn(load::client(Arc::clone(&load), own));
+        tasks.spawn(Arc::clone(&load).client(own));
     }
-    let watchers: Vec<_> =
-        (0..load.masters.len()).map(|first| tokio::spawn(load::watch(Arc::clone(&load), first, from))).collect();
+    let watchers: Vec<_> = (0..watched).map(|first| tokio::spawn(Arc::clone(&load).watch(first, from))).collect();
 
     let mut steady = None;
     if let Some(seconds) = args.steady {
@@ -310,7 +313,7 @@ async fn rounds(
         if !args.json {
             outln!("{}", round.line());
         }
-        if fault.means() == Means::PowerOff {
+        if fault.means() == Means::POWER_OFF {
             // Pods go down with their machine. Their replacements are checked from now on.
             let mut now = pods(entry, namespace).await?;
             for pods in [&mut pods_before, &mut now] {
@@ -330,7 +333,8 @@ async fn rounds(
     }
     load.end();
     while tasks.join_next().await.transpose()?.is_some() {}
-    let last = load.last_write().await?;
+    let last = load.last_write().await;
+    let last = last.map_err(|problem| DrillError::Unfit(format!("the last object was not written: {problem:?}")))?;
     load.finish(last);
     let mut violations = Vec::new();
     let mut seen = Vec::new();

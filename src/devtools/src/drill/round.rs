@@ -6,6 +6,7 @@ use std::time::Duration;
 use barque_admin::messages::Transferee;
 use barque_admin::remote::Remote;
 use barque_admin::routes::TransferLeader;
+use barque_chaos::observer::Load;
 use barque_history::gaps;
 use barque_process::errln;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::application::Application;
 use super::faults::Injector;
 use super::impact::Impact;
-use super::load::Load;
 use super::nodes::{self, Node};
 use super::recording::Recording;
 use super::report::Round;
@@ -46,7 +46,7 @@ impl Runner<'_> {
         let cluster = unless_interrupted(self.prepare(fault)).await?;
         let victims = cluster.victims(fault)?;
         let nodes = nodes::hit(self.nodes, fault, &victims).await;
-        let lost: &[Node] = if matches!(means, Means::Cut | Means::PowerOff) { &nodes } else { &[] };
+        let lost: &[Node] = if matches!(means, Means::PARTITION | Means::POWER_OFF) { &nodes } else { &[] };
         // A command may do anything to the leader's machine.
         let avoided = if means == Means::Command { nodes.as_slice() } else { lost };
         let recording = self.application.as_ref().map(|application| Recording::start(application, avoided));
@@ -66,13 +66,13 @@ impl Runner<'_> {
             let lasts = Duration::from_millis(self.args.lasts);
             let observed = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts).await;
             let deadline = Instant::now() + Duration::from_secs(self.args.replacement_timeout);
-            if let Some(recording) = recording.as_ref().filter(|_| means == Means::PowerOff) {
+            if let Some(recording) = recording.as_ref().filter(|_| means == Means::POWER_OFF) {
                 // Otherwise the replicas come back with their machine, which the report shows.
                 let _ = timeout_at(deadline, recording.full_strength()).await;
             }
             if let Some((stateful, writer)) = self.stateful.zip(writer.as_ref())
                 && hits_writer
-                && means == Means::PowerOff
+                && means == Means::POWER_OFF
             {
                 let _ = timeout_at(deadline, stateful.replaced(writer)).await;
             }
@@ -116,7 +116,7 @@ impl Runner<'_> {
     async fn prepare(&self, fault: Fault) -> Result<Cluster, DrillError> {
         if let Some(application) = &self.application {
             application.rebalance(self.entry).await?;
-            if fault.means() == Means::PowerOff
+            if fault.means() == Means::POWER_OFF
                 && fault.target() != Target::Follower
                 && self.stateful.is_none()
                 && let Some(holder) = application.virtual_ip_holder().await
@@ -155,7 +155,7 @@ impl Runner<'_> {
 
     /// Waits for the masters and the application. Returns what the application still lacks.
     async fn recover(&self, means: Means) -> Result<Option<String>, DrillError> {
-        Cluster::settled(self.entry, if means == Means::PowerOff { BOOT_TIMEOUT } else { ROUND_DEADLINE }).await?;
+        Cluster::settled(self.entry, if means == Means::POWER_OFF { BOOT_TIMEOUT } else { ROUND_DEADLINE }).await?;
         if let Some(stateful) = self.stateful
             && let Err(why) = stateful.writes().await
         {
@@ -170,7 +170,7 @@ impl Runner<'_> {
 
 /// Whether a fault may hit the node on its victim's machine too.
 fn takes_machine(means: Means) -> bool {
-    matches!(means, Means::Cut | Means::PowerOff | Means::Command)
+    matches!(means, Means::PARTITION | Means::POWER_OFF | Means::Command)
 }
 
 /// Ctrl-C ends the work, and nothing else.

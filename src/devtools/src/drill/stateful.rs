@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_admin::remote::Remote;
 use barque_api::fencing;
 use barque_api::validation::Fields as _;
+use barque_chaos::observer::Load;
 use barque_history::Violation;
 use barque_history::appends::{self, Acknowledgements, Writer};
 use barque_process::errln;
@@ -20,7 +21,6 @@ use tokio::time::{MissedTickBehavior, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::application::{DEFAULT_IMAGE, POLL, START_TIMEOUT, pull_failure, wait_for};
-use super::load::Load;
 use super::nodes::Node;
 use super::traffic::{PERIOD, Prober, TIMEOUT};
 use super::{DrillArgs, DrillError};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::remote::Remote;
+use barque_chaos::observer::Load;
 use barque_history::gaps;
 use reqwest::Method;
 use serde::Serialize;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::application::Application;
 use super::impact::{Impact, Route};
-use super::load::Load;
 use super::nodes;
 use super::recording::Recording;
 use super::victims::Cluster;

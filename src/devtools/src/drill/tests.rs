@@ -162,14 +162,6 @@ fn an_election_without_a_fault_fails_the_drill() {
     assert_eq!(json["steady"], expected);
 }
 
-/// Keeps out gaps that are the time-outs of clients who all wait for one master.
-#[test]
-fn clients_keep_to_their_masters_until_a_call_fails() {
-    let asked: Vec<usize> = (0..5).map(|own| load::whom(own, false, 3)).collect();
-    assert_eq!(asked, [0, 1, 2, 0, 1]);
-    assert!((0..1_000).any(|_| load::whom(0, true, 3) != 0));
-}
-
 #[test]
 fn a_lasting_outage_fails_the_drill_and_text_from_the_cluster_is_escaped() {
     let markup = || "<script>".to_owned();

@@ -5,15 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::observer::{Load, at_fixed_rate};
 use barque_process::errors;
-use futures::StreamExt;
-use futures::stream::FuturesOrdered;
-use tokio::time::MissedTickBehavior;
+use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use super::DrillError;
 use super::impact::{Route, Sample};
-use super::load::Load;
 
 /// Between two requests through a route.
 pub const PERIOD: Duration = Duration::from_millis(50);
@@ -73,21 +71,8 @@ impl Prober {
 
     /// Sends requests until `stop`, and waits for the last of them.
     pub async fn run(self, frontends: Vec<Frontend>, clock: Arc<Load>, stop: CancellationToken) -> Vec<Sample> {
-        let mut ticks = tokio::time::interval(PERIOD);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut pending, mut samples, mut turn) = (FuturesOrdered::new(), Vec::new(), 0);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {
-                    turn += 1;
-                    pending.extend(frontends.iter().map(|frontend| self.sample(frontend, turn, clock.now())));
-                }
-                Some(sample) = pending.next() => samples.push(sample),
-                () = stop.cancelled() => break,
-            }
-        }
-        samples.extend(pending.collect::<Vec<_>>().await);
-        samples
+        let to_all = |turn: usize| join_all(frontends.iter().map(|frontend| self.sample(frontend, turn, clock.now())));
+        at_fixed_rate(PERIOD, stop.cancelled(), to_all).await.concat()
     }
 
     async fn sample(&self, frontend: &Frontend, turn: usize, sent: u64) -> Sample {

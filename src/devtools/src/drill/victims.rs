@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::GetStatus;
+use barque_chaos::Fault::{Hang, Kill, Partition, PowerOff, Terminate, Throttle};
+use barque_chaos::Program::Barque;
 use barque_raft::majority;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -139,22 +141,12 @@ impl Cluster {
 /// What is done to a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Means {
-    /// SIGKILL.
-    Kill,
-    /// SIGSTOP, later SIGCONT.
-    Pause,
-    /// Its cable is pulled.
-    Cut,
-    /// It stands still most of the time.
-    Slow,
-    /// SIGTERM.
-    Stop,
+    /// A fault of the shared library.
+    Inject(barque_chaos::Fault),
     /// It hands over.
     Transfer,
     /// Whatever a command does.
     Command,
-    /// Its machine loses power.
-    PowerOff,
 }
 
 /// To which masters.
@@ -169,28 +161,17 @@ pub enum Target {
 }
 
 impl Means {
+    pub(super) const PARTITION: Self = Self::Inject(Partition);
+    pub(super) const POWER_OFF: Self = Self::Inject(PowerOff);
+
     /// Whether it goes on until it is ended.
     pub fn lasts(self) -> bool {
-        matches!(self, Self::Pause | Self::Cut | Self::Slow | Self::Command | Self::PowerOff)
+        if let Self::Inject(fault) = self { fault.lasts() } else { self == Self::Command }
     }
 
     /// Whether the others must do without the victims.
     fn removes(self) -> bool {
-        !matches!(self, Self::Slow | Self::Transfer)
-    }
-
-    /// What a person is told to do, and to do at the end.
-    pub(super) fn told(self) -> (&'static str, &'static str) {
-        match self {
-            Self::PowerOff => ("power off the machine of", "power on the machine of"),
-            Self::Kill => ("kill -9", "start"),
-            Self::Pause => ("pause (kill -STOP)", "resume (kill -CONT)"),
-            Self::Cut => ("disconnect", "reconnect"),
-            Self::Slow => {
-                ("slow down (tc qdisc add dev DEVICE root netem delay 200ms)", "stop throttling (tc qdisc del)")
-            }
-            Self::Stop | Self::Transfer | Self::Command => ("stop", "start"),
-        }
+        if let Self::Inject(fault) = self { fault.removes_victims() } else { self == Self::Command }
     }
 }
 
@@ -198,12 +179,12 @@ impl Fault {
     /// What is done.
     pub fn means(self) -> Means {
         match self {
-            Self::KillLeader | Self::KillFollower | Self::KillZone => Means::Kill,
-            Self::PauseLeader | Self::PauseFollower | Self::PauseZone => Means::Pause,
-            Self::CutLeader | Self::CutFollower | Self::CutZone => Means::Cut,
-            Self::SlowLeader | Self::SlowFollower | Self::SlowZone => Means::Slow,
-            Self::PowerOffLeader | Self::PowerOffFollower | Self::PowerOffZone => Means::PowerOff,
-            Self::StopLeader => Means::Stop,
+            Self::KillLeader | Self::KillFollower | Self::KillZone => Means::Inject(Kill(Barque)),
+            Self::PauseLeader | Self::PauseFollower | Self::PauseZone => Means::Inject(Hang(Barque)),
+            Self::CutLeader | Self::CutFollower | Self::CutZone => Means::PARTITION,
+            Self::SlowLeader | Self::SlowFollower | Self::SlowZone => Means::Inject(Throttle(Barque)),
+            Self::PowerOffLeader | Self::PowerOffFollower | Self::PowerOffZone => Means::POWER_OFF,
+            Self::StopLeader => Means::Inject(Terminate(Barque)),
             Self::Transfer => Means::Transfer,
             Self::CommandLeader => Means::Command,
         }
@@ -211,7 +192,7 @@ impl Fault {
 
     /// Whether somebody else must lead afterwards.
     pub fn replaces_leader(self) -> bool {
-        self.target() != Target::Follower && !matches!(self.means(), Means::Slow | Means::Command)
+        self.target() != Target::Follower && !matches!(self.means(), Means::Inject(Throttle(_)) | Means::Command)
     }
 
     /// To whom.

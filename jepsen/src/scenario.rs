@@ -1,14 +1,33 @@
-//! The kinds of faults, and what each needs.
+//! What the nemesis can draw: faults with their victims, and operations.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// A kind of fault.
+/// How long a node is in [`Scenario::Exile`] altogether: time for those that replace it.
+pub const EXILE: Duration = Duration::from_secs(32);
+
+/// What happened when, for the report.
+#[derive(Debug, Clone, Serialize)]
+pub struct Event {
+    /// Nanoseconds since the run began.
+    pub from: u64,
+    /// When it was undone.
+    pub to: u64,
+    /// Which kind.
+    pub fault: Scenario,
+    /// Whom it hit.
+    pub victims: Vec<String>,
+    /// What exactly, where there is more to say.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub detail: String,
+}
+
+/// A value of `--faults`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fault {
+pub enum Scenario {
     /// kill -9 of one member, started again later.
     Kill,
     /// kill -9 of the leader, started again later.
@@ -101,7 +120,7 @@ pub enum Fault {
     StorageQuota,
 }
 
-/// How a master forgets in [`Fault::Amnesia`].
+/// How a master forgets in [`Scenario::Amnesia`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forgetting {
     /// It finds an older copy of its data, if there is one yet.
@@ -117,7 +136,7 @@ impl Forgetting {
     pub const ALL: &'static [Self] = &[Self::OldCopy, Self::TornLog, Self::EmptyDisk];
 }
 
-impl Fault {
+impl Scenario {
     /// The faults of a run that names none.
     pub fn defaults() -> Vec<Self> {
         Self::value_variants().iter().copied().filter(|fault| !fault.is_opt_in()).collect()
@@ -140,7 +159,7 @@ impl Fault {
 
     /// Whether it needs a disk of our own.
     pub fn needs_disk(self) -> bool {
-        use Fault::{BrokenDisk, FullDisk, LeaderBehind, PowerCut, PowerOutage, SlowDisk};
+        use Scenario::{BrokenDisk, FullDisk, LeaderBehind, PowerCut, PowerOutage, SlowDisk};
         self.costs_data()
             || self == Self::SustainedSlowDisks
             || matches!(self, PowerCut | PowerOutage | LeaderBehind | SlowDisk | FullDisk | BrokenDisk)
@@ -156,17 +175,19 @@ impl Fault {
 
     /// Whether its victims are not to be touched meanwhile. Others may well be
     /// killed while packets of theirs get lost.
-    pub(super) fn holds(self) -> bool {
-        use Fault::{Authority, Bridge, Certificate, Clock, Halves, HandOver, IsolateAgents, IsolateLeader, Learner};
-        use Fault::{Delay, Keys, Lossy, OneWay, Ring, Rolling, SlowLink};
+    pub fn holds(self) -> bool {
+        use Scenario::{
+            Authority, Bridge, Certificate, Clock, Halves, HandOver, IsolateAgents, IsolateLeader, Learner,
+        };
+        use Scenario::{Delay, Keys, Lossy, OneWay, Ring, Rolling, SlowLink};
         !matches!(self, Halves | Ring | IsolateLeader | OneWay | Bridge | IsolateAgents | Lossy | SlowLink | Clock)
             && !matches!(self, Delay | Keys | Certificate | Authority | HandOver | Rolling | Learner)
     }
 
     /// How long it lasts, if that is not a matter of chance.
-    pub(super) fn lasts(self) -> Option<Duration> {
+    pub fn lasts(self) -> Option<Duration> {
         match self {
-            Self::Exile => Some(super::operators::EXILE),
+            Self::Exile => Some(EXILE),
             // These are over when `begin` returns.
             _ => self.runs_alone().then_some(Duration::ZERO),
         }

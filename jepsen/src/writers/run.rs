@@ -10,7 +10,8 @@ use barque_history::appends::TWO_WRITERS;
 use futures::FutureExt;
 use serde::Serialize;
 
-use crate::cluster::{self, Harness};
+use crate::cluster;
+use crate::failure::Harness;
 use crate::verdict::Verdict;
 
 /// Parses the argument of `--bug`.

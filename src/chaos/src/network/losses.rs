@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use barque_netns::Fate;
-
-use crate::cluster::{Cluster, Harness};
+use super::{Fate, Network, NetworkError};
 
 /// What becomes of packets on one way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +67,7 @@ impl Losses {
     ///
     /// # Errors
     /// When it cannot be changed.
-    pub fn set<'a>(&mut self, cluster: &Cluster, wanted: impl Iterator<Item = &'a Loss>) -> Harness<()> {
+    pub fn set<'a>(&mut self, network: &Network, wanted: impl Iterator<Item = &'a Loss>) -> Result<(), NetworkError> {
         let mut by_member: BTreeMap<String, Vec<Loss>> = BTreeMap::new();
         for loss in wanted {
             let of = by_member.entry(loss.to.clone()).or_default();
@@ -77,11 +75,11 @@ impl Losses {
                 of.push(loss.clone());
             }
         }
-        for name in cluster.members() {
-            let (now, wanted) = (self.0.get(&name), by_member.get(&name));
+        for name in &network.members {
+            let (now, wanted) = (self.0.get(name), by_member.get(name));
             if now != wanted {
                 let losses: Vec<_> = wanted.into_iter().flatten().map(|loss| (loss.from.as_str(), loss.fate)).collect();
-                cluster.lose(&name, &losses)?;
+                network.lose(name, &losses)?;
             }
         }
         self.0 = by_member;

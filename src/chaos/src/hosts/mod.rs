@@ -229,6 +229,11 @@ impl Bed {
         self.switch.command(program)
     }
 
+    /// Applies nftables commands on the switch.
+    pub(crate) fn filter(&self, rules: &str) -> Result<(), BedError> {
+        process::output(self.switch.command("nft").args(["-f", "-"]), rules).map(drop)
+    }
+
     /// Boots a host that is powered off, and waits for its Docker engine.
     pub fn boot(&self, name: &str) -> Result<(), BedError> {
         let (slot, disk) = (self.slot(name)?, self.disk(name)?);

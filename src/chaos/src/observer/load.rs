@@ -1,23 +1,19 @@
-//! Clients that write, read and watch during a drill, and remember what they
-//! saw.
+//! Clients that write, read and watch during faults, and record a history for the checkers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use barque_admin::call::Options;
-use barque_admin::remote::{Attempt, Remote};
-use barque_admin::routes::GetLeadership;
 use barque_history::watches::{Event, Kind, Segment, Watcher};
 use barque_history::{Action, Operation, Outcome};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http::Method;
 use parking_lot::Mutex;
-use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use super::DrillError;
+use super::endpoint::{Attempt, Endpoint, revision};
 
 /// How long a call may take; then its outcome is unknown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,6 +23,7 @@ const WATCH_SILENCE: Duration = Duration::from_secs(2);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// For asking a master who leads.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
+const LEADERSHIP: &str = "/barque/v1/leadership";
 /// Calls on one object before the next one is used.
 const CALLS_PER_KEY: u64 = 200;
 /// Objects in use at the same time.
@@ -34,8 +31,7 @@ const SLOTS: u64 = 4;
 
 /// What all clients share.
 pub struct Load {
-    /// Each master.
-    pub masters: Vec<Arc<Remote>>,
+    masters: Vec<Arc<dyn Endpoint>>,
     path: String,
     start: Instant,
     stop: AtomicBool,
@@ -49,11 +45,6 @@ pub struct Load {
     end: AtomicU64,
 }
 
-/// Revision of an object; 0 without one.
-pub fn revision(object: &Value) -> u64 {
-    object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
-}
-
 fn object_of(name: &str, value: u64) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value.to_string()}})
 }
@@ -64,7 +55,7 @@ fn value_of(object: &Value) -> Option<u64> {
 
 impl Load {
     /// Load that begins now.
-    pub fn new(masters: Vec<Arc<Remote>>, namespace: &str) -> Arc<Self> {
+    pub fn new(masters: Vec<Arc<dyn Endpoint>>, namespace: &str) -> Arc<Self> {
         Arc::new(Self {
             deliveries: Mutex::new(vec![Vec::new(); masters.len()]),
             masters,
@@ -140,11 +131,12 @@ impl Load {
     /// Whether some master knows a leader of a later term.
     pub async fn leader_after(&self, term: u64) -> bool {
         // This page is told at once; that of the cluster waits for silent members.
-        let looks = self.masters.iter().map(|master| master.call_with(GetLeadership {}, Options::once(LOOK_TIMEOUT)));
+        let looks = self.masters.iter().map(|master| master.attempt(Method::GET, LEADERSHIP, None, LOOK_TIMEOUT));
         // The first that knows is enough: others may be silent.
         let mut looks: FuturesUnordered<_> = looks.collect();
         while let Some(look) = looks.next().await {
-            if look.is_ok_and(|page| page.body.term > term && page.body.leader.is_some()) {
+            if matches!(look, Attempt::Answered(200, page) if page["term"].as_u64() > Some(term) && page["leader"].is_string())
+            {
                 return true;
             }
         }
@@ -168,19 +160,32 @@ impl Load {
     /// A last object, which every watcher must come to; its revision.
     ///
     /// # Errors
-    /// When it cannot be written.
-    pub async fn last_write(&self) -> Result<u64, DrillError> {
+    /// The last attempt, when it cannot be written.
+    pub async fn last_write(&self) -> Result<u64, Attempt> {
         let object = object_of("last", 0);
-        let mut problem = String::new();
+        let mut problem = Attempt::Unsent("there is no master".to_owned());
         for attempt in 0..50 {
             let master = &self.masters[attempt % self.masters.len()];
             match master.attempt(Method::POST, &self.path, Some(&object), CALL_TIMEOUT).await {
                 Attempt::Answered(201, object) => return Ok(revision(&object)),
-                other => problem = format!("{other:?}"),
+                other => problem = other,
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        Err(DrillError::Unfit(format!("the last object was not written: {problem}")))
+        Err(problem)
+    }
+
+    /// Runs the client with this number until [`Load::end`].
+    pub async fn client(self: Arc<Self>, number: usize) {
+        client(&self, number).await;
+    }
+
+    /// Watches from a revision until [`Load::finish`], beginning at the master with the index `first`.
+    ///
+    /// # Errors
+    /// The master's message if the history is gone, or why an event cannot be read.
+    pub async fn watch(self: Arc<Self>, first: usize, from: u64) -> Result<Watcher, String> {
+        watch(&self, first, from).await
     }
 }
 
@@ -198,14 +203,14 @@ fn first_write(operations: &[Operation], moment: u64) -> Option<u64> {
 /// Which master a client asks next: its own, or any after a call that failed. If
 /// each asked all, one that is silent would soon keep all clients waiting, and the
 /// gaps would be those of their time-outs.
-pub fn whom(own: usize, has_failed: bool, masters: usize) -> usize {
+fn whom(own: usize, has_failed: bool, masters: usize) -> usize {
     let turn = if has_failed { rand::random::<u32>() as usize } else { own };
     turn % masters
 }
 
 /// The client with a number: creates, updates, deletes and reads objects that it
 /// shares with the clients of other masters, until told to end.
-pub async fn client(load: Arc<Load>, own: usize) {
+async fn client(load: &Load, own: usize) {
     let mut process = load.process();
     let mut has_failed = false;
     while !load.stop.load(Ordering::Relaxed) {
@@ -245,8 +250,8 @@ pub async fn client(load: Arc<Load>, own: usize) {
 
 fn outcome(action: &Action, attempt: Attempt) -> Outcome {
     match attempt {
-        Attempt::Unsent => Outcome::Refused,
-        Attempt::Unanswered => Outcome::Unknown,
+        Attempt::Unsent(_) => Outcome::Refused,
+        Attempt::Unanswered(_) => Outcome::Unknown,
         Attempt::Answered(200..=299, object) => match action {
             Action::Delete => Outcome::Done { value: None, revision: None },
             _ => Outcome::Done { value: value_of(&object), revision: Some(revision(&object)) },
@@ -261,7 +266,7 @@ fn outcome(action: &Action, attempt: Attempt) -> Outcome {
 
 /// A watcher that begins at a master and goes on to the next one when it is
 /// cut off or hears nothing.
-pub async fn watch(load: Arc<Load>, first: usize, from: u64) -> Result<Watcher, String> {
+async fn watch(load: &Load, first: usize, from: u64) -> Result<Watcher, String> {
     let mut watcher = Watcher { process: load.process(), segments: Vec::new() };
     let mut at = from;
     let mut turn = first;
@@ -269,15 +274,14 @@ pub async fn watch(load: Arc<Load>, first: usize, from: u64) -> Result<Watcher, 
         let master = &load.masters[turn % load.masters.len()];
         turn += 1;
         let path = format!("{}?watch=true&allowWatchBookmarks=true&timeoutSeconds=60&resourceVersion={at}", load.path);
-        let Ok(Ok(answer)) = timeout(WATCH_SILENCE, master.send(Method::GET, &path, None)).await else {
+        let Ok(Some(mut stream)) = timeout(WATCH_SILENCE, master.stream(&path)).await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let mut segment = Segment { from: at, master: master.server().to_owned(), events: Vec::new() };
-        let mut stream = answer.bytes_stream();
+        let mut segment = Segment { from: at, master: master.name(), events: Vec::new() };
         let mut buffer = Vec::new();
         'open: while at < load.end.load(Ordering::Relaxed) {
-            let Ok(Some(Ok(bytes))) = timeout(WATCH_SILENCE, stream.next()).await else { break };
+            let Ok(Some(bytes)) = timeout(WATCH_SILENCE, stream.next()).await else { break };
             buffer.extend_from_slice(&bytes);
             while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = buffer.drain(..=end).collect();
@@ -313,4 +317,17 @@ fn event(line: &[u8]) -> Result<Option<Event>, String> {
     // The cluster itself keeps an object in each namespace.
     let value = if bookmark { 0 } else { value_of(object).unwrap_or(0) };
     Ok(Some(Event { kind, key: key.to_owned(), value, revision: revision(object) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keeps out gaps that are the time-outs of clients who all wait for one master.
+    #[test]
+    fn clients_keep_to_their_masters_until_a_call_fails() {
+        let asked: Vec<usize> = (0..5).map(|own| whom(own, false, 3)).collect();
+        assert_eq!(asked, [0, 1, 2, 0, 1]);
+        assert!((0..1_000).any(|_| whom(0, true, 3) != 0));
+    }
 }

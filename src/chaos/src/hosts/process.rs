@@ -12,7 +12,7 @@ use barque_process::run::{Run, SpawnUnbounded as _};
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::BedError;
-use crate::TIMEOUT;
+use crate::network::TIMEOUT;
 
 const POLL: Duration = Duration::from_millis(20);
 /// How long namespaces may take to go away.

@@ -1,4 +1,4 @@
-//! The faults of a run on test hosts, and what each may do to the cluster.
+//! The values of `--faults` in a run on test hosts, and what each may do to the cluster.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -6,7 +6,7 @@ use serde::Serialize;
 /// What is done to the writer's host, or to the masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fault {
+pub enum Scenario {
     /// The host loses power.
     PowerOff,
     /// The host is partitioned from all others.
@@ -60,7 +60,7 @@ pub enum Expected {
     Recovered,
 }
 
-impl Fault {
+impl Scenario {
     /// The faults of a run that names none.
     pub fn defaults() -> Vec<Self> {
         Self::value_variants().iter().copied().filter(|fault| *fault != Self::Busy).collect()

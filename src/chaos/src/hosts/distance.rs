@@ -18,7 +18,7 @@ use super::BedError;
 use super::addresses::Port;
 use super::process::output;
 use super::switch::Switch;
-use crate::delay::{carry, tap};
+use crate::network::delay::{carry, tap};
 
 /// Large sends are split into packets first, so that each is lost on its own.
 const LINKS: &str = "link add far0 arp off gso_max_segs 1 up type veth peer name far1\nlink set far1 arp off up\n";

@@ -25,7 +25,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, bind, se
 use nix::unistd::{read, write};
 use nix::{libc, setsockopt_impl, sockopt_impl};
 
-use crate::{Network, NetworkError, on, run};
+use super::{Network, NetworkError, on, run};
 
 sockopt_impl!(
     /// Before each frame stands what the kernel has left to do: it hands over up to

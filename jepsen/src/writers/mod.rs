@@ -1,29 +1,29 @@
 //! The cluster of a run on test hosts: three hosts, each with a master, an agent, Docker and an
 //! emulated watchdog, and a directory that all of them share. Writers append to files there.
 
-pub mod fault;
 pub mod nemesis;
 pub mod run;
+pub mod scenario;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use barque_chaos::hosts::WATCHDOG_TIMEOUT;
 use barque_faults::{BUGS, Bug};
 use barque_history::Violation;
 use barque_history::appends::Acknowledgements;
-use barque_netns::bed::WATCHDOG_TIMEOUT;
 use barque_tests::cluster::is_ready;
-use barque_tests::hosts::{self, Daemon, Hosts, Role};
+use barque_tests::hosts::{self, Hosts, Role};
 use barque_tests::wait::DEADLINE;
-use barque_tests::{Client, process, wait_for};
+use barque_tests::{Client, wait_for};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Harness;
+use crate::failure::Harness;
 
 /// The hosts, whose masters and nodes have the same names.
 pub const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
@@ -36,18 +36,9 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 /// Between two looks at the writers' acknowledgements.
 const LISTEN: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A program on a host.
-#[derive(Debug, Clone, Copy)]
-pub enum Program {
-    Agent,
-    Docker,
-    /// `barque watchdog`
-    Holder,
-}
-
-pub struct Site {
+/// Installed hosts, and what their writers have acknowledged.
+pub struct WriterCluster {
     pub hosts: Hosts,
     /// The agents' `fencing.leaseSeconds`.
     pub lease: Duration,
@@ -86,7 +77,7 @@ pub fn writer_container(writer: &str, script: &str) -> Value {
     })
 }
 
-impl Site {
+impl WriterCluster {
     /// Installs the cluster, and listens for the acknowledgements of the writers with these names.
     pub async fn launch(lease: Duration, bug: Option<Bug>, writers: &[&'static str]) -> Harness<Self> {
         let plan = hosts::Plan {
@@ -184,52 +175,6 @@ impl Site {
         check(&acknowledged, &String::from_utf8_lossy(&log))
     }
 
-    /// This machine's PIDs of a program on a host; none while the host is off.
-    pub fn pids(&self, host: &str, program: Program) -> Vec<u32> {
-        let (Ok(running), Ok(entries)) = (self.hosts.bed().host(host), std::fs::read_dir("/proc")) else {
-            return Vec::new();
-        };
-        // The programs' names depend on the environment; their first arguments do not.
-        let argument = match program {
-            Program::Agent => "agent",
-            Program::Docker => "--config-file",
-            Program::Holder => "watchdog",
-        };
-        let is_it = |pid: u32| process::command_line(pid).is_some_and(|line| line.split(' ').nth(1) == Some(argument));
-        let all = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        all.filter(|pid| running.runs(*pid) && is_it(*pid)).collect()
-    }
-
-    /// Boots a host if it is off, and starts whatever does not run there. Blocks.
-    pub fn start_host(&self, host: &str) -> Harness<()> {
-        let bed = self.hosts.bed();
-        if bed.host(host).is_err() {
-            bed.boot(host)?;
-        } else if self.pids(host, Program::Docker).is_empty() {
-            bed.start_docker(host)?;
-        }
-        for daemon in [Daemon::Master, Daemon::Agent] {
-            if self.hosts.pid(host, daemon).is_none() {
-                self.hosts.start(host, daemon);
-            }
-        }
-        Ok(())
-    }
-
-    /// Tries to make a host's master the leader, and returns who leads.
-    pub async fn lead_from(&self, host: &str) -> String {
-        let (end, body) = (Instant::now() + TRANSFER_TIMEOUT, json!({"to": host}));
-        loop {
-            let leader = self.hosts.leader().await;
-            if leader == host || Instant::now() > end {
-                return leader;
-            }
-            // A transfer may be refused; the round then runs under another leader.
-            let _ = self.client(HOSTS[0]).post("/barque/v1/cluster/leader", &body).await;
-            sleep(POLL).await;
-        }
-    }
-
     /// Starts whatever is down, and waits until `state` succeeds. The inner error says why it did not in time.
     pub async fn settle<T, F>(&self, timeout: Duration, state: impl Fn() -> F) -> Harness<Result<T, String>>
     where
@@ -237,7 +182,7 @@ impl Site {
     {
         let end = Instant::now() + timeout;
         loop {
-            HOSTS.into_iter().try_for_each(|host| self.start_host(host))?;
+            HOSTS.into_iter().try_for_each(|host| self.hosts.revive(host))?;
             match state().await {
                 Err(_) if Instant::now() < end => sleep(POLL).await,
                 state => return Ok(state),
@@ -254,11 +199,6 @@ impl Site {
                 std::fs::copy(path, store.join(log))?;
             }
         }
-        for host in HOSTS {
-            for log in ["server.log", "agent.log", "dockerd.log"] {
-                std::fs::copy(bed.disk(host)?.join(log), store.join(format!("{host}-{log}")))?;
-            }
-        }
-        Ok(())
+        Ok(self.hosts.keep_logs(store)?)
     }
 }

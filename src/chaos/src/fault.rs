@@ -1,0 +1,102 @@
+//! What can go wrong on a machine.
+
+use crate::hosts::BedError;
+
+/// A program on a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Program {
+    /// Its master and its agent, whichever it has.
+    Barque,
+    /// `barque server`
+    Master,
+    /// `barque agent`
+    Agent,
+    /// The Docker engine.
+    Docker,
+    /// `barque watchdog`, which holds the watchdog device.
+    Watchdog,
+}
+
+/// One fault. Whom it hits, and when, is up to the caller of [`inject`](crate::inject()).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// SIGKILL. Healing starts the program again.
+    Kill(Program),
+    /// SIGTERM. Healing starts the program again.
+    Terminate(Program),
+    /// SIGSTOP.
+    Hang(Program),
+    /// The program runs for only a fifth of the time.
+    Throttle(Program),
+    /// The victims reach each other, and nothing else.
+    Partition,
+    /// The victims receive nothing from other hosts.
+    DropInbound,
+    /// Other hosts receive nothing from the victims.
+    DropOutbound,
+    /// Processes and kernel state are lost, and the disk stays. Healing boots the machine.
+    PowerOff,
+    /// All CPUs are busy. The machines share them, so it hits all.
+    CpuLoad,
+}
+
+impl Fault {
+    /// Whether it is a state that goes on until it is healed, and not an event.
+    pub fn lasts(self) -> bool {
+        !matches!(self, Self::Kill(_) | Self::Terminate(_))
+    }
+
+    /// Whether the rest of a cluster must do without its victims.
+    pub fn removes_victims(self) -> bool {
+        !matches!(self, Self::Throttle(_) | Self::CpuLoad)
+    }
+
+    /// What a person does to a machine to inject it, and to heal it.
+    pub fn instructions(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Kill(_) => ("kill -9", "start"),
+            Self::Terminate(_) => ("stop", "start"),
+            Self::Hang(_) => ("pause (kill -STOP)", "resume (kill -CONT)"),
+            Self::Throttle(_) => {
+                ("slow down (tc qdisc add dev DEVICE root netem delay 200ms)", "stop throttling (tc qdisc del)")
+            }
+            Self::Partition => ("disconnect", "reconnect"),
+            Self::DropInbound => ("drop all packets to", "stop dropping packets to"),
+            Self::DropOutbound => ("drop all packets from", "stop dropping packets from"),
+            Self::PowerOff => ("power off the machine of", "power on the machine of"),
+            Self::CpuLoad => ("load all CPUs of", "end the load on"),
+        }
+    }
+}
+
+/// Why a fault cannot be injected or healed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FaultError {
+    /// The machines are processes or namespaces, and no whole hosts.
+    #[error("this fault needs test hosts")]
+    NeedsHosts,
+    /// There is no process to hit.
+    #[error("{program:?} does not run on {machine}")]
+    #[non_exhaustive]
+    NotRunning {
+        /// Which.
+        program: Program,
+        /// Where.
+        machine: String,
+    },
+    /// The machines do not know how.
+    #[error("{0:?} cannot be started here")]
+    CannotStart(Program),
+    /// The kernel refuses a signal.
+    #[error("process {0}: {1}")]
+    Signal(u32, nix::errno::Errno),
+    /// Test hosts fail.
+    #[error(transparent)]
+    Hosts(#[from] BedError),
+    /// Other [`Machines`](crate::Machines) fail.
+    #[error(transparent)]
+    Machines(Box<dyn std::error::Error + Send + Sync>),
+}

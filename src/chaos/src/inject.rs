@@ -1,0 +1,202 @@
+//! How each fault begins and ends. All calls block.
+
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::fault::{Fault, FaultError, Program};
+use crate::machines::Machines;
+use crate::throttle::Throttle;
+
+const BUSY_THREADS_PER_CPU: usize = 4;
+
+/// A fault that is on. Dropping it ends only what needs a thread: [`Fault::Throttle`] and [`Fault::CpuLoad`].
+pub struct Injected {
+    fault: Fault,
+    victims: Vec<String>,
+    throttle: Option<Throttle>,
+    /// Threads spin while this exists.
+    load: Arc<()>,
+}
+
+/// Injects a fault. The processes of all victims are found first, so that they are hit together.
+pub fn inject(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result<Injected, FaultError> {
+    let names = victims.iter().map(|victim| (*victim).to_owned()).collect();
+    let mut injected = Injected { fault, victims: names, throttle: None, load: Arc::new(()) };
+    match fault {
+        Fault::Kill(program) => signal(&running(machines, victims, program)?, Signal::SIGKILL)?,
+        Fault::Terminate(program) => signal(&running(machines, victims, program)?, Signal::SIGTERM)?,
+        Fault::Hang(program) => signal(&running(machines, victims, program)?, Signal::SIGSTOP)?,
+        Fault::Throttle(program) => {
+            let pids = running(machines, victims, program)?;
+            signal(&pids, Signal::SIGSTOP)?;
+            let set_paused = move |paused: bool| signal(&pids, if paused { Signal::SIGSTOP } else { Signal::SIGCONT });
+            injected.throttle = Some(Throttle::start(set_paused));
+        }
+        Fault::Partition => machines.partition(victims)?,
+        Fault::DropInbound | Fault::DropOutbound => set_dropping(machines, fault, victims, true)?,
+        Fault::PowerOff => machines.cut_power(victims)?,
+        Fault::CpuLoad => {
+            for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) * BUSY_THREADS_PER_CPU {
+                let load = Arc::downgrade(&injected.load);
+                std::thread::spawn(move || {
+                    while load.strong_count() > 0 {
+                        std::hint::spin_loop();
+                    }
+                });
+            }
+        }
+    }
+    Ok(injected)
+}
+
+impl Injected {
+    /// Ends the fault.
+    pub fn heal(self, machines: &dyn Machines) -> Result<(), FaultError> {
+        // If this fails, a victim has died. The others are resumed below.
+        let _ = self.throttle.map(Throttle::end);
+        heal(machines, self.fault, &self.victims.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+}
+
+/// Ends a fault whose [`Injected`] is gone, or whose injection failed halfway.
+pub fn heal(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result<(), FaultError> {
+    match fault {
+        Fault::Kill(program) | Fault::Terminate(program) => {
+            victims.iter().try_for_each(|victim| machines.start_program(victim, program))
+        }
+        Fault::Hang(program) | Fault::Throttle(program) => {
+            for victim in victims {
+                match signal(&machines.pids(victim, program)?, Signal::SIGCONT) {
+                    // Its machine may be reset at any moment.
+                    Ok(()) | Err(FaultError::Signal(_, Errno::ESRCH)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        }
+        Fault::Partition => machines.reconnect(victims),
+        Fault::DropInbound | Fault::DropOutbound => set_dropping(machines, fault, victims, false),
+        Fault::PowerOff => machines.restore_power(victims),
+        Fault::CpuLoad => Ok(()),
+    }
+}
+
+fn running(machines: &dyn Machines, victims: &[&str], program: Program) -> Result<Vec<u32>, FaultError> {
+    let mut all = Vec::new();
+    for victim in victims {
+        let pids = machines.pids(victim, program)?;
+        // To `kill`, 0 would mean this process's group.
+        if pids.is_empty() || pids.iter().any(|pid| pid.cast_signed() <= 1) {
+            return Err(FaultError::NotRunning { program, machine: (*victim).to_owned() });
+        }
+        all.extend(pids);
+    }
+    Ok(all)
+}
+
+/// All are tried, whatever becomes of the first.
+fn signal(pids: &[u32], signal: Signal) -> Result<(), FaultError> {
+    let send = |pid: &u32| kill(Pid::from_raw(pid.cast_signed()), signal).map_err(|it| FaultError::Signal(*pid, it));
+    pids.iter().map(send).fold(Ok(()), Result::and)
+}
+
+fn set_dropping(machines: &dyn Machines, fault: Fault, victims: &[&str], drops: bool) -> Result<(), FaultError> {
+    let (bed, field) = (machines.bed()?, if fault == Fault::DropInbound { "daddr" } else { "saddr" });
+    for victim in victims {
+        let address = bed.ipv4(victim)?;
+        let table = format!("bridge drop_{field}_{}", address.to_bits());
+        let mut rules = format!("add table {table}\ndelete table {table}\n");
+        if drops {
+            let chain = format!("type filter hook forward priority 0; ip {field} {address} drop;");
+            rules.push_str(&format!("table {table} {{ chain one_way {{ {chain} }}; }}\n"));
+        }
+        bed.filter(&rules)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+    use std::process::Command;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::hosts::{Bed, BedOptions, HostSpec};
+
+    async fn until(what: &str, condition: impl Fn() -> bool) {
+        let met = async {
+            while !condition() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_mins(1), met).await.expect(what);
+    }
+
+    struct Process(u32);
+
+    impl Machines for Process {
+        fn pids(&self, _: &str, program: Program) -> Result<Vec<u32>, FaultError> {
+            Ok(if program == Program::Master { vec![self.0] } else { Vec::new() })
+        }
+    }
+
+    /// Keeps out masters that stay paused when a drill is over.
+    #[tokio::test]
+    async fn a_process_is_paused_at_times_and_runs_in_the_end() {
+        #[expect(clippy::disallowed_methods, reason = "the test signals the child itself")]
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        let process = Process(child.id());
+        let is_paused = || {
+            let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.0)).unwrap();
+            stat.rsplit_once(") ").unwrap().1.starts_with('T')
+        };
+        for (fault, states) in
+            [(Fault::Throttle(Program::Master), &[true, false, true][..]), (Fault::Hang(Program::Master), &[true])]
+        {
+            let injected = inject(&process, fault, &["m1"]).unwrap();
+            for expected in states {
+                until("it is paused and resumed in turn", || is_paused() == *expected).await;
+            }
+            injected.heal(&process).unwrap();
+            assert!(!is_paused(), "{fault:?}");
+        }
+        let error = |fault| inject(&process, fault, &["m1"]).err().unwrap().to_string();
+        assert_eq!(error(Fault::Kill(Program::Agent)), "Agent does not run on m1");
+        assert_eq!(error(Fault::DropInbound), "this fault needs test hosts");
+        inject(&process, Fault::Kill(Program::Master), &["m1"]).unwrap();
+        assert!(!child.wait().unwrap().success());
+    }
+
+    #[tokio::test]
+    async fn packets_are_dropped_in_the_direction_of_the_fault_until_it_is_healed() {
+        if let Err(error) = Bed::check(false) {
+            return barque_prerequisites::missing(&format!("test hosts ({error})"));
+        }
+        let names = ["a", "b"];
+        let hosts = names.map(|name| HostSpec { name: name.to_owned(), zone: String::new(), docker: false }).into();
+        let bed = Bed::start(BedOptions { hosts, ..BedOptions::default() }).unwrap();
+        let [a, b] = names.map(|name| {
+            let address = (bed.ipv4(name).unwrap(), 0);
+            bed.host(name).unwrap().network().run(|| UdpSocket::bind(address)).unwrap().unwrap()
+        });
+        let arrives = |from: &UdpSocket, to: &UdpSocket| {
+            let token: [u8; 8] = rand::random();
+            from.send_to(&token, to.local_addr().unwrap()).unwrap();
+            to.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+            let mut received = [0; 8];
+            while received != token && to.recv(&mut received).is_ok() {}
+            received == token
+        };
+        for (fault, sender, receiver) in [(Fault::DropInbound, &a, &b), (Fault::DropOutbound, &b, &a)] {
+            let injected = inject(&bed, fault, &["a"]).unwrap();
+            until("the other direction works", || arrives(sender, receiver)).await;
+            assert!(!arrives(receiver, sender), "{fault:?}");
+            injected.heal(&bed).unwrap();
+            until("it is healed", || arrives(receiver, sender)).await;
+        }
+    }
+}
