@@ -1,0 +1,4 @@
+//! What a program written against a release may contain.
+#![allow(warnings, clippy::all)]
+
+include!(env!("BARQUE_USES"));
