@@ -17,31 +17,23 @@ const ONLY: &[(&str, &[&str])] = &[
     ("clap", &["admin", "barque", "devtools"]),
 ];
 
-/// Crates in which sibling modules must not import each other in a cycle.
-const LAYERED: &[&str] = &[
-    "model",
-    "settings",
-    "node",
-    "pipeline",
-    "process",
-    "config",
-    "pki",
-    "admin",
-    "server",
-    "devtools",
-    "install",
-    "barque",
-    "operations",
-    "agent",
-    "master",
-    "publish",
-    "acme",
-    "releases",
-    "cluster-settings",
-    "backup-service",
-    "restore",
-    "certificates",
-    "admin-server",
+/// Crates whose modules still import each other in a cycle. Take one off when it is untangled, and add none.
+const TANGLED: &[&str] = &[
+    "benches",
+    "src/api",
+    "src/apiserver",
+    "src/cel",
+    "src/compose",
+    "src/controllers",
+    "src/csi",
+    "src/network",
+    "src/raft",
+    "src/scheduler",
+    "src/sessions",
+    "src/store",
+    "src/watchdog",
+    "tests",
+    "tests/simulation",
 ];
 
 /// What may lie at the top of the repository.
@@ -159,7 +151,9 @@ fn dependencies_follow_the_table() {
         for dependency in dependencies(package, true) {
             for (crate_name, owners) in ONLY {
                 let named = dependency == *crate_name || dependency.starts_with(&format!("{crate_name}-"));
-                if named && !owners.contains(&short(name)) && !["bench", "jepsen", "simulation"].contains(&short(name))
+                if named
+                    && !owners.contains(&short(name))
+                    && !["bench", "jepsen", "released-api", "simulation"].contains(&short(name))
                 {
                     problems.push(format!("only {owners:?} may name {crate_name}, {name} names {dependency}"));
                 }
@@ -193,10 +187,13 @@ fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
 fn sibling_modules_form_no_cycles() {
     let mut edges = BTreeSet::new();
     for path in files() {
-        let Some(name) = path.to_str().unwrap().strip_suffix(".rs") else { continue };
-        let module: Vec<_> = name.split('/').filter(|step| !["src", "mod"].contains(step)).collect();
+        let Some((package, name)) = path.to_str().unwrap().strip_suffix(".rs").and_then(|it| it.split_once("/src/"))
+        else {
+            continue;
+        };
+        let module: Vec<_> = [package].into_iter().chain(name.split('/').filter(|step| *step != "mod")).collect();
         // Tests and their helpers import whatever they test.
-        if !LAYERED.contains(&module[0]) || name.ends_with("tests") || module.get(1) == Some(&"testing") {
+        if name.ends_with("tests") || module[1..].iter().any(|step| ["tests", "testing"].contains(step)) {
             continue;
         }
         let text = std::fs::read_to_string(workspace_root().join(&path)).unwrap();
@@ -216,7 +213,11 @@ fn sibling_modules_form_no_cycles() {
             break;
         }
     }
+    let package = |module: &str| module.split("::").next().unwrap().to_owned();
+    let tangled: BTreeSet<String> = edges.iter().map(|(from, _)| package(from)).collect();
+    edges.retain(|(from, _)| !TANGLED.contains(&package(from).as_str()));
     assert!(edges.is_empty(), "imports in a cycle: {edges:?}");
+    assert_eq!(Vec::from_iter(tangled), TANGLED, "take the crates that have no cycle off the list");
 }
 
 /// Keeps out internal records that a restore knows nothing about.
