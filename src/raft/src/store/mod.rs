@@ -293,6 +293,17 @@ impl RaftStore {
     /// # Errors
     /// As [`RaftStore::open`].
     pub async fn open_with(options: Options, space: SpaceProbe) -> Result<Self, OpenError> {
+        Self::opening(options, space).await
+    }
+
+    /// An `async fn` is compiled by each crate that awaits it, and this one holds all of openraft.
+    /// Behind a box it is compiled once, here, where it is optimized also in a debug build.
+    #[inline(never)]
+    fn opening(options: Options, space: SpaceProbe) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(Self::open_and_start(options, space))
+    }
+
+    async fn open_and_start(options: Options, space: SpaceProbe) -> Result<Self, OpenError> {
         let config = options.raft_config()?;
         let heard = rejoin::hear(&options, rejoin::CONSULTATION).await;
         if let Some(original) = heard.original.clone() {
