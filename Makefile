@@ -35,7 +35,7 @@ FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
 PREVIOUS := $(HOME)/.cache/barque/previous
-REV := cf00863
+REV := 3b88641
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands
@@ -56,11 +56,19 @@ MDBOOK_VERSION := 0.5.2
 MDBOOK_PREFIX := $(HOME)/.cache/barque/mdbook-$(MDBOOK_VERSION)
 MDBOOK ?= $(MDBOOK_PREFIX)/bin/mdbook
 BOOK ?= $(HOME)/.cache/barque/book
+# cargo-deny: yours, or conda-forge's.
+DENY_VERSION := 0.19.0
+DENY_PREFIX := $(HOME)/.cache/barque/cargo-deny-$(DENY_VERSION)
+DENY ?= $(or $(shell command -v cargo-deny),$(DENY_PREFIX)/bin/cargo-deny)
+# Each run of tests writes their wall and CPU seconds to this directory.
+TIMES ?= $(HOME)/.cache/barque/times
 # RocksDB in fewer, larger units than its crate would compile: minutes instead of a quarter of an hour.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
 ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
+# AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
+export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(filter dev,$(PROFILE)),1,0)
 DOCKER_CURRENT := $(HOME)/.cache/barque/docker-current
 MACHINES := $(HOME)/.cache/barque/machines
 DRILL := $(HOME)/.cache/barque/drill
@@ -70,7 +78,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients dev test test-rest test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -152,12 +160,20 @@ MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_
 define nextest
 @$(call need,python3)
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
-RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= $(2) sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+@mkdir -p $(TIMES) && rm -f $(TIMES)/$@.tsv
+RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv $(2) \
+  sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+@sort -k2,2nr $(TIMES)/$@.tsv | awk -v file=$(TIMES)/$@.tsv 'NR == 1 { print "\nwall s\tCPU s\ttest" } NR <= 10; { cpu += $$2 } \
+  END { printf "%d tests took %.1f CPU-minutes; all are in %s\n", NR, cpu / 60, file }'
 endef
+
+# What `make test` compiles: no simulator, jepsen or benchmark. Excluding those packages would change the features of the rest.
+INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst %/main.rs,%,$(wildcard src/*/tests/*/main.rs))))
+QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it guard $(INTEGRATION_TESTS)))
 
 test: build ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
 ifeq ($(ARGS),)
-	$(call nextest,--profile quick)
+	$(call nextest,--profile quick $(QUICK_TARGETS))
 	cargo test $(WORKSPACE) --doc -q
 	@printf '\n%s\n%s\n' 'Left to `make test-all`: all other clusters, with kubectl, Helm, operators, the web console, separate hosts,' \
 	  'upgrades and injected faults; and the simulation. `make test ARGS=NAME` runs one of them.'
@@ -165,9 +181,14 @@ else
 	$(call nextest,$(ARGS),BARQUE_FETCH=1)
 endif
 
-test-all: clients build ## Fetch all tools, and run what test, test-clusters and test-simulation run
-	cargo test $(WORKSPACE) --doc -q
-	$(call nextest)
+# `previous` moves its binary out of the target directory, so this one is built after it.
+test-rest: clients previous ## Fetch all tools, build the last release, and run all that `make test` leaves out
+	$(call compile,--bin barque)
+	$(call nextest,--profile quick --ignore-default-filter -E 'not default()',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
+
+test-all: ## Run all tests: test and test-rest
+	$(MAKE) test
+	$(MAKE) test-rest
 
 test-clusters: clients build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
@@ -175,10 +196,9 @@ test-clusters: clients build ## Run the tests on clusters that `make test` leave
 test-simulation: build ## Run the scenarios, and a few seeds of the simulator
 	$(call nextest,-E 'package(barque-simulation)')
 
-# `previous` moves its binary out of the target directory, so this one is built after it.
 test-mixed: previous ## Run the tests that mix this version with the last release (REV=tag or commit for another)
 	$(call compile,--bin barque)
-	$(call nextest,--run-ignored all $(MIXED_TESTS),BARQUE_FETCH=1 BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
+	$(call nextest,$(MIXED_TESTS),BARQUE_FETCH=1 BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
 
 test-upgrade: MIXED_TESTS += operations::upgrade::
 test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
@@ -209,12 +229,14 @@ lint-text:
 clippy: packages
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
-check: lint ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
-	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
-	cargo deny --offline check licenses bans sources 2>/dev/null || cargo deny check licenses bans sources
+deny: ## Check the dependencies' licenses and sources, and that no further crate comes in two versions
+	$(call conda,$(DENY),cargo-deny=$(DENY_VERSION),$(DENY_PREFIX),cargo-deny: DENY=PROGRAM)
+	cargo fetch --locked
+	$(DENY) --offline check --hide-inclusion-graph licenses bans sources
+
+check: lint deny ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
 	$(MAKE) test-all
-	$(MAKE) test-mixed
 
 fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
@@ -300,7 +322,8 @@ drill-postgresql: build clients ## Power off the primary's host under both manif
 
 # It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
 # workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
-# The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused.
+# The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused. In a debug
+# build its own crates stay unoptimized: it runs in few tests.
 previous: deps ## Build the version that upgrade tests start from, unless it is there (REV=tag or commit; by default the last release)
 	@git cat-file -e '$(REV)^{commit}' || { echo "$(REV) is not in this clone: fetch the full history, or set REV" >&2; exit 1; }
 	@commit=$$(git rev-parse '$(REV)^{commit}'); \
@@ -308,7 +331,7 @@ previous: deps ## Build the version that upgrade tests start from, unless it is 
 	rm -rf $(PREVIOUS)/source $(PREVIOUS)/commit && mkdir -p $(PREVIOUS)/source && \
 	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
 	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
-	sed -n '/^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
+	sed -n '/^barque-.*opt-level = [12]$$/d; /^barque-chaos\./d; /^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
 	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
 	mv $(BARQUE) $(PREVIOUS)/barque && echo $$commit >$(PREVIOUS)/commit && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"

@@ -1,4 +1,4 @@
-# Publishes the packages of a version tag. Started by hand, it only builds and checks them.
+# Publishes the packages of a version tag that passes `make check`. Started by hand, it only builds and checks them.
 name: Release
 
 on:
@@ -10,7 +10,13 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    uses: ./.github/workflows/test.yml
+    with:
+      command: make check
+
   package:
+    needs: check
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
