@@ -12,8 +12,8 @@ if [ "$1" = --cluster ]; then
   if [ -n "${BARQUE_TEST_TIMES:-}" ] && perf stat -e task-clock true 2>/dev/null; then
     counts=$(mktemp)
     trap 'rm -f "$counts"' EXIT
-    # perf takes a command that was killed for a success, and the shell does not.
-    counter=(perf stat -x ' ' -e task-clock -o "$counts" -- sh -c '"$@"; exit $?' sh)
+    # perf takes a command that was killed for a success, and the shell does not. perf also sets PATH and PREFIX.
+    counter=(perf stat -x ' ' -e task-clock -o "$counts" -- env -u PREFIX "PATH=$PATH" sh -c '"$@"; exit $?' sh)
   fi
 fi
 if [ "$1" = --isolated ]; then
