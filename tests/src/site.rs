@@ -42,12 +42,12 @@ pub struct Site {
 impl Site {
     /// `None` unless hosts are [available](crate::hosts::available).
     pub async fn boot(roles: &[Role]) -> Option<Self> {
-        Self::boot_with(Plan { ingress: true, ..Plan::new(roles) }, None).await
+        Self::boot_with(roles, None).await
     }
 
     /// As [`Site::boot`], with a file for the log.
-    pub async fn boot_with(plan: Plan, log: Option<File>) -> Option<Self> {
-        let hosts = Hosts::with_systemd(plan).await?;
+    pub async fn boot_with(roles: &[Role], log: Option<File>) -> Option<Self> {
+        let hosts = Hosts::with_systemd(Plan { ingress: true, ..Plan::new(roles) }).await?;
         let site = Self { hosts, booted: Instant::now(), log, token: OnceLock::new(), node_token: OnceLock::new() };
         std::os::unix::fs::symlink(process::barque(), site.dir().join("barque")).unwrap();
         for host in site.hosts.bed().names() {

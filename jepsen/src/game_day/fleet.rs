@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use barque_tests::hosts::{Plan, Role};
+use barque_tests::hosts::Role;
 use barque_tests::site::Site;
 use barque_tests::{docker, process, s3};
 use tokio::task::block_in_place;
@@ -69,7 +69,7 @@ impl Fleet {
     pub async fn boot(log: &Path) -> Harness<Self> {
         let rclone = s3::rclone().ok_or("rclone is missing: run `make clients`")?;
         let roles = [[Role::Master; 5].as_slice(), &[Role::Spare; 2], &[Role::Outside]].concat();
-        let site = Site::boot_with(Plan::new(&roles), Some(File::create(log)?)).await;
+        let site = Site::boot_with(&roles, Some(File::create(log)?)).await;
         let site = site.ok_or("test hosts with systemd cannot run here")?;
         fs::write(site.dir().join("s3.env"), s3::CREDENTIALS)?;
         // Without symbols, an upgrade has less to send and to hash.

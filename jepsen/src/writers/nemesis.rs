@@ -55,7 +55,6 @@ impl Nemesis<'_> {
             Scenario::PartitionOutbound => &[Fault::DropOutbound],
             Scenario::AgentKilled => &[Fault::Kill(Agent)],
             Scenario::AgentHung | Scenario::AgentHungKilled | Scenario::HolderHungKilled => &[Fault::Hang(Agent)],
-            Scenario::AgentRestart => &[Fault::Terminate(Agent)],
             Scenario::DockerHung => &[Fault::Hang(Docker)],
             Scenario::DockerKilled => &[Fault::Kill(Docker)],
             Scenario::DockerHungPartition => &[Fault::Hang(Docker), Fault::Partition],
@@ -63,7 +62,7 @@ impl Nemesis<'_> {
             Scenario::HolderKilled => &[Fault::Kill(Watchdog)],
             Scenario::HolderHung => &[Fault::Hang(Watchdog)],
             Scenario::Busy => &[Fault::CpuLoad],
-            Scenario::AgentCrash | Scenario::LeaderChange | Scenario::QuorumLoss => &[],
+            Scenario::AgentCrash | Scenario::AgentRestart | Scenario::LeaderChange | Scenario::QuorumLoss => &[],
         };
         let mut injected = Vec::new();
         for fault in at_once {
@@ -78,6 +77,8 @@ impl Nemesis<'_> {
                 self.restart(self.leader, Daemon::Master).await;
             }
             Scenario::AgentCrash => self.restart(self.host, Daemon::Agent).await,
+            // The wait begins when it has ended. It stays down until the cluster settles.
+            Scenario::AgentRestart => hosts.stop(self.host, Daemon::Agent).await,
             Scenario::AgentHungKilled => {
                 sleep(deadline + almost_timeout).await;
                 injected.extend(self.unless_reset(Fault::Kill(Agent))?);

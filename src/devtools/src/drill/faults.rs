@@ -11,9 +11,9 @@ use barque_admin::routes::TransferLeader;
 use barque_chaos::{FaultError, Injected, Throttle};
 use barque_process::run::Run;
 use barque_process::{errors, outln};
-use parking_lot::Mutex;
 use tokio::io::AsyncBufReadExt;
 use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -100,15 +100,15 @@ impl Injector {
                 let hit = docker.begin(fault, victims).await?;
                 if let barque_chaos::Fault::Throttle(_) = fault {
                     let throttle = throttle_containers(docker.clone(), fault, victims.to_vec());
-                    *self.active.lock() = Some(Active::ThrottledContainers(throttle));
+                    *self.active.lock().await = Some(Active::ThrottledContainers(throttle));
                 }
                 return Ok(hit);
             }
             (Means::Inject(fault), Place::Dev(dir)) => {
-                let (members, slot) = (DevMembers::hit_by(dir, named, victims)?, Arc::clone(&self.active));
+                let members = DevMembers::hit_by(dir, named, victims)?;
+                let mut slot = Arc::clone(&self.active).lock_owned().await;
                 // It finishes even if the drill is interrupted, and holds the lock that `end` waits for.
                 let injecting = spawn_blocking(move || {
-                    let mut slot = slot.lock();
                     let outcome = barque_chaos::inject(&members, fault, &members.names());
                     let (injected, outcome) = outcome.map_or_else(|error| (None, Err(error)), |it| (Some(it), Ok(())));
                     *slot = Some(Active::Dev { members, injected });
@@ -133,9 +133,9 @@ impl Injector {
             Means::Command => return command(self.heal.as_deref().unwrap_or_default(), &victims[0]).await,
             Means::Inject(fault) => fault,
         };
-        let slot = Arc::clone(&self.active);
+        let active = self.active.lock().await.take();
         let healing = spawn_blocking(move || {
-            slot.lock().take().map(|active| match active {
+            active.map(|active| match active {
                 Active::Dev { members, injected: Some(injected) } => injected.heal(&members),
                 Active::Dev { members, injected: None } => barque_chaos::heal(&members, fault, &members.names()),
                 Active::ThrottledContainers(throttle) => throttle.end(),
