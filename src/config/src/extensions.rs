@@ -15,7 +15,7 @@ pub struct Extensions {
     /// An option in a released section, for the tests of this crate.
     #[cfg(test)]
     #[serde(rename = "failover.example")]
-    pub example: bool,
+    pub example: Option<bool>,
     /// A section of its own, likewise.
     #[cfg(test)]
     #[serde(rename = "exampleSection")]
@@ -23,11 +23,12 @@ pub struct Extensions {
 }
 
 impl Extensions {
-    /// What a new cluster gets in its settings. Only options that the cluster can hold may differ from the default.
+    /// What a new cluster gets in its settings. Only options that the cluster can hold may be set here.
+    /// Each must be an `Option`, so that a file which chooses the old behaviour differs from one that says nothing.
     pub fn for_new_cluster() -> Self {
         Self {
             #[cfg(test)]
-            example: true,
+            example: Some(true),
             ..Self::default()
         }
     }

@@ -125,5 +125,6 @@ pub fn seed_new_cluster(data_dir: &Path, is_first: bool) -> Result<(), FileError
     if settings == ClusterSettings::default() {
         return Ok(());
     }
-    if is_first { propose(data_dir, &settings, "defaults of a new cluster") } else { inherit(data_dir, &settings) }
+    // `config undo` does not go back before a first version with this note.
+    if is_first { propose(data_dir, &settings, "install") } else { inherit(data_dir, &settings) }
 }

@@ -118,9 +118,14 @@ mod later_options {
         let new = ClusterSettings::for_new_cluster();
         new.check().unwrap();
         assert_eq!(effective(&new, json!({})).1, Extensions::for_new_cluster());
-        assert!(!effective(&ClusterSettings::default(), json!({})).1.example);
+        assert_eq!(effective(&ClusterSettings::default(), json!({})).1.example, None);
+        let (unset, chosen) = (json!(Extensions::default()), json!(Extensions::for_new_cluster()));
+        for (option, value) in chosen.as_object().unwrap() {
+            assert!(*value == unset[option] || unset[option].is_null(), "{option} must be an Option");
+        }
         let (_, extensions, overridden) = effective(&new, json!({"example": false}));
-        assert_eq!((extensions.example, overridden), (false, vec!["failover.example".to_owned()]));
+        assert_eq!((extensions.example, overridden), (Some(false), vec!["failover.example".to_owned()]));
+        assert_eq!(extensions.document(&json!({})), json!({"failover": {"example": false}}));
     }
 
     #[test]
