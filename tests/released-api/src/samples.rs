@@ -19,6 +19,9 @@ const RELEASED: &str = r"
     pub use inner::{Open, Sealed};
     pub mod alias { pub use crate::inner::*; }
     pub enum Kind { A, B { size: u8 } }
+    pub mod old { pub use crate::Kind; }
+    pub struct Unit;
+    #[derive(Default)] pub struct Wrapper<T>(T);
     #[non_exhaustive] pub enum Reason { Full }
     pub trait Store: Send { type Key: Clone; fn get(&self, key: Self::Key); fn flush(&self) {} }
     pub const NAMES: [&str; 1] = [stringify!(a)];
@@ -61,6 +64,10 @@ fn each_kind_of_break_is_found() {
         ("load(size: u8)", "load(size: u16)"),
         ("A, B { size: u8 }", "A, B { size: u8, more: u8 }, C"),
         ("fn flush(&self) {}", "fn flush(&self);"),
+        ("Store: Send", "Store"),
+        ("pub use crate::Kind;", "pub use crate::Reason as Kind;"),
+        ("pub struct Unit;", "pub struct Unit {}"),
+        ("#[derive(Default)] ", ""),
         ("[&str; 1] = [", "[&str; 2] = [stringify!(b), "),
         ("pub struct $name", "#[non_exhaustive] pub struct $name"),
         ("impl From<u64> for Term", "impl Term"),
@@ -74,9 +81,13 @@ fn each_kind_of_break_is_found() {
         "Sealed: field name",
         "Sealed: fn load",
         "Store: implementation",
+        "Store: supertraits",
         "Term: impl From < u64 >",
         "Term: literal",
+        "Unit: literal",
+        "Wrapper: impl Default",
         "alias::Sealed: path",
+        "old::Kind: same type",
     ];
     assert_eq!(broken, expected);
 }

@@ -36,14 +36,10 @@ pub fn generate(exports: &Exports<'_>) -> Vec<Use> {
     let mut uses: Vec<Use> = exports.paths.iter().map(import).collect();
     for (id, (module, item)) in exports.tree.items.iter().enumerate() {
         let scope = Scope::new(exports, *module);
-        let checked = match (item, exports.items.get(&id)) {
-            (Item::Impl(block), _) => implementation(&scope, block),
-            (_, Some(paths)) => {
-                named(&scope, &syn::parse_str(&paths[0]).unwrap(), item).map(|it| (paths[0].clone(), it))
-            }
-            (_, None) => None,
+        let checked: Vec<(String, Checks)> = match item {
+            Item::Impl(block) => implementation(&scope, block).into_iter().collect(),
+            _ => by_each_path(&scope, exports.items.get(&id).map_or(&[], Vec::as_slice), item),
         };
-        let Some((subject, checks)) = checked else { continue };
         let imports = exports
             .tree
             .external_globs(*module)
@@ -51,12 +47,31 @@ pub fn generate(exports: &Exports<'_>) -> Vec<Use> {
             .map(|path| format!("use {path}::*; "))
             .collect::<Vec<_>>()
             .concat();
-        uses.extend(checks.into_iter().map(|(what, code)| Use {
-            what: format!("{subject}: {what}"),
-            code: format!("const _: () = {{ {imports}{code} }};"),
-        }));
+        for (subject, checks) in checked {
+            uses.extend(checks.into_iter().map(|(what, code)| Use {
+                what: format!("{subject}: {what}"),
+                code: format!("const _: () = {{ {imports}{code} }};"),
+            }));
+        }
     }
     uses
+}
+
+/// A struct or enum is checked by its first path, and must be the same type by the others.
+fn by_each_path(scope: &Scope<'_>, paths: &[String], item: &Item) -> Vec<(String, Checks)> {
+    let parse = |text: &str| syn::parse_str::<Path>(text).unwrap();
+    let check = |text: &String| match item {
+        Item::Struct(ItemStruct { generics, .. }) | Item::Enum(ItemEnum { generics, .. }) if *text != paths[0] => {
+            let (first, path) = (Declared::new(scope, &parse(&paths[0]), generics)?, parse(text));
+            let (own, arguments) = (&first.own, generics.split_for_impl().1);
+            Some(vec![(
+                "same type".to_owned(),
+                first.function(quote!((it: *mut #own) -> *mut #path #arguments), quote!(it)),
+            )])
+        }
+        _ => named(scope, &parse(text), item),
+    };
+    paths.iter().filter_map(|text| Some((text.clone(), check(text)?))).collect()
 }
 
 fn named(scope: &Scope<'_>, path: &Path, item: &Item) -> Option<Checks> {
@@ -109,22 +124,30 @@ impl<'a> Declared<'a> {
     fn literal(&self, path: TokenStream, fields: &Fields) -> TokenStream {
         let values = fields.iter().map(|field| value(self.scope.qualify(&field.ty)));
         let (own, members) = (&self.own, fields.members());
-        self.function(quote!(() -> #own), quote!(#path { #(#members: #values),* }))
+        let literal = match fields {
+            Fields::Named(_) => quote!(#path { #(#members: #values),* }),
+            Fields::Unnamed(_) => quote!(#path(#(#values),*)),
+            Fields::Unit => path,
+        };
+        self.function(quote!(() -> #own), literal)
     }
 
     fn derived(&self, attributes: &[Attribute]) -> Checks {
-        // A derived implementation has bounds of its own on type parameters.
-        let lists = attributes.iter().filter(|it| it.path().is_ident("derive") && explicit(&self.generics).is_empty());
+        let lists = attributes.iter().filter(|it| it.path().is_ident("derive"));
         let macros = lists.flat_map(|it| it.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated).unwrap());
         let check = |path: Path| {
             let name = path.segments.last()?.ident.to_string();
             let known = DERIVED.iter().find(|it| it.0 == name).map(|it| it.1);
             let text = known.or(DERIVED_FROM_PRELUDE.into_iter().find(|it| *it == name))?;
-            let (mut own, bound) = (self.own.clone(), text.parse::<TokenStream>().unwrap());
-            if let Type::Path(it) = &mut own {
-                it.path.segments.last_mut()?.arguments = syn::PathArguments::None;
+            let (mut generics, bound) = (self.generics.clone(), text.parse::<TokenStream>().unwrap());
+            // It is implemented where the type parameters have it too.
+            for parameter in generics.type_params_mut() {
+                parameter.bounds.push(parse_quote!(#bound));
             }
-            Some((format!("impl {name}"), implements(&Generics::default(), &own, bound)))
+            for parameter in generics.lifetimes_mut() {
+                parameter.bounds.push(parse_quote!('static));
+            }
+            Some((format!("impl {name}"), implements(&generics, &self.own, bound)))
         };
         macros.filter_map(check).collect()
     }
@@ -331,7 +354,13 @@ fn implementations(scope: &Scope<'_>, path: &Path, item: &ItemTrait) -> Option<C
         }
     };
     let all = [required.as_slice(), &provided].concat();
-    Some(vec![("implementation".to_owned(), with(&required)), ("overrides".to_owned(), with(&all))])
+    let mut checks = vec![("implementation".to_owned(), with(&required)), ("overrides".to_owned(), with(&all))];
+    let (mut user, implied) =
+        (scope.qualify(&item.generics)?, scope.qualify::<Generics>(&parse_quote!(<T: #supertraits>))?);
+    user.params.push(parse_quote!(Own0: ?Sized + #path #arguments));
+    let implied = implied.type_params().next()?.bounds.to_token_stream();
+    checks.push(("supertraits".to_owned(), implements(&user, &parse_quote!(Own0), implied)));
+    Some(checks)
 }
 
 /// A body that fits a return type. `impl Trait` needs a concrete type.
