@@ -16,6 +16,7 @@
 
 mod digest;
 mod error;
+mod exec;
 mod protocol;
 pub mod rpc;
 mod staging;
@@ -25,6 +26,7 @@ mod upgrader;
 
 pub use digest::{Digest, InvalidDigest};
 pub use error::Error;
+pub use exec::exec;
 pub use protocol::{Action, CHUNK_BYTES, InvalidAction, MAX_BINARY_BYTES, Report, TIMEOUT_SECONDS, TrialReport};
 pub use trial::{TrialState, launch};
 pub use upgrader::Upgrader;

@@ -1,8 +1,6 @@
 //! The record of a new binary's trial, and the launcher that acts on it at each start.
 
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use barque_process::files::{self, FileError};
 use barque_process::pidfile::PidFile;
@@ -12,6 +10,7 @@ use nix::unistd::alarm;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
+use crate::exec::exec;
 use crate::staging::Staging;
 use crate::system;
 
@@ -152,7 +151,7 @@ fn execute(staging: &Staging, trial: &mut Trial) -> String {
         // SIGALRM ends a process, and Barque does not handle it.
         alarm::set(trial.timeout_seconds.max(1));
     }
-    let error = Command::new(&binary).args(std::env::args_os().skip(1)).exec();
+    let error = exec(&binary);
     alarm::cancel();
     format!("cannot execute {}: {error}", binary.display())
 }

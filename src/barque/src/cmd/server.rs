@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
 use barque_config::cluster_settings::{self, ClusterSettings};
@@ -208,7 +207,7 @@ fn launch_upgraded(args: &ServerArgs) {
 /// returns when that fails.
 fn restart() -> std::io::Error {
     match barque_process::program::path() {
-        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Ok(program) => barque_upgrade::exec(&program),
         Err(error) => error,
     }
 }
