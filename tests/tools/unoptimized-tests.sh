@@ -2,6 +2,6 @@
 # A RUSTC_WRAPPER. Cargo compiles a crate's tests at the crate's own optimization level, which for these
 # costs minutes more than it saves when they run. It needs bash: dash drops the variables CARGO_BIN_EXE_a-b.
 case "${CARGO_PKG_NAME:-} $* " in
-  "barque-api "*" --test "* | "barque-raft "*" --test "*) exec "$@" -C opt-level=0 ;;
+  barque-*" --test "*) exec "$@" -C opt-level=0 ;;
   *) exec "$@" ;;
 esac
