@@ -149,7 +149,10 @@ clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kop
 
 # One more than there are cores, because cluster tests wait much of the time. The limit leaves room in the
 # 32 address ranges of test hosts, and in the machine's inotify instances.
-export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + 1 : 9)))
+SPARE_THREADS := 1
+# A further one for the simulator.
+test-rest: SPARE_THREADS := 2
+export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
 
 # Unless you have a wrapper of your own.
 TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(filter dev,$(PROFILE)),$(CURDIR)/tests/tools/unoptimized-tests.sh))

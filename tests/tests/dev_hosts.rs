@@ -90,7 +90,8 @@ async fn pods_connect_across_hosts_and_a_kill_leaves_nothing_behind() {
 
     let members = cluster.members();
     let [_, second, third, _] = addresses[0].octets();
-    let link = PathBuf::from(format!("/sys/class/net/bed{second}-{}", third & 0xf0));
+    // `/sys` would show the machine's network, and this test may have its own.
+    let link = PathBuf::from(format!("/proc/sys/net/ipv4/conf/bed{second}-{}", third & 0xf0));
     assert!(link.exists() && !cgroups(&cluster).is_empty());
     assert!(process::signal(cluster.dev_pid(), Signal::SIGKILL));
     eventually("processes, cgroups and the link are gone", || async {
