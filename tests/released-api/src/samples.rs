@@ -87,6 +87,7 @@ fn each_kind_of_break_is_found() {
         "Unit: literal",
         "Wrapper: impl Default",
         "alias::Sealed: path",
+        "alias::Sealed: same type",
         "old::Kind: same type",
     ];
     assert_eq!(broken, expected);
