@@ -78,7 +78,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients dev test test-rest test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -143,9 +143,12 @@ dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, the images of Traefik and PostgreSQL
+clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, the image of Traefik
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
+
+postgresql-image: packages
+	@sh tests/tools/clients.sh $(BARQUE_CLIENTS) postgresql
 
 # One more than there are cores, because cluster tests wait much of the time. The limit leaves room in the
 # 32 address ranges of test hosts, and in the machine's inotify instances.
@@ -184,16 +187,23 @@ else
 	$(call nextest,$(ARGS),BARQUE_FETCH=1)
 endif
 
-# `previous` moves its binary out of the target directory, so this one is built after it.
-test-rest: clients previous ## Fetch all tools, build the last release, and run all that `make test` leaves out
-	$(call compile,--bin barque)
-	$(call nextest,--profile quick --ignore-default-filter -E 'not default()',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
+# What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
+LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter)
 
-test-all: ## Run all tests: test and test-rest
+# `previous` moves its binary out of the target directory, so this one is built after it.
+test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`
+	$(call compile,--bin barque)
+	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
+
+test-long: clients postgresql-image build ## Run the two long tests that CI leaves out: the tutorial, and the simulator's shortened reports
+	$(call nextest,-E '$(LONG_TESTS)')
+
+test-all: ## Run all tests: test, test-rest and test-long
 	$(MAKE) test
 	$(MAKE) test-rest
+	$(MAKE) test-long
 
-test-clusters: clients build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
+test-clusters: clients postgresql-image build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
 
 test-simulation: build ## Run the scenarios, and a few seeds of the simulator

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs or downloads the programs that tests use: those named, or all. In CI a failure is fatal;
+# Installs or downloads the programs that tests use: those named, or all but the image `postgresql`. In CI a failure is fatal;
 # elsewhere it is a warning, and the tests that need the program are listed as not run.
 #
 # Usage: clients.sh DIRECTORY [NAME...]
@@ -9,7 +9,7 @@ mkdir -p "$1"
 clients=$(cd "$1" && pwd)
 shift
 [ $# -gt 0 ] || set -- curl openssl systemd containernetworking-plugins e2fsprogs faketime haproxy rpm perf browser \
-  kubectl kubectl-next python tofu argocd rclone minio weed nginx promtool prometheus registry knot pebble traefik postgresql
+  kubectl kubectl-next python tofu argocd rclone minio weed nginx promtool prometheus registry knot pebble traefik
 
 failed() {
   if [ -n "${CI:-}" ]; then

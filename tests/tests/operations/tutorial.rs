@@ -223,7 +223,7 @@ async fn the_tutorial_works_as_written() {
     }
     tools::fetch("postgresql");
     let has_image = docker::docker(&["image", "inspect", POSTGRESQL]).await.is_ok();
-    barque_tests::skip_unless!(has_image, "PostgreSQL's image from `make clients`");
+    barque_tests::skip_unless!(has_image, "PostgreSQL's image (make test-long)");
     let Some(site) = Site::boot(&[Role::Spare, Role::Spare, Role::Spare, Role::Spare, Role::Outside]).await else {
         return;
     };
