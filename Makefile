@@ -188,14 +188,15 @@ else
 endif
 
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
-LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter)
+LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
+  | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live)
 
 # `previous` moves its binary out of the target directory, so this one is built after it.
 test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
 
-test-long: clients postgresql-image build ## Run the two long tests that CI leaves out: the tutorial, and the simulator's shortened reports
+test-long: clients postgresql-image build ## Run the four long tests that CI leaves out, among them the tutorial
 	$(call nextest,-E '$(LONG_TESTS)')
 
 test-all: ## Run all tests: test, test-rest and test-long
