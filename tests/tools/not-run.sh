@@ -20,10 +20,7 @@ list_ignored() {
       reason = ""
     }' {} +
 }
-case "$*" in
-  *--run-ignored*) ;;
-  *) list_ignored >> "$BARQUE_NOT_RUN" ;;
-esac
+list_ignored >> "$BARQUE_NOT_RUN"
 
 LC_ALL=C sort -u "$BARQUE_NOT_RUN" | awk -F '\t' '
   NR == 1 { print "\nNot run, or run only in part (see docs/internals/building-and-testing.md):" }
