@@ -20,8 +20,50 @@ spec:
       labels: {app: postgresql}
       annotations:
         barque.dev/failover: fence
-        barque.dev/backup-command: pg_dumpall
+        barque.dev/backup-command: |
+          if grep -q '# restoring$' "$PGDATA/pg_hba.conf"; then echo 'a restore has not finished' >&2; exit 1; fi
+          pg_dumpall
         barque.dev/backup-file: dump.sql
+        # Replaces all databases and roles with those of the dump on standard input.
+        barque.dev/restore-command: |
+          set -eu
+          # An interrupted run may still be going.
+          exec 9>/tmp/restore.lock
+          flock 9
+          sql() { psql --quiet --set=ON_ERROR_STOP=1 --output=/dev/null "$@"; }
+          dump=/data/restore.sql hba=$PGDATA/pg_hba.conf
+          trap 'rm -f $dump' EXIT
+          (umask 077; cat >$dump)
+          tail -n 5 $dump | grep -qx -e '-- PostgreSQL database cluster dump complete' ||
+            { echo 'the dump is truncated' >&2; exit 1; }
+          until pg_isready --quiet; do sleep 1; done
+
+          # Clients stay out until a run succeeds, also after a restart.
+          grep -q '# restoring$' "$hba" || sed -i '1i host all all all reject # restoring' "$hba"
+          sync "$hba" "$PGDATA"
+          pg_ctl reload --silent
+          # A session cannot drop its own database.
+          sql barque_restore --command= 2>/dev/null ||
+            { dropdb --if-exists barque_restore 2>/dev/null; createdb --template=template0 barque_restore; }
+          sql barque_restore <<'END'
+          SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_addr IS NOT NULL;
+          SELECT CASE WHEN datistemplate THEN format('ALTER DATABASE %I IS_TEMPLATE false', datname) END,
+            format('DROP DATABASE %I (FORCE)', datname)
+            FROM pg_database WHERE datname NOT IN ('template0', current_database()) \gexec
+          SELECT format('DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE spcname !~ '^pg_' \gexec
+          SELECT 'DROP OWNED BY ' || roles, 'DROP ROLE ' || roles
+            FROM (SELECT string_agg(quote_ident(rolname), ',') AS roles FROM pg_roles WHERE rolname !~ '^(pg_|postgres$)') \gexec
+          ALTER ROLE postgres RESET ALL;
+          CREATE DATABASE template1 TEMPLATE template0 IS_TEMPLATE true;
+          REVOKE TEMPORARY ON DATABASE template1 FROM PUBLIC;
+          CREATE DATABASE postgres TEMPLATE template0;
+          \connect postgres
+          DROP DATABASE barque_restore (FORCE);
+          END
+          sed '0,/^CREATE ROLE postgres;$/{//d}' $dump | sql
+          sed -i '/# restoring$/d' "$hba"
+          sync "$hba" "$PGDATA"
+          pg_ctl reload --silent
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
